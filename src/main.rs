@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    steerdns::cli::Command::of_process().run()
+    steerdns::cli::CommandLine::from_env_args().run()
 }

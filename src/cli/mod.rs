@@ -1,55 +1,16 @@
-//! The command line: a file for each command, and what several of them share.
-#![deny(clippy::print_stdout)] // `println!` panics on a closed pipe: use `print`.
+//! The command-line interface: one module for each command, and shared helpers.
+#![deny(clippy::print_stdout)] // `println!` panics on a closed pipe. Use `print_stdout` instead.
 
-mod alert;
-mod audit;
-mod backup;
-mod challenge;
-mod change;
-mod check;
-mod demo;
-mod demo_learn;
-mod demo_node;
-mod demo_nodes;
-mod demo_player;
-mod demos;
-mod diff;
-mod drill;
-mod drill_ask;
-mod drill_real;
-mod drill_record;
-mod drill_report;
-mod events;
-mod explain;
-mod fleet;
-mod import;
-mod init;
-mod init_files;
-mod init_questions;
-mod key;
-mod key_files;
-mod learn;
-mod learn_logs;
-mod nodes;
-mod overrides;
-mod paper;
-mod records;
-mod reload;
-mod report;
-mod report_period;
-mod restore;
-mod revision;
-mod rollback;
-mod running;
-mod schema;
-mod screen;
+pub mod analyze;
+pub mod control;
+pub mod demo;
+pub mod drill;
+pub mod monitor;
 mod serve;
-mod shell;
-mod status;
-mod summary;
+pub mod setup;
+pub mod storage;
+pub mod support;
 mod systemd;
-mod table;
-mod top;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -61,8 +22,8 @@ use crate::files::server::ServerConfig;
 use crate::places::geo::embedded::BuiltinTable;
 use crate::serving::plan::input::VERSION;
 
-/// The page of `steerdns --help`: a line for each command.
-const HELP: &str = "\
+/// The template for `steerdns --help`, with one line for each command.
+const HELP_TEMPLATE: &str = "\
 {about}
 
 Usage: {usage}
@@ -120,10 +81,10 @@ STEERDNS_FORMAT=text or json sets the default of --format.
 
 /// A nameserver that sends every viewer to the nearest healthy cluster.
 #[derive(Debug, Parser)]
-#[command(version, about, disable_version_flag = true, arg_required_else_help = true, help_template = HELP)]
-pub struct Command {
+#[command(version, about, disable_version_flag = true, arg_required_else_help = true, help_template = HELP_TEMPLATE)]
+pub struct CommandLine {
     #[command(subcommand)]
-    subcommand: Option<Subcommands>,
+    subcommand: Option<CliSubcommand>,
     /// Prints the version; with --verbose, also what is built in.
     #[arg(long, short = 'V')]
     version: bool,
@@ -133,42 +94,42 @@ pub struct Command {
 }
 
 #[derive(Debug, Subcommand)]
-enum Subcommands {
-    Serve(serve::Serve),
-    Check(check::Check),
-    Explain(explain::Explain),
-    Challenge(challenge::Challenge),
-    Records(records::Records),
-    Demo(demo::Demo),
-    Diff(diff::Diff),
-    Drill(drill::Drill),
-    Fleet(fleet::Fleet),
-    Import(import::Import),
-    Init(init::Init),
-    Key(key::KeyCommand),
-    Learn(learn::Learn),
-    Reload(reload::Reload),
-    Rollback(rollback::Rollback),
-    Status(status::Status),
-    Nodes(nodes::Nodes),
-    Events(events::Events),
-    Top(top::Top),
-    Audit(audit::Audit),
-    Report(report::Report),
+enum CliSubcommand {
+    Serve(serve::ServeArgs),
+    Check(analyze::check::CheckArgs),
+    Explain(analyze::explain::ExplainArgs),
+    Challenge(control::challenge::ChallengeArgs),
+    Records(control::records::RecordsArgs),
+    Demo(demo::DemoArgs),
+    Diff(analyze::diff::DiffArgs),
+    Drill(drill::DrillArgs),
+    Fleet(control::fleet::FleetArgs),
+    Import(setup::import::ImportArgs),
+    Init(setup::init::InitArgs),
+    Key(storage::dnssec_key::KeyArgs),
+    Learn(analyze::learn::LearnArgs),
+    Reload(control::reload::ReloadArgs),
+    Rollback(control::rollback::RollbackArgs),
+    Status(monitor::status::StatusArgs),
+    Nodes(monitor::nodes::NodesArgs),
+    Events(monitor::events::EventsArgs),
+    Top(monitor::top::TopArgs),
+    Audit(monitor::audit::AuditArgs),
+    Report(monitor::report::ReportArgs),
     /// Takes nodes out of new answers. Probes go on, and viewers who use the nodes stay.
-    Drain(overrides::Set),
+    Drain(control::overrides::SetOverrideArgs),
     /// Holds nodes down, whatever their checks say.
-    Down(overrides::Set),
+    Down(control::overrides::SetOverrideArgs),
     /// Holds nodes up, whatever their checks say.
-    Up(overrides::Set),
+    Up(control::overrides::SetOverrideArgs),
     #[command(visible_alias = "undrain")]
-    Clear(overrides::Clear),
-    Overrides(overrides::Overrides),
-    Alert(alert::Alert),
-    Backup(backup::Backup),
-    Restore(restore::Restore),
-    Schema(schema::Schema),
-    Completions(shell::Completions),
+    Clear(control::overrides::ClearOverrideArgs),
+    Overrides(control::overrides::ListOverridesArgs),
+    Alert(monitor::alert::AlertArgs),
+    Backup(storage::backup::BackupArgs),
+    Restore(storage::restore::RestoreArgs),
+    Schema(setup::schema::SchemaArgs),
+    Completions(setup::completions::CompletionsArgs),
     /// Prints the version.
     Version {
         /// Also print what is built in
@@ -179,7 +140,7 @@ enum Subcommands {
 
 /// The path of steerdns.toml.
 #[derive(Debug, clap::Args)]
-struct Config {
+struct ConfigArgs {
     /// The path of steerdns.toml.
     #[arg(
         long = "config",
@@ -190,113 +151,115 @@ struct Config {
     named: Option<PathBuf>,
 }
 
-impl Config {
-    /// The path that was given, or the default.
-    fn file(&self) -> PathBuf {
-        self.named.clone().unwrap_or_else(usual_config)
+impl ConfigArgs {
+    /// Returns the path given with --config, or the default.
+    fn path(&self) -> PathBuf {
+        self.named.clone().unwrap_or_else(default_config_path)
     }
 }
 
-/// Where packages install steerdns.toml.
-const PACKAGED: &str = "/etc/steerdns";
+/// The directory where packages install steerdns.toml.
+const PACKAGED_CONFIG_DIR: &str = "/etc/steerdns";
 
-fn usual_config() -> PathBuf {
-    let (here, packaged) = (PathBuf::from("steerdns.toml"), Path::new(PACKAGED));
-    if !here.exists() && packaged.is_dir() { packaged.join(here) } else { here }
+/// Returns `./steerdns.toml`, or the packaged path if that file does not exist and the packaged directory
+/// does.
+fn default_config_path() -> PathBuf {
+    let (local, packaged) = (PathBuf::from("steerdns.toml"), Path::new(PACKAGED_CONFIG_DIR));
+    if !local.exists() && packaged.is_dir() { packaged.join(local) } else { local }
 }
 
-impl Command {
-    /// The command that this process was started with. Ends the process where the command line is wrong, or asks for help.
-    pub fn of_process() -> Command {
-        let matches = shell::with_usual_format(Command::command()).get_matches();
-        Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+impl CommandLine {
+    /// Parses this process's arguments. Exits if they are invalid or request help.
+    pub fn from_env_args() -> CommandLine {
+        let matches = setup::completions::apply_format_env(CommandLine::command()).get_matches();
+        CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
-    /// Runs the command. Exit status: 0 success, 1 failure, 2 a wrong command line.
+    /// Runs the command. The exit status is 0 for success, 1 for failure, and 2 for a usage error.
     pub fn run(self) -> ExitCode {
         if self.version {
-            return version(self.verbose);
+            return print_version(self.verbose);
         }
         match self.subcommand {
-            Some(Subcommands::Serve(serve)) => serve.run(),
-            Some(Subcommands::Check(check)) => check.run(),
-            Some(Subcommands::Explain(explain)) => explain.run(),
-            Some(Subcommands::Challenge(challenge)) => challenge.run(),
-            Some(Subcommands::Records(records)) => records.run(),
-            Some(Subcommands::Demo(demo)) => demo.run(),
-            Some(Subcommands::Diff(diff)) => diff.run(),
-            Some(Subcommands::Drill(drill)) => drill.run(),
-            Some(Subcommands::Fleet(fleet)) => fleet.run(),
-            Some(Subcommands::Import(import)) => import.run(),
-            Some(Subcommands::Init(init)) => init.run(),
-            Some(Subcommands::Key(key)) => key.run(),
-            Some(Subcommands::Learn(learn)) => learn.run(),
-            Some(Subcommands::Reload(reload)) => reload.run(),
-            Some(Subcommands::Rollback(rollback)) => rollback.run(),
-            Some(Subcommands::Status(status)) => status.run(),
-            Some(Subcommands::Nodes(nodes)) => nodes.run(),
-            Some(Subcommands::Events(events)) => events.run(),
-            Some(Subcommands::Top(top)) => top.run(),
-            Some(Subcommands::Audit(audit)) => audit.run(),
-            Some(Subcommands::Report(report)) => report.run(),
-            Some(Subcommands::Drain(set)) => set.run("drain"),
-            Some(Subcommands::Down(set)) => set.run("down"),
-            Some(Subcommands::Up(set)) => set.run("up"),
-            Some(Subcommands::Clear(clear)) => clear.run(),
-            Some(Subcommands::Overrides(overrides)) => overrides.run(),
-            Some(Subcommands::Alert(alert)) => alert.run(),
-            Some(Subcommands::Backup(backup)) => backup.run(),
-            Some(Subcommands::Restore(restore)) => restore.run(),
-            Some(Subcommands::Schema(schema)) => schema.run(),
-            Some(Subcommands::Completions(completions)) => completions.run(),
-            Some(Subcommands::Version { verbose }) => version(verbose),
-            None => version(false),
+            Some(CliSubcommand::Serve(serve)) => serve.run(),
+            Some(CliSubcommand::Check(check)) => check.run(),
+            Some(CliSubcommand::Explain(explain)) => explain.run(),
+            Some(CliSubcommand::Challenge(challenge)) => challenge.run(),
+            Some(CliSubcommand::Records(records)) => records.run(),
+            Some(CliSubcommand::Demo(demo)) => demo.run(),
+            Some(CliSubcommand::Diff(diff)) => diff.run(),
+            Some(CliSubcommand::Drill(drill)) => drill.run(),
+            Some(CliSubcommand::Fleet(fleet)) => fleet.run(),
+            Some(CliSubcommand::Import(import)) => import.run(),
+            Some(CliSubcommand::Init(init)) => init.run(),
+            Some(CliSubcommand::Key(key)) => key.run(),
+            Some(CliSubcommand::Learn(learn)) => learn.run(),
+            Some(CliSubcommand::Reload(reload)) => reload.run(),
+            Some(CliSubcommand::Rollback(rollback)) => rollback.run(),
+            Some(CliSubcommand::Status(status)) => status.run(),
+            Some(CliSubcommand::Nodes(nodes)) => nodes.run(),
+            Some(CliSubcommand::Events(events)) => events.run(),
+            Some(CliSubcommand::Top(top)) => top.run(),
+            Some(CliSubcommand::Audit(audit)) => audit.run(),
+            Some(CliSubcommand::Report(report)) => report.run(),
+            Some(CliSubcommand::Drain(set)) => set.run("drain"),
+            Some(CliSubcommand::Down(set)) => set.run("down"),
+            Some(CliSubcommand::Up(set)) => set.run("up"),
+            Some(CliSubcommand::Clear(clear)) => clear.run(),
+            Some(CliSubcommand::Overrides(overrides)) => overrides.run(),
+            Some(CliSubcommand::Alert(alert)) => alert.run(),
+            Some(CliSubcommand::Backup(backup)) => backup.run(),
+            Some(CliSubcommand::Restore(restore)) => restore.run(),
+            Some(CliSubcommand::Schema(schema)) => schema.run(),
+            Some(CliSubcommand::Completions(completions)) => completions.run(),
+            Some(CliSubcommand::Version { verbose }) => print_version(verbose),
+            None => print_version(false),
         }
     }
 }
 
-fn version(verbose: bool) -> ExitCode {
-    let more = if verbose {
+fn print_version(verbose: bool) -> ExitCode {
+    let details = if verbose {
         BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.info())).concat()
     } else {
         String::new()
     };
-    print(format_args!("{VERSION}\n{more}"))
+    print_stdout(format_args!("{VERSION}\n{details}"))
 }
 
-/// Prints to standard output, without a line end of its own. A reader that has closed the pipe (`| head`) is no failure.
-fn print(text: impl std::fmt::Display) -> ExitCode {
+/// Prints `text` to standard output without adding a newline. A closed pipe (`| head`) is not an error.
+fn print_stdout(text: impl std::fmt::Display) -> ExitCode {
     let mut out = io::stdout().lock();
     match write!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            failed(format_args!("cannot write to standard output: {error}"))
+            report_failure(format_args!("cannot write to standard output: {error}"))
         }
         _ => ExitCode::SUCCESS,
     }
 }
 
-/// Runs one future to its end.
-fn wait<T>(future: impl Future<Output = T>) -> Result<T, String> {
+/// Runs a future to completion on a new single-threaded runtime. Fails if the runtime cannot be created.
+fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.map_err(|error| error.to_string())?.block_on(future))
 }
 
-/// The state directory, for a command that writes there. Root becomes the user to whom it belongs, so that the server
-/// can read the new files.
-fn keeper(server: &ServerConfig) -> Result<PathBuf, String> {
+/// Returns the state directory for a command that writes to it. If running as root, first switches to the
+/// directory's owner, so that the server can read the new files.
+fn enter_state_dir_as_owner(server: &ServerConfig) -> Result<PathBuf, String> {
     #[cfg(unix)]
     return crate::server::process::privileges::switch_to_state_owner(server);
     #[cfg(not(unix))]
     Ok(server.state.clone())
 }
 
-/// Prints to standard error why a command failed.
-fn failed(what: impl std::fmt::Display) -> ExitCode {
-    eprintln!("steerdns: {}", what.to_string().trim_end());
+/// Prints an error message to standard error, and returns the failure exit status.
+fn report_failure(message: impl std::fmt::Display) -> ExitCode {
+    eprintln!("steerdns: {}", message.to_string().trim_end());
     ExitCode::FAILURE
 }
 
-/// Encodes a query string.
-fn query<'w>(pairs: impl IntoIterator<Item = (&'w str, &'w str)>) -> String {
+/// Encodes key-value pairs as a URL query string.
+fn encode_query<'w>(pairs: impl IntoIterator<Item = (&'w str, &'w str)>) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }

@@ -1,4 +1,4 @@
-//! `steerdns serve`
+//! `steerdns serve`: runs the nameserver and handles its signals.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Config, failed, systemd};
+use super::{ConfigArgs, report_failure, systemd};
 use crate::io::admin::backend::AuditActor;
 use crate::io::load;
 use crate::io::logs::LogHandle;
@@ -20,93 +20,98 @@ use crate::server::start_with_early_server;
 
 /// Answers queries until SIGTERM or SIGINT. SIGHUP reloads the files; if they have errors, the last good ones stay in force.
 #[derive(Debug, clap::Args)]
-pub(super) struct Serve {
+pub(super) struct ServeArgs {
     #[command(flatten)]
-    config: Config,
+    config: ConfigArgs,
 }
 
-impl Serve {
+impl ServeArgs {
     pub(super) fn run(self) -> ExitCode {
-        let config = self.config.file();
-        // The errors of a file that cannot be read are printed below.
+        let config = self.config.path();
+        // If the file cannot be read, its errors are printed later.
         let server = load::read_server_config(&config).inspect(withhold_capabilities);
         let log = server.map(|server| server.log).unwrap_or_default();
         let logs = LogHandle::init(log.level, log.format);
-        match serve(config, &logs) {
+        match run_server(config, &logs) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(what) => failed(what),
+            Err(message) => report_failure(message),
         }
     }
 }
 
-/// Answers until SIGTERM or SIGINT; SIGHUP reloads. It fails if the server does not start, or if verdicts no longer reach the answers: then
-/// a restart is better.
-fn serve(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
-    let unheard = |error: io::Error| format!("signals cannot be received: {error}");
-    let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(unheard)?;
+/// Serves until SIGTERM or SIGINT, and reloads on SIGHUP.
+///
+/// Fails if the server cannot start, or if verdicts no longer reach the answers, in which case a restart is
+/// the better option.
+fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
+    let signal_error = |error: io::Error| format!("signals cannot be received: {error}");
+    let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(signal_error)?;
     let _entered = runtime.enter();
-    // Before the files are read, which may take seconds: an early SIGHUP would end the program.
-    let mut hangup = signal(SignalKind::hangup()).map_err(unheard)?;
-    systemd::starting();
+    // Install this before loading the configuration, which can take seconds. An early SIGHUP would otherwise
+    // terminate the process.
+    let mut hangup = signal(SignalKind::hangup()).map_err(signal_error)?;
+    systemd::notify_starting();
     let loader = make_loader(config.clone());
-    let opening = EarlyServeTimer::start(config.clone());
-    let first = load_initial_config(&config, &loader);
-    let front = opening.finish();
-    let server = first.and_then(|first| start_with_early_server(front, first, &loader));
-    let server = server.map_err(|not_started| not_started.to_string())?;
-    let mut term = signal(SignalKind::terminate()).map_err(unheard)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(unheard)?;
+    let early_start = EarlyServeTimer::start(config.clone());
+    let initial_config = load_initial_config(&config, &loader);
+    let early_server = early_start.finish();
+    let server = initial_config
+        .and_then(|initial_config| start_with_early_server(early_server, initial_config, &loader));
+    let server = server.map_err(|error| error.to_string())?;
+    let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     if let Some(admin) = server.admin_address() {
         tracing::info!("metrics and state on http://{admin}");
     }
-    // The log line "answering on" comes after all signal handlers are installed, so that a script may wait for it and then send signals.
+    // Log "answering on" only after all signal handlers are installed, so that a script can wait for it and
+    // then send signals.
     let addresses: Vec<_> = server.addresses().iter().map(ToString::to_string).collect();
     tracing::info!("answering on {}", addresses.join(", "));
-    systemd::ready(&server.status_line());
+    systemd::notify_ready(&server.status_line());
     // On `systemctl reload`, systemd sends SIGCONT in addition to ExecReload= (ReloadSignal= in
     // packaging/debian/steerdns.service), and waits for these notifications.
-    let mut asked = signal(SignalKind::from_raw(Signal::CONT.as_raw())).map_err(unheard)?;
-    let answers = async {
+    let mut sigcont = signal(SignalKind::from_raw(Signal::CONT.as_raw())).map_err(signal_error)?;
+    let reload_acks = async {
         loop {
-            asked.recv().await;
-            systemd::reloading();
-            systemd::ready(&server.status_line());
+            sigcont.recv().await;
+            systemd::notify_reloading();
+            systemd::notify_ready(&server.status_line());
         }
     };
     let reloads = async {
         loop {
             hangup.recv().await;
-            systemd::reloading();
-            // The reload logs its outcome itself.
-            let words =
+            systemd::notify_reloading();
+            // The reload logs its own outcome.
+            let status =
                 match server.handle().reload(serde_json::Value::Null, AuditActor::system("signal")).await {
                     Ok(_) => server.status_line(),
                     Err(_) => {
                         "the reload is refused, the last good files serve: `steerdns check` says why".into()
                     }
                 };
-            systemd::ready(&words);
+            systemd::notify_ready(&status);
         }
     };
     let mut settings = server.config_receiver().clone();
-    let levels = async {
+    let log_levels = async {
         while settings.changed().await.is_ok() {
             logs.set_level(settings.borrow_and_update().log.level);
         }
         std::future::pending().await
     };
-    let ended = runtime.block_on(async {
+    let result = runtime.block_on(async {
         tokio::select! {
             () = reloads => Ok(()),
-            () = answers => Ok(()),
-            () = levels => Ok(()),
-            () = systemd::watch(&server) => Ok(()),
+            () = reload_acks => Ok(()),
+            () = log_levels => Ok(()),
+            () = systemd::run_watchdog(&server) => Ok(()),
             _ = term.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
             () = server.wait_for_failure() => Err("verdicts no longer reach the answers: this is a bug".into()),
         }
     });
-    systemd::stopping();
+    systemd::notify_stopping();
     server.stop();
-    ended
+    result
 }

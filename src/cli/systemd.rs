@@ -1,5 +1,5 @@
-//! Notifications to systemd (sd_notify(3)); without systemd they go nowhere.
-#![allow(clippy::disallowed_methods)] // A shell: it has a clock.
+//! Sends notifications to systemd (sd_notify(3)). They are no-ops without systemd.
+#![allow(clippy::disallowed_methods)] // I/O layer: uses timers.
 
 use std::time::Duration;
 
@@ -7,53 +7,55 @@ use sd_notify::{NotifyState, notify, watchdog_enabled};
 
 use crate::server::Server;
 
-/// How often the status line is refreshed; more often where the watchdog wants it.
-const REFRESH: Duration = Duration::from_secs(10);
+/// How often the status line is refreshed, unless the watchdog requires a shorter interval.
+const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Sends a notification. If that fails the service goes on, and systemd's timeouts decide.
-fn send(states: &[NotifyState<'_>]) {
+/// Sends a notification. On failure, the service keeps running, and systemd's timeouts apply.
+fn send_notification(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
         tracing::warn!("systemd cannot be notified: {error}");
     }
 }
 
-/// Tells systemd that the server reads its files.
-pub(super) fn starting() {
-    send(&[NotifyState::Status("reading the files")]);
+/// Notifies systemd that the server is loading its configuration.
+pub(super) fn notify_starting() {
+    send_notification(&[NotifyState::Status("reading the files")]);
 }
 
-/// Tells systemd that the server answers, or that a reload is over.
-pub(super) fn ready(words: &str) {
-    send(&[NotifyState::Ready, NotifyState::Status(words)]);
+/// Notifies systemd that the server is serving, or that a reload has finished.
+pub(super) fn notify_ready(status: &str) {
+    send_notification(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// Tells systemd that a reload begins; the next [`ready`] ends it. The time in the message shows systemd whether the
-/// reload began after it asked for one.
-pub(super) fn reloading() {
+/// Notifies systemd that a reload is starting. The next [`notify_ready`] ends it. The timestamp in the
+/// message lets systemd check that the reload started after its request.
+pub(super) fn notify_reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(now) => send(&[NotifyState::Reloading, now, NotifyState::Status("reloading the files")]),
+        Ok(now) => {
+            send_notification(&[NotifyState::Reloading, now, NotifyState::Status("reloading the files")])
+        }
         Err(error) => tracing::warn!("systemd cannot be notified of a reload: {error}"),
     }
 }
 
-/// Tells systemd that the server stops.
-pub(super) fn stopping() {
-    send(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+/// Notifies systemd that the server is stopping.
+pub(super) fn notify_stopping() {
+    send_notification(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-/// Refreshes the status line and notifies the watchdog as long as verdicts reach the answers. Once they do not, systemd restarts the
-/// server, which would otherwise answer with old verdicts for ever.
-pub(super) async fn watch(server: &Server) {
-    let every = watchdog_enabled().map_or(REFRESH, |patience| (patience / 4).min(REFRESH));
+/// Refreshes the status line and pings the watchdog for as long as verdicts reach the answers. If they stop,
+/// systemd restarts the server, which would otherwise serve stale verdicts forever.
+pub(super) async fn run_watchdog(server: &Server) {
+    let interval = watchdog_enabled().map_or(STATUS_INTERVAL, |timeout| (timeout / 4).min(STATUS_INTERVAL));
     let mut last = String::new();
     loop {
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(interval).await;
         server.wait_for_heartbeat().await;
-        let words = server.status_line();
-        match words == last {
-            true => send(&[NotifyState::Watchdog]),
-            false => send(&[NotifyState::Watchdog, NotifyState::Status(&words)]),
+        let status = server.status_line();
+        match status == last {
+            true => send_notification(&[NotifyState::Watchdog]),
+            false => send_notification(&[NotifyState::Watchdog, NotifyState::Status(&status)]),
         }
-        last = words;
+        last = status;
     }
 }

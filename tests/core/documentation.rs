@@ -318,7 +318,7 @@ fn commands_that_pages_show_are_understood() {
             quoted(&named).map(|command| (command.replace(['[', ']'], ""), false)).collect::<Vec<_>>();
         for (line, is_whole) in whole.chain(named) {
             let Some(words) = words(&line) else { continue };
-            match cli::Command::try_parse_from(&words).map_err(|error| error.kind()) {
+            match cli::CommandLine::try_parse_from(&words).map_err(|error| error.kind()) {
                 Err(ErrorKind::MissingRequiredArgument | ErrorKind::MissingSubcommand) if !is_whole => {}
                 Err(ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) => {}
                 Err(kind) => wrong.push(format!("docs/{name}: `{line}`: {kind}")),

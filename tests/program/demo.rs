@@ -274,7 +274,7 @@ fn help_lists_every_command_once_in_a_short_line() {
         assert!(*word == "help" || machine.told(&["help", word]).contains("Usage: "), "{word}");
     }
     // All commands, as in the manual.
-    let command = <steerdns::cli::Command as clap::CommandFactory>::command();
+    let command = <steerdns::cli::CommandLine as clap::CommandFactory>::command();
     for known in command.get_subcommands() {
         assert!(listed.contains(&known.get_name()), "{} is not listed", known.get_name());
     }

@@ -15,7 +15,7 @@ fn main() -> io::Result<()> {
     let (man, completions) = (directory.join("man"), directory.join("completions"));
     fs::create_dir_all(&man)?;
     fs::create_dir_all(&completions)?;
-    let mut command = steerdns::cli::Command::command();
+    let mut command = steerdns::cli::CommandLine::command();
     clap_mangen::generate_to(command.clone(), &man)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         generate_to(shell, &mut command, "steerdns", &completions)?;

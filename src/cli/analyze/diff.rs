@@ -1,0 +1,350 @@
+//! `steerdns diff`: shows how a configuration change affects clients.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::git_revision::GitRevision;
+use super::simulation::{SimulatedFailure, SimulationBaseline};
+use crate::cli::drill::{
+    FailureDomain, ImpactFormat, ROUNDING_TOLERANCE, check_moved_limit, fetch_answer_counts, parse_percent,
+};
+use crate::cli::support::control_client::ControlClient;
+use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::Record;
+use crate::files::diagnostic::render;
+use crate::files::read::{FileSystem, parent_directory};
+use crate::files::validate::ValidatedConfig;
+use crate::health::check::leaf_checks;
+use crate::health::detection_bound::DetectionBound;
+use crate::insight::expectation::spec::Expectation;
+use crate::io::load::disk::local_file_system;
+use crate::io::load::{ConfigLoader, LoadedConfig};
+use crate::io::state;
+use crate::places::geo::location_table::LocationTable;
+use crate::serving::dynamic::DynamicZones;
+use crate::serving::impact::baseline::{DemandModel, ImpactBaseline};
+use crate::serving::impact::change::{ChangeReport, DiffSide};
+use crate::serving::impact::report::ImpactScore;
+use crate::serving::plan::Plan;
+
+/// Shows what a change of the files does to viewers: how many move to another cluster, and from where; which records, services and nodes
+/// are new, changed or gone; and which promises break. Reads both versions as `serve` would, and asks the running server only with --live.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DiffArgs {
+    /// The old version: a directory with a steerdns.toml, such a file, or a git revision
+    #[arg(default_value = "HEAD")]
+    old: String,
+    /// The new version, likewise; by default the files on the disk
+    new: Option<String>,
+    /// Working copy of the repository that zones come from, where steerdns.toml has `[git]`
+    #[arg(long, value_name = "DIR")]
+    tree: Option<PathBuf>,
+    /// In which format the report is printed
+    #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
+    format: ImpactFormat,
+    /// Show shares of queries, too, by how often the running server answered with each cluster
+    #[arg(long)]
+    live: bool,
+    /// How full the fullest cluster is assumed to be, in percent of its `capacity`
+    #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
+    peak: f64,
+    /// Fail if more than this share of a service's clients move to another cluster; with --live, of its queries
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
+    fail_if_moved: Option<f64>,
+    /// Fail if a promise breaks that the old version kept, e.g. that every client gets an answer
+    #[arg(long)]
+    fail_if_broken: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+/// One of the two configuration versions being compared, compiled.
+struct ConfigVersion {
+    plan: Arc<Plan>,
+    locations: LocationTable,
+    zones: Vec<(Name, Vec<Record>)>,
+    simulation: SimulationBaseline,
+    /// The server's state directory.
+    state_dir: PathBuf,
+    /// A message for each expectation that fails.
+    failed_expectations: Vec<String>,
+    /// The query of each expectation, with its domain name.
+    expectation_queries: BTreeMap<String, Name>,
+}
+
+impl DiffArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        match self.compare_versions() {
+            Ok(code) => code,
+            Err(message) => report_failure(message),
+        }
+    }
+
+    /// Loads both versions, prints their differences, and returns the exit status that the --fail-if options
+    /// call for.
+    fn compare_versions(&self) -> Result<ExitCode, String> {
+        let old = self.load_version(&self.old)?;
+        let new = match &self.new {
+            Some(new) => self.load_version(new)?,
+            None => ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system())?,
+        };
+        let counts = if self.live {
+            Some(fetch_answer_counts(&ControlClient::new(self.config.named.clone()))?)
+        } else {
+            None
+        };
+        let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), counts.as_ref());
+        if !change.is_empty() {
+            change.broken.extend(self.find_regressions(&old, &new));
+        }
+        change.broken.extend(new.removed_expectations(&old));
+        if old.plan.accepts_updates() {
+            // This works only where the server's state directory is available, as on a nameserver.
+            let journal = state::read_journal(&new.state_dir).journal;
+            change.broken.extend(
+                DynamicZones::from_journal(&journal, &old.plan).describe_lost_records(&old.plan, &new.plan),
+            );
+        }
+        match self.format {
+            ImpactFormat::Text => print_stdout(change.format_text()),
+            ImpactFormat::Markdown => print_stdout(change.format_markdown()),
+            ImpactFormat::Json => {
+                let mut json = json!(change);
+                json["summary"] = change.summary().into();
+                print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
+            }
+        };
+        let reasons = self.threshold_violations(&change);
+        for reason in &reasons {
+            eprintln!("steerdns: {reason}");
+        }
+        Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn working_copy(&self) -> Option<&Path> {
+        self.tree.as_deref()
+    }
+
+    /// Loads the version that `name` refers to: a directory, a steerdns.toml, or a git revision.
+    fn load_version(&self, name: &str) -> Result<ConfigVersion, String> {
+        let path = Path::new(name);
+        let config = &self.config.path();
+        let file = config.file_name().ok_or("--config is no file")?;
+        if path.is_dir() {
+            return ConfigVersion::load(&path.join(file), None, local_file_system());
+        }
+        if path.is_file() {
+            return ConfigVersion::load(path, None, local_file_system());
+        }
+        let directory = self.working_copy().unwrap_or(parent_directory(config));
+        let directory: PathBuf = fs::canonicalize(directory)
+            .map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?;
+        let revision = GitRevision::open(&directory, name)?;
+        let revision_fs = FileSystem {
+            read_file: &|path| revision.read_file(path),
+            list_dir: &|path| revision.list_dir(path),
+        };
+        let (config, tree) = match &self.tree {
+            Some(_) => (config.clone(), Some(&*directory)),
+            None => (directory.join(file), None),
+        };
+        ConfigVersion::load(&config, tree, revision_fs)
+            .map_err(|message| format!("{} does not load:\n{message}", revision.short_id()))
+    }
+
+    /// Returns the guarantees that `new` violates, and that `old` met or violated for fewer clients:
+    /// expectations, N-1 redundancy, and failure detection within one TTL.
+    fn find_regressions(&self, old: &ConfigVersion, new: &ConfigVersion) -> Vec<String> {
+        let mut regressions: Vec<String> = Vec::new();
+        let already_slow = slow_detection_services(&old.plan);
+        regressions.extend(
+            slow_detection_services(&new.plan)
+                .into_iter()
+                .filter(|(name, _)| !already_slow.contains_key(name))
+                .map(|(_, message)| message),
+        );
+        let is_new = |message: &&String| !old.failed_expectations.contains(message);
+        regressions.extend(
+            new.failed_expectations.iter().filter(is_new).map(|message| format!("an expectation: {message}")),
+        );
+        let before = ImpactBaseline::new(
+            &old.simulation.snapshot,
+            &old.locations,
+            &DemandModel::AddressSpace,
+            self.peak,
+        );
+        // The change does not alter client demand.
+        let after = before.build_comparable(&new.simulation.snapshot, &new.locations);
+        let [old_simulator, new_simulator] = [(old, &before), (new, &after)]
+            .map(|(version, stage)| version.simulation.failure_simulator(stage));
+        let [old_failures, mut new_failures] =
+            [(old, &old_simulator), (new, &new_simulator)].map(|(version, simulator)| {
+                let targets =
+                    FailureDomain::ALL.into_iter().flat_map(|kind| kind.selectors(&version.plan.inventory));
+                simulator.simulate_each(targets.collect())
+            });
+        let old_failures: HashMap<String, ImpactScore> =
+            old_failures.into_iter().map(|failure| (failure.target.to_string(), failure.sums)).collect();
+        for SimulatedFailure { target, sums } in &new_failures {
+            let unanswered = old_failures.get(&target.to_string()).map_or(0.0, |sums| sums.unanswered);
+            if sums.unanswered > unanswered + ROUNDING_TOLERANCE {
+                let [new_share, old_share] =
+                    [sums.unanswered, unanswered].map(|share| format!("{:.1} %", share * 100.0));
+                regressions.push(format!(
+                    "with {target} down, {new_share} of a service's clients are not answered ({old_share} before)"
+                ));
+            }
+        }
+        new_failures.retain(|failure| failure.sums.overload > 0.0);
+        for killed in new_simulator.most_severe(new_failures) {
+            let existed = old_failures.contains_key(&killed.to_string());
+            let kill = std::slice::from_ref(&killed);
+            let (before, impact) =
+                (existed.then(|| old_simulator.compute_impact(kill)), new_simulator.compute_impact(kill));
+            let before = before.as_ref();
+            for overloaded in impact.overloaded_clusters() {
+                let old_load = before.and_then(|impact| {
+                    impact
+                        .clusters
+                        .iter()
+                        .find(|cluster| cluster.cluster == overloaded.cluster && !cluster.is_overloaded())
+                });
+                let is_new = before.is_none() || old_load.is_some();
+                if is_new {
+                    let format_load = |utilization: Option<f64>| {
+                        utilization.map_or("-".into(), |utilization| format!("{:.0} %", utilization * 100.0))
+                    };
+                    regressions.push(format!(
+                        "with {killed} down, {} carries {} of its capacity ({} before)",
+                        overloaded.cluster,
+                        format_load(overloaded.full_after),
+                        format_load(old_load.and_then(|old_load| old_load.full_after)),
+                    ));
+                }
+            }
+        }
+        regressions
+    }
+
+    /// Returns the reasons why the --fail-if options reject `change`.
+    fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
+        let mut violations = Vec::new();
+        if let Some(service) = change.most_moved_group() {
+            let (moved, subject) = match change.queries {
+                Some(queries) => (queries, "the queries for"),
+                None => (change.moved, "the clients of"),
+            };
+            violations.extend(check_moved_limit(
+                self.fail_if_moved,
+                moved,
+                &format!("{subject} {}", service.format_names()),
+            ));
+        }
+        if self.fail_if_broken {
+            violations.extend(change.broken.iter().cloned());
+        }
+        violations
+    }
+}
+
+impl ConfigVersion {
+    /// Returns a message for each name that has expectations in `old` that this version no longer has.
+    fn removed_expectations(&self, old: &ConfigVersion) -> Vec<String> {
+        let mut removed: BTreeMap<&Name, usize> = BTreeMap::new();
+        for (_, name) in
+            old.expectation_queries.iter().filter(|(query, _)| !self.expectation_queries.contains_key(*query))
+        {
+            *removed.entry(name).or_default() += 1;
+        }
+        let format_message = |(name, count): (&Name, usize)| match count {
+            1 => format!("an expectation of {name} is gone"),
+            _ => format!("{count} expectations of {name} are gone"),
+        };
+        removed.into_iter().map(format_message).collect()
+    }
+
+    /// Borrows this version as one side of a comparison.
+    fn as_side(&self) -> DiffSide<'_> {
+        let ConfigVersion { locations, zones, simulation, .. } = self;
+        DiffSide { snapshot: &simulation.snapshot, locations, zones, format_record: &render::format_record }
+    }
+
+    /// Loads and compiles the configuration at `config` from `disk`. Files that come from a git repository
+    /// are read from the working copy `tree`.
+    fn load(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<ConfigVersion, String> {
+        let (zones, queries) = (Cell::default(), Cell::default());
+        let adjust = |linked: &mut ValidatedConfig| {
+            let all = linked.expectations.iter().map(|raw| &raw.expectation);
+            // An expectation with a different answer to the same query replaces the old one.
+            let query_key = |expectation: &Expectation| {
+                format!(
+                    "{:?}",
+                    (
+                        &expectation.name,
+                        expectation.family,
+                        expectation.known_by,
+                        &expectation.clients,
+                        &expectation.down
+                    )
+                )
+            };
+            queries.set(all.map(|expectation| (query_key(expectation), expectation.name.clone())).collect());
+            let all = linked.parts.zones.iter();
+            zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
+        };
+        let loaded = ConfigLoader {
+            working_copy: tree,
+            adjust: &adjust,
+            ..ConfigLoader::from_file_system(disk, config)
+        }
+        .load();
+        let loaded = loaded.map_err(|diagnostics| {
+            render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
+        })?;
+        let LoadedConfig { server, plan, locations, expectations: expected, .. } = loaded;
+        let (plan, locations) = (Arc::new(plan), locations.unwrap_or_else(LocationTable::new_empty));
+        let simulation = SimulationBaseline::new(&plan, &[]);
+        let failed_expectations =
+            expected.failures.into_iter().map(|diagnostic| diagnostic.message).collect();
+        let (zones, queries) = (zones.into_inner(), queries.into_inner());
+        Ok(ConfigVersion {
+            plan,
+            locations,
+            zones,
+            simulation,
+            state_dir: server.state,
+            failed_expectations,
+            expectation_queries: queries,
+        })
+    }
+}
+
+/// Returns a message for each service, by name, whose worst-case detection time for a silent node failure
+/// exceeds its TTL.
+fn slow_detection_services(plan: &Plan) -> BTreeMap<String, String> {
+    let services = plan.services.iter().filter(|service| !service.is_exposed);
+    let slow = services.filter_map(|service| {
+        let clusters = &plan.policies[usize::from(service.policy.0)].clusters;
+        let cluster_checks = clusters.iter().filter_map(|id| plan.inventory.cluster(*id).check);
+        let checks = service.check.map_or_else(|| cluster_checks.collect::<Vec<_>>(), |check| vec![check]);
+        let probing = checks.into_iter().flat_map(|check| leaf_checks(&plan.checks, check));
+        let worst =
+            probing.map(|id| DetectionBound::worst_case(&plan.checks[usize::from(id.0)]).total()).max()?;
+        (worst.as_secs_f64() > f64::from(service.ttl_secs)).then(|| {
+            let [name, ttl_secs] = [service.owner.to_string(), service.ttl_secs.to_string()];
+            let message = format!(
+                "a silent death at {name} may go unseen for {:.1} s: longer than its TTL of {ttl_secs} s",
+                worst.as_secs_f64()
+            );
+            (name, message)
+        })
+    });
+    slow.collect()
+}

@@ -1,0 +1,159 @@
+//! `steerdns explain`: shows the answer that a client gets, and why.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use super::simulation::DEFAULT_PEAK_UTILIZATION;
+use crate::cli::monitor::status::OutputFormat;
+use crate::cli::support::control_client::{ControlClient, ControlConnectError};
+use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::diagnostic::render;
+use crate::health::overrides::NodeSelector;
+use crate::health::target::ProbeTarget;
+use crate::io::load::{ConfigLoader, LoadedConfig};
+use crate::io::state;
+use crate::places::geo::location_table::LocationTable;
+use crate::server::admin::explain_request::ExplainRequest;
+use crate::serving::dynamic::DynamicZones;
+use crate::serving::publisher::simulate_balance::{is_load_known, predict_snapshot};
+use crate::serving::snapshot::Snapshot;
+
+/// Explains an answer: which address located the client, where that is, which rule applies, the ranked list with its costs, each node's
+/// verdict, the answer, its TTL and its scope. Asks the running server; without one, it reads the files and takes all nodes to be up. With
+/// --down, it foresees the server's answer: nodes that are out of its answers now stay out, and load is balanced.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ExplainArgs {
+    /// The name, e.g. play.live.example.com
+    name: String,
+    /// A or AAAA
+    #[arg(default_value = "A")]
+    qtype: String,
+    /// The viewer: an address, of which the query holds the /24 or /56 as from a resolver, or a network
+    #[arg(long, value_name = "IP")]
+    client: Option<String>,
+    /// The resolver that asks
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
+    resolver: IpAddr,
+    /// Take these to be down: a node (`sin-1`), a cluster (`sin`), or `region:name`
+    #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
+    down: Vec<NodeSelector>,
+    /// Read the files, and do not ask the running server: all nodes are up but those that --down names
+    #[arg(long)]
+    offline: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    format: OutputFormat,
+    /// Print JSON, like --format json
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+impl ExplainArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let is_json = self.json || self.format == OutputFormat::Json;
+        let (resolver, format) = (self.resolver.to_string(), if is_json { "json" } else { "text" });
+        let params =
+            [("name", &*self.name), ("type", &self.qtype), ("resolver", &resolver), ("format", format)];
+        let client = self.client.iter().map(|client| ("client", &**client));
+        let request = match ExplainRequest::from_query_string(&encode_query(params.into_iter().chain(client)))
+        {
+            Ok(request) => request,
+            Err(message) => return report_failure(message),
+        };
+        match self.build_explanation(&request) {
+            Ok(text) => print_stdout(text),
+            Err(message) => report_failure(message),
+        }
+    }
+
+    /// Returns the formatted explanation. Uses the running server if possible, and otherwise, or with --down
+    /// or --offline, computes it from the configuration.
+    fn build_explanation(&self, request: &ExplainRequest) -> Result<String, String> {
+        if self.down.is_empty() && !self.offline {
+            match self.server.get(&format!("/explain?{}", request.to_query_string())) {
+                Ok(reply) => return reply,
+                // A server may be running that this user cannot access. Its answer could differ from one
+                // based on the configuration.
+                Err(ControlConnectError { message, is_permission_denied: true }) => {
+                    return Err(format!(
+                        "{message}; --offline explains by the files, as if all nodes were up"
+                    ));
+                }
+                Err(ControlConnectError { message, .. }) => {
+                    eprintln!("steerdns: {message}; this is by the files, as if all nodes were up:")
+                }
+            }
+        }
+        let loaded = ConfigLoader::new(self.server.config_path()?).load();
+        let LoadedConfig { server, plan, geo_data: geography, locations, .. } =
+            loaded.map_err(|diagnostics| {
+                render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
+            })?;
+        let mut plan = Arc::new(plan);
+        // Without dynamic records, a name in a dynamic zone is explained as if every cluster had written it.
+        let journal = plan
+            .accepts_updates()
+            .then(|| state::read_journal(&server.state).journal)
+            .filter(|journal| journal.entry_count() > 0);
+        let dynamic = journal.map(|journal| DynamicZones::from_journal(&journal, &plan)).unwrap_or_default();
+        if dynamic.iter().next().is_some() {
+            plan = dynamic.plan_with_dynamic_nodes(&plan);
+        }
+        let resolve_selector =
+            |down: &NodeSelector| resolve_selector(down, &plan.inventory).map_err(|error| error.to_string());
+        let down = self.down.iter().map(resolve_selector).collect::<Result<Vec<NodeSelector>, String>>()?;
+        let now = Instant::now();
+
+        let unavailable =
+            if down.is_empty() || self.offline { HashSet::new() } else { self.fetch_unavailable_targets() };
+        if !unavailable.is_empty() {
+            eprintln!(
+                "steerdns: what is out of the running server's answers now stays out; with --offline it is up"
+            );
+        }
+        let is_down = |target: &ProbeTarget| {
+            let key = &target.spec.key;
+            down.iter().any(|down| down.matches_target(&plan.inventory, target))
+                || unavailable.contains(
+                    &[&*key.cluster, &*key.node, &target.spec.format_address(), &*key.check].join(" "),
+                )
+        };
+        if !down.is_empty() && is_load_known(&plan) {
+            let peak_percent = DEFAULT_PEAK_UTILIZATION * 100.0;
+            eprintln!(
+                "steerdns: clusters report their load: this is with the fullest at {peak_percent:.0} % before the failure"
+            );
+        }
+        let locations = locations.unwrap_or_else(LocationTable::new_empty);
+        let snapshot = Snapshot {
+            dynamic: Arc::new(dynamic),
+            ..predict_snapshot(&plan, is_down, &locations, DEFAULT_PEAK_UTILIZATION, now)
+        };
+        let locate = |address| Ok(geography.lookup_vicinity(address, &locations));
+        let explanation = request.explain(&snapshot, locate, &[], now)?;
+        Ok(request.format_explanation(&explanation))
+    }
+
+    /// Returns the targets that probes or an operator have taken out of rotation on the running server, each
+    /// as `cluster node address check`. The result is empty without a server.
+    fn fetch_unavailable_targets(&self) -> HashSet<String> {
+        let nodes = self.server.get_json("/nodes").unwrap_or_default();
+        let is_out = |target: &&Value| match target["override"]["verdict"].as_str() {
+            Some(kind) => kind != "up",
+            None => target["counts_as"] == "down",
+        };
+        let field = |target: &Value, key: &str| target[key].as_str().unwrap_or_default().to_owned();
+        let name =
+            |target: &Value| ["cluster", "node", "address", "check"].map(|key| field(target, key)).join(" ");
+        nodes.as_array().into_iter().flatten().filter(is_out).map(name).collect()
+    }
+}

@@ -1,0 +1,157 @@
+//! `steerdns learn`: builds an RTT table from access logs.
+#![allow(clippy::disallowed_methods)] // I/O layer: writes the table.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::learn_logs::AccessLogReader;
+use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::files::diagnostic::render;
+use crate::files::tables::rtt::{self, ROWS_MAX};
+use crate::files::text::duration;
+use crate::files::text::wording::{format_count, format_list, format_value};
+use crate::io::load::{ConfigLoader, LoadedTopology};
+use crate::places::cluster::Inventory;
+use crate::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
+
+/// Turns access logs into a table of round-trip times, for the `rtt` of a policy. Each cluster's log has the time of each viewer's connection;
+/// viewers who never sent one get the times of their neighbours.
+#[derive(Debug, clap::Args)]
+pub(crate) struct LearnArgs {
+    /// Logs of `[unix time,]address,cluster,microseconds`, also .gz; `-` is standard input. `sin=FILE` is a log of the cluster sin, whose
+    /// lines need not name it, or MediaMTX's list of SRT connections
+    #[arg(required = true, value_name = "LOG")]
+    logs: Vec<PathBuf>,
+    /// Follow routes that have changed within this time before the newest line, e.g. 1h
+    #[arg(long, value_name = "TIME", value_parser = parse_recent_window)]
+    recent: Option<Duration>,
+    /// Write the table here, in place of the last one, instead of to standard output
+    #[arg(long, short, value_name = "FILE")]
+    output: Option<PathBuf>,
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// A working copy of the repository that `[git]` names, whose clusters count in place of those in force
+    #[arg(long, value_name = "DIR")]
+    tree: Option<PathBuf>,
+}
+
+/// The recommended `rtt_margin` for a learned table.
+const RECOMMENDED_RTT_MARGIN: Duration = Duration::from_millis(5);
+
+/// Parses the value of --recent, which must be between one minute and 24 hours.
+fn parse_recent_window(text: &str) -> Result<Duration, String> {
+    let parsed = duration::parse_duration(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
+    parsed.ok_or_else(|| "write a time from `1m` to `24h`, e.g. `1h`".into())
+}
+
+impl LearnArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        match self.build_table() {
+            Ok((table, summary)) => {
+                eprint!("{summary}");
+                match &self.output {
+                    None => print_stdout(table),
+                    Some(path) => match write_atomically(path, &table) {
+                        Ok(()) => ExitCode::SUCCESS,
+                        Err(error) => {
+                            report_failure(format_args!("`{}` cannot be written: {error}", path.display()))
+                        }
+                    },
+                }
+            }
+            Err(message) => report_failure(message),
+        }
+    }
+
+    /// Returns the RTT table as text, and a summary for the operator.
+    fn build_table(&self) -> Result<(String, String), String> {
+        let located =
+            ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }
+                .load_topology();
+        let LoadedTopology { inventory, locations, policies } = located.map_err(|diagnostics| {
+            render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
+        })?;
+        let mut reader = AccessLogReader::new(&inventory, self.recent.unwrap_or_default());
+        for log in &self.logs {
+            reader
+                .read_log(log)
+                .map_err(|message| format!("`{}`: {message}", format_value(&log.to_string_lossy())))?;
+        }
+        let (samples, until, mut summary) = reader.finish();
+        if self.recent.is_some() && samples.newest_timestamp().is_none() {
+            summary += "no line begins with a unix time, so `--recent` has no effect\n";
+        }
+        let LearnedRttTable { rows, stats } = learn_rtt_table(samples, &locations, &inventory, ROWS_MAX);
+        summary += &format_learn_summary(&stats, &inventory);
+        if rows.is_empty() {
+            return Err(format!("the logs teach nothing, so no table is written:\n{}", summary.trim_end()));
+        }
+        summary += &format!("the table has {}\n", format_count(rows.len(), "row"));
+        if !policies
+            .iter()
+            .any(|policy| policy.clusters.len() > 1 && policy.rtt_margin == RECOMMENDED_RTT_MARGIN)
+        {
+            summary += "a policy with this table wants `rtt_margin = \"5ms\"`: the default, 20 ms, is for tables that are thin\n";
+        }
+        let keys: Vec<&str> = inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
+        Ok((rtt::format_rtt_table(&rows, &keys, Some(until)), summary))
+    }
+}
+
+/// Formats how many networks were used and how many were skipped, with one line for each reason.
+fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
+    let LearnStats {
+        networks,
+        sampling_interval: sampling_ratio,
+        unlocated,
+        implausible: mislocated,
+        proxied,
+        countries,
+        slowed_routes: slower_routes,
+        dropped_rows,
+    } = stats;
+    let countries = if *countries == 1 { "1 country".into() } else { format!("{countries} countries") };
+    let mut summary = format!("{} in {countries}\n", format_count(*networks, "network"));
+    if *sampling_ratio > 1 {
+        summary += &format!("there are more networks than fit into memory: 1 of {sampling_ratio} counts\n");
+    }
+    let mut add_line = |count: usize, message: &str| {
+        if count > 0 {
+            summary += &format!("{} {message}\n", format_count(count, "network"));
+        }
+    };
+    add_line(*unlocated, "left out, since no GeoIP source places them: a city database knows more");
+    add_line(
+        *mislocated,
+        "left out, since their times are shorter than light takes from where GeoIP sources say they are",
+    );
+    if !proxied.is_empty() {
+        let keys: Vec<&str> = proxied.iter().map(|id| &*inventory.cluster(*id).key).collect();
+        summary += &format!(
+            "left out the times of {}: most are shorter than light takes, so they are those of a proxy\n",
+            format_list(&keys, "and")
+        );
+    }
+    if *slower_routes > 0 {
+        summary += &format!("{} longer now than usual\n", format_count(*slower_routes, "route"));
+    }
+    if *dropped_rows > 0 {
+        summary += &format!(
+            "{} left out, of the carriers with the fewest networks: a table has at most {ROWS_MAX}\n",
+            format_count(*dropped_rows, "row")
+        );
+    }
+    summary
+}
+
+/// Replaces the file at `path` atomically.
+fn write_atomically(path: &Path, text: &str) -> io::Result<()> {
+    let mut temp_path = path.to_owned().into_os_string();
+    temp_path.push(".new");
+    fs::write(&temp_path, text)
+        .and_then(|()| File::open(&temp_path)?.sync_all())
+        .and_then(|()| fs::rename(&temp_path, path))
+}

@@ -1,0 +1,280 @@
+//! `steerdns fleet`: creates a fleet and manages its members. Also formats the fleet's status.
+
+use std::process::ExitCode;
+
+use serde_json::{Value, json};
+
+use super::change_args::ChangeArgs;
+use crate::cli::monitor::status_text::{json_array, json_str};
+use crate::cli::support::table::{format_age, format_table};
+use crate::cli::{ConfigArgs, enter_state_dir_as_owner, print_stdout, report_failure};
+use crate::files::server::ServerConfig;
+use crate::files::text::wording::invalid_key_reason;
+use crate::insight::alert::git_sync::short_commit_id;
+use crate::io::fleet::credentials::FleetCredentials;
+use crate::io::load;
+use crate::io::state;
+use crate::server::fleet::read_credentials;
+
+/// The default port for connections between the servers of a fleet.
+const DEFAULT_FLEET_PORT: u16 = 7946;
+
+/// Joins the nameservers of your zones to a fleet: a change at one of them holds at all, and together they decide which nodes are down.
+#[derive(Debug, clap::Args)]
+pub(crate) struct FleetArgs {
+    #[command(subcommand)]
+    deed: FleetSubcommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum FleetSubcommand {
+    /// Makes a fleet, with this server as its first
+    Init {
+        /// The name of this server; by default the one in steerdns.toml
+        #[arg(long, value_name = "NAME")]
+        name: Option<String>,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Prints the line that another server needs for `steerdns fleet join`. It holds that server's private key
+    Add {
+        /// The name of the other server
+        #[arg(value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Joins this server to a fleet, by the line of `steerdns fleet add`
+    Join {
+        /// The line; `-`: from standard input, where no other user of this machine sees the private key in it
+        #[arg(value_name = "LINE")]
+        line: String,
+        /// Leave the fleet that this server is in
+        #[arg(long)]
+        replace: bool,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Removes another server, which is gone or stolen: the fleet refuses its certificate
+    Remove {
+        /// Its name
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Your reason: the audit log shows it
+        #[arg(long, value_name = "WORDS")]
+        why: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+}
+
+impl FleetArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let output = match self.deed {
+            FleetSubcommand::Init { name, config } => init_fleet(name, &config),
+            FleetSubcommand::Add { name, config } => add_member(&name, &config),
+            FleetSubcommand::Join { line, replace, config } => join_fleet(line, replace, &config),
+            FleetSubcommand::Remove { name, why, change } => {
+                let request = json!({ "server": name, "why": why, "who": change.operator_name() });
+                return change.send_and_print("POST", "/fleet/remove", request.to_string());
+            }
+        };
+        match output {
+            Ok(output) => print_stdout(output),
+            Err(message) => report_failure(message),
+        }
+    }
+}
+
+/// Reads steerdns.toml on a best-effort basis, ignoring errors in it.
+fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
+    let read = load::read_server_config_lenient(&config.path());
+    read.map(|(server, _)| server).map_err(|diagnostics| {
+        diagnostics.first().map_or_else(
+            || "steerdns.toml cannot be read".to_owned(),
+            |diagnostic| diagnostic.message.clone(),
+        )
+    })
+}
+
+/// Checks that `name` is a valid server name.
+fn validate_server_name(name: &str) -> Result<(), String> {
+    match invalid_key_reason(name) {
+        None => Ok(()),
+        Some(fault) => Err(format!("the name `{name}` {fault}: use letters, digits and hyphens, e.g. `ns1`")),
+    }
+}
+
+/// Writes the credentials to the state directory, first preserving an existing file that is unreadable.
+fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Result<(), String> {
+    let text = serde_json::to_string_pretty(credentials).map_err(|error| error.to_string())?;
+    let path = server.state.join(state::CREDENTIALS_FILE);
+    if path.exists() && read_credentials(&server.state).is_err() {
+        // The unreadable file may hold the only copy of the fleet's CA key.
+        eprintln!("{}", state::preserve_corrupt_file(&path)?);
+    }
+    state::write_credentials(&enter_state_dir_as_owner(server)?, &text)
+        .map_err(|error| format!("{}: {error}", server.state.join(state::CREDENTIALS_FILE).display()))
+}
+
+/// Creates a fleet with this server as its first member, and returns the text to print.
+fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, String> {
+    let server = read_server_config(config)?;
+    if let Ok(existing) = read_credentials(&server.state) {
+        return Err(format!("this server is in a fleet already, as `{}`", existing.name));
+    }
+    let configured_name = server.fleet.as_ref().map(|fleet| fleet.value.name.to_string());
+    let name = name.or(configured_name).ok_or("name this server: `steerdns fleet init --name ns1`")?;
+    validate_server_name(&name)?;
+    save_credentials(&server, &FleetCredentials::create_fleet(&name)?)?;
+    let next = "on it, `steerdns fleet add ns2` prints the line with which ns2 joins";
+    Ok(format!(
+        "the fleet is made, and this server is `{name}` in it; {next}\n{}",
+        fleet_config_hint(&server, &name, true, None, config)
+    ))
+}
+
+/// Issues credentials for the new member `name`, and returns the line for `steerdns fleet join`.
+fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
+    validate_server_name(name)?;
+    let server = read_server_config(config)?;
+    let credentials = read_credentials(&server.state)?;
+    if *credentials.name == *name {
+        return Err(format!("`{name}` is this server: each needs a name of its own"));
+    }
+    let port = server
+        .fleet
+        .as_ref()
+        .and_then(|fleet| fleet.value.listen)
+        .map_or(DEFAULT_FLEET_PORT, |listen| listen.port());
+    // An address that clients can query is also one that the new server can connect to.
+    let addresses = server.listen.iter().map(|socket| socket.ip());
+    let addresses = addresses
+        .filter(|ip| !ip.is_unspecified() && !ip.is_loopback())
+        .map(|ip| std::net::SocketAddr::new(ip, port));
+    let peer = addresses.map(|address| address.to_string()).next();
+    let added = FleetCredentials { peer, ..credentials.issue_credentials(name)? };
+    eprintln!(
+        "on {name}, run `steerdns fleet join -` and paste this line; it holds a private key, so send it by a safe way:"
+    );
+    Ok(format!("{}\n", added.to_join_token()))
+}
+
+/// Installs the credentials in `line`, or from standard input if it is `-`, and returns the text to print.
+/// `replace` allows leaving another fleet.
+fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<String, String> {
+    let server = read_server_config(config)?;
+    if line == "-" {
+        line.clear();
+        // Read one line, so that a terminal user does not have to send EOF.
+        std::io::stdin().read_line(&mut line).map_err(|error| error.to_string())?;
+    }
+    let new = FleetCredentials::parse_join_token(&line)?;
+    if let Ok(existing) = read_credentials(&server.state)
+        && existing.authority != new.authority
+        && !replace
+    {
+        return Err(format!(
+            "this server is `{}` in another fleet: --replace leaves that one",
+            existing.name
+        ));
+    }
+    save_credentials(&server, &new)?;
+    let output = format!("this server is `{}` in the fleet\n", new.name);
+    Ok(output + &fleet_config_hint(&server, &new.name, false, new.peer.as_deref(), config))
+}
+
+/// Returns instructions for adding or correcting `[fleet]` in steerdns.toml, or an empty string if it is
+/// already correct.
+fn fleet_config_hint(
+    server: &ServerConfig,
+    name: &str,
+    is_first: bool,
+    peer: Option<&str>,
+    config: &ConfigArgs,
+) -> String {
+    match &server.fleet {
+        Some(fleet) if *fleet.value.name == *name => String::new(),
+        Some(fleet) => format!("{} calls it `{}`: correct that\n", config.path().display(), fleet.value.name),
+        None => {
+            let peers = match peer {
+                Some(peer) => format!("peers = [\"{peer}\"]\n"),
+                None if is_first => String::new(),
+                None => format!(
+                    "peers = [\"ns1.example.com:{DEFAULT_FLEET_PORT}\"]  # where another server of the fleet is reached\n"
+                ),
+            };
+            format!(
+                "add this to {}, and restart the server:\n\n[fleet]\nname = \"{name}\"\nlisten = \"[::]:{DEFAULT_FLEET_PORT}\"\n{peers}",
+                config.path().display()
+            )
+        }
+    }
+}
+
+/// Formats the fleet's part of `/status`: whether the servers agree, and one line for each.
+pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
+    let fleet = &status["fleet"];
+    if fleet.is_null() {
+        return "this server is in no fleet: see `steerdns fleet --help`\n".into();
+    }
+    if let Some(reason) = fleet["outside"].as_str() {
+        let (server, since) = (json_str(fleet, "server"), json_str(fleet, "outside_since"));
+        return format!("{server} is outside its fleet since {since}, and serves alone: {reason}\n");
+    }
+    let servers = json_array(fleet, "servers");
+    let mut rows = vec![
+        ["server", "region", "heard", "changes", "commit", "files", "databases", "clock", "version"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    let local = servers.first().cloned().unwrap_or_default();
+    let has_other_records = |server: &Value| server["heard"] == true && server["records"] != local["records"];
+    for server in servers {
+        let reachability = match (server["heard"].as_bool(), server["heard_s_ago"].as_u64()) {
+            (Some(true), _) => "up".to_owned(),
+            (_, Some(seconds)) => format!("silent for {}", format_age(seconds)),
+            _ => "never heard".into(),
+        };
+        let changes = match server["lacks"].as_u64() {
+            Some(0) if has_other_records(server) => "other records".to_owned(),
+            Some(0) => "all".to_owned(),
+            Some(count) => format!("lacks {count}"),
+            None => String::new(),
+        };
+        let same = |key: &str| if server[key] == local[key] { "same" } else { "other" }.to_owned();
+        let clock_offset_secs = server["clock_ahead_s"].as_f64().unwrap_or_default();
+        rows.push(vec![
+            json_str(server, "server").into(),
+            json_str(server, "region").into(),
+            reachability,
+            changes,
+            short_commit_id(json_str(server, "commit")).into(),
+            same("files"),
+            same("geoip"),
+            format!("{clock_offset_secs:+.1} s"),
+            json_str(server, "version").into(),
+        ]);
+    }
+    let lagging = servers.iter().filter(|server| server["heard"] == true && server["lacks"] != 0).count();
+    let unreachable = servers.iter().filter(|server| server["heard"] != true).count();
+    let differ: Vec<&str> = json_array(fleet, "differ").iter().filter_map(Value::as_str).collect();
+    let headline = match (fleet["alone"].as_bool(), lagging, unreachable, &differ[..]) {
+        (Some(true), ..) if servers.len() > 1 => {
+            "this nameserver hears no other, and goes on with its own view".into()
+        }
+        (_, 0, 0, []) => format!("all {} nameservers have all changes, and agree", servers.len()),
+        (_, 0, 0, differ) if differ.contains(&"records") => {
+            format!("the {} nameservers differ in {}", servers.len(), differ.join(", "))
+        }
+        (_, 0, 0, differ) => format!(
+            "all {} nameservers have all changes; they differ in {}",
+            servers.len(),
+            differ.join(", ")
+        ),
+        (_, 0, unreachable, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
+        (_, lagging, ..) => format!("{lagging} of {} nameservers do not have all changes yet", servers.len()),
+    };
+    let table: String = format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")).collect();
+    format!("{headline}\n\n{table}")
+}

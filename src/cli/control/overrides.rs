@@ -1,0 +1,217 @@
+//! `steerdns drain`, `down`, `up`, `clear` and `overrides`: set, clear and list overrides.
+
+use std::collections::HashSet;
+use std::io::{self, BufRead, IsTerminal};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::change_args::ChangeArgs;
+use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::table::format_age;
+use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::files::text::duration;
+use crate::insight::alert::message::humanize_rfc3339;
+use crate::server::traffic::overrides::{CONFIRMATION_HINT, OverrideRequest, format_time_remaining};
+
+/// Sets an override.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SetOverrideArgs {
+    /// Which nodes: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
+    #[arg(value_name = "TARGET")]
+    target: String,
+    /// When it begins, e.g. "2027-01-10 02:00" in UTC, or "2027-01-10 02:00+07:00"; by default now
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+    /// How long it lasts, e.g. 30m, 2h, 7d; by default until it is cleared
+    #[arg(long = "for", value_name = "TIME")]
+    length: Option<String>,
+    /// Your reason: status, alerts and the audit log show it
+    #[arg(long, value_name = "WORDS")]
+    why: String,
+    /// Changes only the server that runs here, not the others of its fleet
+    #[arg(long)]
+    here: bool,
+    /// Do not ask, even if a service loses its last node
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+impl SetOverrideArgs {
+    /// Sets an override with this `verdict`: `drain`, `down` or `up`.
+    pub(crate) fn run(self, verdict: &str) -> ExitCode {
+        let (length, who) = (self.length.unwrap_or_default(), self.change.operator_name());
+        let mut request = OverrideRequest {
+            target: self.target,
+            verdict: verdict.into(),
+            why: self.why,
+            who,
+            length,
+            at: self.at.unwrap_or_default(),
+            here: self.here,
+            yes: self.yes,
+        };
+        let send = |request: &OverrideRequest| {
+            self.change.send_request("POST", "/overrides", serde_json::to_string(request).unwrap_or_default())
+        };
+        let mut outcome = send(&request);
+        if let Ok(Err(message)) = &outcome
+            && message.trim_end().ends_with(CONFIRMATION_HINT)
+            && prompt_for_confirmation(message)
+        {
+            request.yes = true;
+            outcome = send(&request);
+        }
+        match outcome {
+            Ok(Ok(reply)) => self.change.print_outcome(&reply),
+            Ok(Err(message)) | Err(message) => report_failure(message),
+        }
+    }
+}
+
+/// Prints `message`, and asks the operator to confirm the rejected change. Returns `false` without a
+/// terminal.
+fn prompt_for_confirmation(message: &str) -> bool {
+    if !io::stdin().is_terminal() {
+        return false;
+    }
+    eprint!("{}\nDo you? [y/N] ", message.trim_end());
+    let mut answer = String::new();
+    let is_read = io::stdin().lock().read_line(&mut answer).is_ok();
+    is_read && matches!(answer.trim(), "y" | "Y" | "yes")
+}
+
+/// Ends a drain, down or up: checks decide again, or an override in the files. Lets clients return to a cluster with manual failback.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ClearOverrideArgs {
+    /// The target of the override, as `steerdns overrides` lists it
+    #[arg(value_name = "TARGET")]
+    target: String,
+    /// Your reason, for the audit log
+    #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
+    why: String,
+    /// Clears only what was set with --here
+    #[arg(long)]
+    here: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+impl ClearOverrideArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let here = if self.here { "true" } else { "" };
+        let who = self.change.operator_name();
+        let query =
+            encode_query([("target", &*self.target), ("who", &who), ("why", &self.why), ("here", here)]);
+        self.change.send_and_print("DELETE", &format!("/overrides?{query}"), String::new())
+    }
+}
+
+/// Lists the overrides that operators set by command.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ListOverridesArgs {
+    /// Output format; `toml`: as clusters.toml would have them
+    #[arg(long, value_enum, default_value_t = OverridesFormat::Text)]
+    format: OverridesFormat,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+enum OverridesFormat {
+    Text,
+    Json,
+    Toml,
+}
+
+impl ListOverridesArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let overrides = match self.server.get_json("/overrides") {
+            Ok(overrides) => overrides.as_array().cloned().unwrap_or_default(),
+            Err(message) => return report_failure(message),
+        };
+        print_stdout(match self.format {
+            OverridesFormat::Json => serde_json::to_string_pretty(&overrides).unwrap_or_default() + "\n",
+            OverridesFormat::Text if overrides.is_empty() => "there are no overrides\n".into(),
+            OverridesFormat::Text => overrides.iter().map(format_override).collect(),
+            OverridesFormat::Toml => export_as_toml(&overrides),
+        })
+    }
+}
+
+/// Formats one override from `/overrides` as a line.
+pub(crate) fn format_override(entry: &Value) -> String {
+    let text = |key: &str| entry[key].as_str().unwrap_or_default();
+    let end = match (scheduled_start(entry), entry["ends_in_s"].as_u64()) {
+        (Some((starts_in_secs, _)), Some(seconds)) => {
+            format!("for {}", format_age(seconds.saturating_sub(starts_in_secs)))
+        }
+        (None, Some(seconds)) => format!("for {} more", format_age(seconds)),
+        (_, None) => "until it is cleared".into(),
+    };
+    let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
+        format!("at {start_time}, in {}, ", format_time_remaining(Duration::from_secs(starts_in_secs)))
+    });
+    let nodes = match entry["nodes"].as_array().map_or(0, Vec::len) {
+        1 => "1 node".into(),
+        count => format!("{count} nodes"),
+    };
+    let (target, verdict, who, why) = (text("target"), text("verdict"), text("who"), text("why"));
+    let unsaved_note =
+        if entry["kept"] == false { " (a restart forgets it: it is not on the disk yet)" } else { "" };
+    let scope = if entry["fleet"] == true { " in the whole fleet" } else { "" };
+    format!("{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{unsaved_note}\n")
+}
+
+/// Returns the seconds until a scheduled override starts, and its formatted start time. Returns `None` if it
+/// is not scheduled.
+fn scheduled_start(entry: &Value) -> Option<(u64, String)> {
+    Some((entry["begins_in_s"].as_u64()?, humanize_rfc3339(entry["begins"].as_str()?)))
+}
+
+/// Formats overrides as clusters.toml keys, newest first, either for a whole cluster or node by node.
+///
+/// In that file, a node's override takes precedence over its cluster's, whichever is newer. So only the
+/// newest override of each node is written, and a node that already has a configured override gets its own
+/// line.
+fn export_as_toml(overrides: &[Value]) -> String {
+    let mut seen = HashSet::new();
+    let mut out = String::new();
+    for entry in overrides.iter().rev() {
+        if let Some((_, start_time)) = scheduled_start(entry) {
+            let [verdict, target] = ["verdict", "target"].map(|key| entry[key].as_str().unwrap_or_default());
+            out += &format!("# `{verdict} {target}` begins at {start_time}: a file cannot say that\n");
+            continue;
+        }
+        let nodes_of = |key: &str| entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let new_nodes: Vec<(&str, &str)> = nodes_of("nodes")
+            .filter(|node| seen.insert(*node))
+            .filter_map(|node| node.split_once('/'))
+            .collect();
+        let Some((cluster, _)) = new_nodes.first() else { continue };
+        let text = |key: &str| entry[key].as_str().unwrap_or_default();
+        // A JSON string is also a valid TOML string, because TOML supports all JSON escapes.
+        let why = Value::from(format!("{} ({})", text("why"), text("who")));
+        let line = format!("override = {{ verdict = \"{}\", why = {why} }}\n", text("verdict"));
+        if let Some(seconds) = entry["ends_in_s"].as_u64() {
+            let remaining = duration::format_duration(Duration::from_secs(seconds));
+            out += &format!("# ends by itself in {remaining}; in a file it stands until you take it out\n");
+        }
+        let is_cluster_wide = !text("target").contains(['/', ':', '*']);
+        if is_cluster_wide {
+            out += &format!("# in [cluster.{cluster}]:\n{line}");
+        }
+        let configured: HashSet<&str> = nodes_of("in_files").collect();
+        for (cluster, node) in new_nodes {
+            if !is_cluster_wide || configured.contains(&*format!("{cluster}/{node}")) {
+                out += &format!(
+                    "# in [cluster.{cluster}.node], {node} = {{ addresses = …, and this }}:\n{line}"
+                );
+            }
+        }
+    }
+    out
+}

@@ -1,0 +1,129 @@
+//! `steerdns records`: lists or deletes dynamic records.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use super::change_args::login_name;
+use crate::cli::monitor::status::OutputFormat;
+use crate::cli::support::control_client::{ControlClient, ControlConnectError, extract_outcome, parse_reply};
+use crate::cli::support::table::{format_table, is_color_enabled};
+use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::io::load;
+use crate::io::state;
+use crate::server::dynamic_update::records::{ListedRecord, RecordFilter};
+use crate::serving::dynamic::DynamicZones;
+
+/// Lists the records that machines wrote into dynamic zones, and the proofs of ACME clients, with who wrote them and when. With --remove,
+/// takes records out, in a fleet at all servers.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecordsArgs {
+    /// A name or a zone; the list has it and all names below it
+    name: Option<String>,
+    /// The type, e.g. A
+    #[arg(value_name = "TYPE")]
+    rtype: Option<String>,
+    /// The data of one record, as the list shows it
+    data: Option<String>,
+    /// Whose records: a cluster of `[dynamic.from]`, `keys` for ordinary records, or `acme`
+    #[arg(long, value_name = "WRITER")]
+    by: Option<String>,
+    /// Take the records at NAME out
+    #[arg(long, requires = "name")]
+    remove: bool,
+    /// Take out those of all names below NAME, too, as of a cluster that is gone
+    #[arg(long, requires_all = ["remove", "by"])]
+    below: bool,
+    /// Your reason, for the audit log
+    #[arg(long, value_name = "WORDS", requires = "remove")]
+    why: Option<String>,
+    /// Your name, for the audit log; by default the logged-in user
+    #[arg(long, value_name = "NAME", requires = "remove")]
+    who: Option<String>,
+    /// Output format; `json`: one object a line
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    format: OutputFormat,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+impl RecordsArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let result = if self.remove {
+            self.delete_records()
+        } else {
+            self.fetch_records().map(|records| self.format_records(&records))
+        };
+        result.map_or_else(report_failure, print_stdout)
+    }
+
+    /// Returns the request parameters that select the records.
+    fn filter_params(&self) -> Vec<(&'static str, &str)> {
+        let given = [("name", &self.name), ("type", &self.rtype), ("data", &self.data), ("by", &self.by)];
+        let given = given.into_iter().filter_map(|(key, value)| Some((key, value.as_deref()?)));
+        given.chain((self.below || !self.remove).then_some(("below", "true"))).collect()
+    }
+
+    /// Deletes the selected records on the running server, and returns the text to print.
+    fn delete_records(&self) -> Result<String, String> {
+        let who = self.who.clone().unwrap_or_else(login_name);
+        let audit_params = [("who", &*who), ("why", self.why.as_deref().unwrap_or_default())];
+        let path = format!("/records?{}", encode_query(self.filter_params().into_iter().chain(audit_params)));
+        let reply = self.server.send_request("DELETE", &path, String::new())??;
+        Ok(if self.format == OutputFormat::Json {
+            reply.trim_end().to_owned()
+        } else {
+            extract_outcome(&reply)
+        } + "\n")
+    }
+
+    /// Fetches the selected records from the running server, or reads its state directory if no server is
+    /// running.
+    fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
+        match self.server.get(&format!("/records?{}", encode_query(self.filter_params()))) {
+            Ok(reply) => parse_reply(&reply?),
+            Err(ControlConnectError { message, is_permission_denied: true }) => Err(message),
+            Err(ControlConnectError { message, .. }) => {
+                let (server, plan) =
+                    load::load_without_geo_data(self.server.config_path()?).ok_or(message)?;
+                let stored = state::read_journal(&server.state);
+                stored.corruption.iter().for_each(|message| eprintln!("steerdns: {message}"));
+                let value = |key: &str| {
+                    self.filter_params()
+                        .into_iter()
+                        .find(|(name, _)| *name == key)
+                        .map(|(_, value)| value.into())
+                };
+                let writes: Vec<_> = stored.journal.rrsets().map(Arc::clone).collect();
+                Ok(RecordFilter::parse(value)?.matching_records(
+                    &writes,
+                    &DynamicZones::from_journal(&stored.journal, &plan),
+                    &plan,
+                ))
+            }
+        }
+    }
+
+    fn format_records(&self, records: &[ListedRecord]) -> String {
+        let row = |record: &ListedRecord| {
+            let ListedRecord { name, rtype, ttl_s: ttl_secs, data, by, who, from, at: timestamp, .. } =
+                record.clone();
+            let status = match &record.unserved {
+                Some(reason) => format!("NOT SERVED: {reason}"),
+                None if record.steered => "steered".into(),
+                None => "served".into(),
+            };
+            vec![name, ttl_secs.to_string(), rtype, by, timestamp, format!("{who} from {from}"), status, data]
+        };
+        match self.format {
+            OutputFormat::Json => records
+                .iter()
+                .map(|record| serde_json::to_string(record).unwrap_or_default() + "\n")
+                .collect(),
+            OutputFormat::Text if records.is_empty() => "no such record was written\n".into(),
+            OutputFormat::Text => {
+                format_table(&records.iter().map(row).collect::<Vec<_>>(), is_color_enabled()).join("\n")
+                    + "\n"
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! `steerdns reload`: makes the running server reload its configuration.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::change_args::ChangeArgs;
+use crate::cli::report_failure;
+
+/// Reloads the files of the running server. If they have errors, it prints them, the last good files stay in force, and the exit status is
+/// 1.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReloadArgs {
+    /// Your reason, for the audit log
+    #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
+    why: String,
+    /// Also take files that are empty now or take much away: you mean it
+    #[arg(long)]
+    accept_losses: bool,
+    /// Bring back the last good files, of which the server has a copy; those on the disk wait until they are mended
+    #[arg(long, conflicts_with = "accept_losses")]
+    last_good: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+impl ReloadArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let mut request = json!({ "who": self.change.operator_name(), "why": self.why });
+        if self.accept_losses {
+            request["accept_losses"] = json!(true);
+        }
+        if self.last_good {
+            request["last_good"] = json!(true);
+        }
+        match self.change.send_request("POST", "/reload", request.to_string()) {
+            Ok(Ok(reply)) => self.change.print_outcome(&reply),
+            Ok(Err(diagnostics)) => {
+                eprint!("{diagnostics}");
+                report_failure("the reload is refused; the last good files stay in force")
+            }
+            Err(message) => report_failure(message),
+        }
+    }
+}

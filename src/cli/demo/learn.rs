@@ -1,0 +1,122 @@
+//! The demo's `learn` command: access logs reveal that one carrier has a slow route, and its clients move to
+//! another cluster.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock and writes files.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::time::Instant;
+
+use tokio::process::Command;
+
+use super::{CHANGE_TIMEOUT, POLL_INTERVAL};
+use crate::cli::print_stdout;
+use crate::server::Server;
+use crate::server::admin::explain_request::ExplainRequest;
+
+/// The carrier's geofeed. It uses public addresses, because `diff` counts no clients in other ranges.
+pub(crate) const CARRIER_GEOFEED: &str = "\
+# An invented carrier in Perth. It takes a detour to Jakarta: type `learn`, and its viewers get Singapore.
+1.129.0.0/16,AU,AU-WA,Perth,
+";
+
+/// Networks by their first three bytes, and the RTT in milliseconds from their clients to each cluster.
+type NetworkRtts = (&'static [&'static str], &'static [(&'static str, u32)]);
+
+/// The fictional round-trip times in the access log.
+const SAMPLE_RTTS: [NetworkRtts; 4] = [
+    (&["1.129.0", "1.129.1", "1.129.2"], &[("jkt", 160), ("sin", 62), ("bkk", 115)]),
+    (&["1.128.0", "1.128.1", "1.128.2", "1.128.3", "1.128.4"], &[("jkt", 88), ("sin", 108), ("bkk", 138)]),
+    (&["196.25.0", "196.25.1", "196.25.2"], &[("gru", 330), ("lhr", 165), ("cdg", 170), ("fra", 175)]),
+    (&["49.32.0", "49.32.1", "49.32.2"], &[("bkk", 95), ("sin", 60)]),
+];
+
+/// Generates the clusters' access log.
+pub(crate) fn generate_access_log() -> String {
+    let mut log = String::from("# address,cluster,microseconds; invented\n");
+    for (networks, times) in SAMPLE_RTTS {
+        for (network, (cluster, ms)) in
+            networks.iter().flat_map(|network| times.iter().map(move |time| (network, time)))
+        {
+            let _ = writeln!(log, "{network}.7,{cluster},{}", ms * 1000);
+        }
+    }
+    log
+}
+
+/// Learns an RTT table from the log, shows its impact, activates it, and prints how long the carrier's
+/// clients took to move.
+pub(crate) async fn run_learn_demo(server: &Server, demo_dir: &Path) {
+    match learn_and_apply(server, demo_dir).await {
+        Ok(summary) => print_stdout(summary),
+        Err(message) => print_stdout(format_args!("{message}\n")),
+    };
+}
+
+/// Runs `learn` and `diff` on a copy of the demo, installs the new table, and returns a line that describes
+/// the effect.
+async fn learn_and_apply(server: &Server, demo_dir: &Path) -> Result<String, String> {
+    let next = demo_dir.join("next");
+    let table = Path::new("geoip").join("rtt.csv");
+    copy_config(demo_dir, &next)
+        .map_err(|error| format!("`{}` cannot be written: {error}", next.display()))?;
+    let text = |path: &Path| path.display().to_string();
+    let (config, output, log) = (
+        text(&demo_dir.join("steerdns.toml")),
+        text(&next.join(&table)),
+        text(&demo_dir.join("viewers.log")),
+    );
+    run_subcommand(&["learn", "--config", &config, "--output", &output, &log]).await?;
+    run_subcommand(&["diff", &text(demo_dir), &text(&next)]).await?;
+    let (before, started_at) = (carrier_cluster(server)?, Instant::now());
+    let copied = fs::copy(next.join(&table), demo_dir.join(&table));
+    copied.map_err(|error| format!("the table cannot be written: {error}"))?;
+    while started_at.elapsed() < CHANGE_TIMEOUT {
+        let current = carrier_cluster(server)?;
+        if current != before {
+            let seconds = started_at.elapsed().as_secs_f64();
+            return Ok(format!(
+                "the carrier's viewers in Perth got {before}, and get {current} after {seconds:.1} s\n"
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(format!("the carrier's viewers in Perth get {before}, as before\n"))
+}
+
+/// Runs this program with `args`, and prints the command line and its output.
+async fn run_subcommand(args: &[&str]) -> Result<(), String> {
+    print_stdout(format_args!("\n$ steerdns {}\n", args.join(" ")));
+    let spawn_error = |error: io::Error| format!("`steerdns {}` does not start: {error}", args[0]);
+    let output = Command::new(std::env::current_exe().map_err(spawn_error)?)
+        .args(args)
+        .output()
+        .await
+        .map_err(spawn_error)?;
+    let combined = [output.stderr, output.stdout].concat();
+    print_stdout(String::from_utf8_lossy(&combined));
+    if output.status.success() { Ok(()) } else { Err(format!("`steerdns {}` failed", args[0])) }
+}
+
+/// Returns the cluster that serves the carrier's clients in a network without samples.
+fn carrier_cluster(server: &Server) -> Result<String, String> {
+    let request = ExplainRequest::from_query_string("name=play.live.example.com&client=1.129.9.0/24")?;
+    let unknown = |_| Err(String::new());
+    let explanation = request.explain(&server.snapshot_cell().load(), unknown, &[], Instant::now())?;
+    explanation.cluster.ok_or_else(|| "no cluster is up".into())
+}
+
+/// Copies a demo's configuration, without the files that the server writes.
+fn copy_config(demo_dir: &Path, destination: &Path) -> io::Result<()> {
+    for subdir in ["", "zones", "geoip"] {
+        fs::create_dir_all(destination.join(subdir))?;
+        for entry in fs::read_dir(demo_dir.join(subdir))? {
+            let entry = entry?;
+            if entry.file_type()?.is_file() {
+                fs::copy(entry.path(), destination.join(subdir).join(entry.file_name()))?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Manages the demo's mock nodes, which have one loopback server for each address.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::runtime::Runtime;
+
+use super::mock_node::{MockNode, MockNodeState};
+use crate::base::lock::lock_ignore_poison;
+use crate::places::cluster::{Inventory, NodeAddress};
+
+/// A cluster key and a node key.
+pub(crate) type MockNodeKey = (Arc<str>, Arc<str>);
+
+/// All mock nodes, and the runtime that they run on.
+pub(crate) struct MockNodeSet {
+    runtime: Runtime,
+    has_ipv6: bool,
+    nodes: Mutex<BTreeMap<MockNodeKey, MockNode>>,
+}
+
+impl MockNodeSet {
+    /// Starts the runtime. [`MockNodeSet::redirect_probes`] starts the servers.
+    ///
+    /// # Errors
+    /// The runtime cannot start its thread.
+    pub(crate) fn new(has_ipv6: bool) -> io::Result<MockNodeSet> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        Ok(MockNodeSet { runtime, has_ipv6, nodes: Mutex::default() })
+    }
+
+    /// Starts mock servers for new nodes, and points each address's probes at its own server, whatever port
+    /// the check specifies.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub(crate) fn redirect_probes(&self, inventory: &mut Inventory) -> io::Result<()> {
+        let mut mocks = self.lock_nodes();
+        for cluster in &mut inventory.clusters {
+            for node in &mut cluster.nodes {
+                let key = (Arc::clone(&cluster.key), Arc::clone(&node.key));
+                if mocks.get(&key).is_none_or(|mock| mock.addresses.len() != node.addresses.len()) {
+                    let hosts = node.addresses.iter().map(|address| self.loopback_host(address));
+                    mocks.insert(key.clone(), self.runtime.block_on(MockNode::start(hosts))?);
+                }
+                for (address, server) in node.addresses.iter_mut().zip(&mocks[&key].addresses) {
+                    (address.probe_ip, address.probe_port) = (server.ip(), Some(server.port()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the loopback address that stands in for `address`: IPv6 for IPv6 if available, and IPv4
+    /// otherwise.
+    fn loopback_host(&self, address: &NodeAddress) -> IpAddr {
+        match address.ip {
+            IpAddr::V6(_) if self.has_ipv6 => Ipv6Addr::LOCALHOST.into(),
+            _ => Ipv4Addr::LOCALHOST.into(),
+        }
+    }
+
+    /// Kills, freezes or revives the nodes with these keys.
+    pub(crate) fn set_state(&self, keys: &[MockNodeKey], state: MockNodeState) {
+        let mocks = self.lock_nodes();
+        keys.iter().filter_map(|key| mocks.get(key)).for_each(|node| node.set_state(state));
+    }
+
+    fn lock_nodes(&self) -> MutexGuard<'_, BTreeMap<MockNodeKey, MockNode>> {
+        lock_ignore_poison(&self.nodes)
+    }
+}

@@ -1,0 +1,166 @@
+//! A mock node for the demo: a loopback server that implements enough HTTP and RTMP for probes, and can be
+//! killed, frozen and revived.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// The maximum lifetime of a connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The size of the RTMP handshake packets C1 and S1 (Adobe RTMP 1.0 §5.2.3).
+const HANDSHAKE_BYTES: usize = 1536;
+
+/// A four-second video segment, which the player loops.
+const VIDEO_SEGMENT: &[u8] = include_bytes!("loop.mp4");
+
+/// The state of a demo node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MockNodeState {
+    /// The node responds normally.
+    Alive,
+    /// The node's process is gone, so connections are refused.
+    Killed,
+    /// The node hangs, as under SIGSTOP: connections open, but nothing responds.
+    Frozen,
+}
+
+/// A mock node, with one server for each of its addresses.
+#[derive(Debug)]
+pub(crate) struct MockNode {
+    /// The loopback sockets that the nameserver probes, one for each address of the node.
+    pub(crate) addresses: Vec<SocketAddr>,
+    state: Arc<watch::Sender<MockNodeState>>,
+}
+
+impl MockNode {
+    /// Starts a server on a free port of each host.
+    pub(crate) async fn start(hosts: impl Iterator<Item = std::net::IpAddr>) -> io::Result<MockNode> {
+        let state = Arc::new(watch::Sender::new(MockNodeState::Alive));
+        let mut addresses = Vec::new();
+        for host in hosts {
+            let listener = TcpListener::bind((host, 0)).await?;
+            let address = listener.local_addr()?;
+            addresses.push(address);
+            tokio::spawn(run_listener(listener, address, state.subscribe()));
+        }
+        Ok(MockNode { addresses, state })
+    }
+
+    /// Kills, freezes or revives the node.
+    pub(crate) fn set_state(&self, state: MockNodeState) {
+        self.state.send_replace(state);
+    }
+}
+
+/// Serves one address of a node according to the node's state.
+async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: watch::Receiver<MockNodeState>) {
+    let mut listening = Some(listener);
+    loop {
+        let current = *state.borrow_and_update();
+        let Some(listener) = &listening else {
+            if current == MockNodeState::Killed {
+                if state.changed().await.is_err() {
+                    return;
+                }
+            } else {
+                // Bind the old port again, because that is where the nameserver probes.
+                listening = TcpListener::bind(address).await.ok();
+                if listening.is_none() {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+            continue;
+        };
+        if current == MockNodeState::Killed {
+            listening = None;
+            continue;
+        }
+        tokio::select! {
+            accepted = listener.accept(), if current == MockNodeState::Alive => {
+                if let Ok((stream, _)) = accepted {
+                    let mut state = state.clone();
+                    tokio::spawn(async move {
+                        tokio::select! {
+                            _ = timeout(CONNECTION_TIMEOUT, handle_connection(stream)) => {}
+                            _ = state.wait_for(|state| *state != MockNodeState::Alive) => {}
+                        }
+                    });
+                }
+            }
+            changed = state.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Handles one connection as RTMP if it starts with version 3, and as HTTP otherwise.
+async fn handle_connection(mut stream: TcpStream) -> io::Result<()> {
+    let first = stream.read_u8().await?;
+    if first == 3 { serve_rtmp(stream).await } else { serve_http(stream).await }
+}
+
+/// Responds with `200` to any request, and with the video segment to requests under `/live`.
+async fn serve_http(mut stream: TcpStream) -> io::Result<()> {
+    // `handle_connection` has consumed the first byte.
+    match read_request_head(&mut stream).await?.starts_with("ET /live/") {
+        true => send_response(stream, "video/mp4", VIDEO_SEGMENT).await,
+        false => send_response(stream, "text/plain", b"ok\n").await,
+    }
+}
+
+/// Reads the request line and headers of an HTTP request.
+pub(crate) async fn read_request_head(stream: &mut TcpStream) -> io::Result<String> {
+    let mut head = Vec::new();
+    let mut buffer = [0; 1024];
+    while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < 16_384 {
+        let read = stream.read(&mut buffer).await?;
+        if read == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        head.extend_from_slice(&buffer[..read]);
+    }
+    Ok(String::from_utf8_lossy(&head).into_owned())
+}
+
+/// Sends a `200` response that pages from any origin may read.
+pub(crate) async fn send_response(mut stream: TcpStream, content_type: &str, body: &[u8]) -> io::Result<()> {
+    let head = format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nAccess-Control-Allow-Origin: *\r\nConnection: close\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(&[head.as_bytes(), body].concat()).await
+}
+
+/// Completes an RTMP handshake, and answers the `connect` command with `_result`.
+async fn serve_rtmp(mut stream: TcpStream) -> io::Result<()> {
+    let mut c1 = [0; HANDSHAKE_BYTES];
+    stream.read_exact(&mut c1).await?;
+    let mut reply = vec![3];
+    reply.extend([0; HANDSHAKE_BYTES]);
+    reply.extend(c1);
+    stream.write_all(&reply).await?;
+    let mut c2 = [0; HANDSHAKE_BYTES];
+    stream.read_exact(&mut c2).await?;
+    let mut connect = [0; 1024];
+    if stream.read(&mut connect).await? == 0 {
+        return Ok(());
+    }
+    // AMF0: "_result", transaction 1, no properties, an information object with `code`.
+    let mut body = b"\x02\x00\x07_result\x00\x3f\xf0\0\0\0\0\0\0\x05\x03".to_vec();
+    body.extend(b"\0\x05level\x02\0\x06status\0\x04code\x02\0\x1dNetConnection.Connect.Success\0\0\x09");
+    let mut message = vec![3, 0, 0, 0, 0, 0, body.len() as u8, 20, 0, 0, 0, 0];
+    message.extend(&body[..body.len().min(128)]);
+    stream.write_all(&message).await?;
+    // The prober closes the connection.
+    let _ = stream.read(&mut connect).await?;
+    Ok(())
+}

@@ -1,0 +1,331 @@
+//! `steerdns demo`: runs an interactive example with mock nodes on this machine.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+pub mod dirs;
+pub mod learn;
+pub mod mock_cluster;
+pub mod mock_node;
+pub mod player;
+
+use std::cell::Cell;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use self::dirs::DemoDir;
+use self::mock_cluster::{MockNodeKey, MockNodeSet};
+use self::mock_node::MockNodeState;
+use super::{print_stdout, report_failure};
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::server::admin::AdminConfig;
+use crate::files::server::logs::{LogFormat, LogLevel};
+use crate::files::validate::ValidatedConfig;
+use crate::health::overrides::NodeSelector;
+use crate::io::load::ConfigLoader;
+use crate::io::load::disk::local_file_system;
+use crate::io::logs::LogHandle;
+use crate::places::cluster::Cluster;
+use crate::server::config::initial_config::InitialConfig;
+use crate::server::{ConfigLoadFn, Server, StartError, start_server};
+
+/// How long `kill`, `freeze` and `revive` wait for the answers to change.
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often `kill`, `freeze` and `revive` check the answers while waiting.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Runs an example on this machine: twelve clusters on five continents, with a small server for each node, and the nameserver on
+/// 127.0.0.1:5300 and [::1]:5300. Ask it with dig, kill a node, and watch it leave the answers.
+#[derive(Debug, clap::Args)]
+pub(super) struct DemoArgs {
+    /// Answer on this address instead of the two above
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    listen: Vec<SocketAddr>,
+    /// Serve the operator's page and the API here instead of on 127.0.0.1:9353
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    admin: Option<SocketAddr>,
+}
+
+impl DemoArgs {
+    pub(super) fn run(self) -> ExitCode {
+        // Warnings would clutter the prompt. RUST_LOG turns them back on.
+        let _logs = LogHandle::init(LogLevel::Error, LogFormat::Auto);
+        let is_first = dirs::running_demo_configs().is_empty();
+        let demo_dir = match DemoDir::create() {
+            Ok(demo_dir) => demo_dir,
+            Err(message) => return report_failure(message),
+        };
+        match self.start_servers(demo_dir.config_path()) {
+            Ok((server, nodes)) => {
+                let player = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
+                print_welcome(&server, &demo_dir, is_first, player.as_ref());
+                server.block_on(async {
+                    if let (Some(player), Some(steering)) = (player, server.https_addresses().first()) {
+                        tokio::spawn(player::serve_player(
+                            player,
+                            Arc::clone(server.snapshot_cell()),
+                            *steering,
+                        ));
+                    }
+                    run_prompt(&server, &nodes, &demo_dir).await;
+                });
+                server.stop();
+                ExitCode::SUCCESS
+            }
+            Err(error) => report_failure(error),
+        }
+    }
+
+    /// Starts the mock nodes, and the nameserver that probes them. A reload reads the demo's files again.
+    fn start_servers(self, config: PathBuf) -> Result<(Server, Arc<MockNodeSet>), StartError> {
+        let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
+        if !has_ipv6 {
+            print_stdout("This machine has no IPv6: the demo does without.\n");
+        }
+        let start_error = |error: io::Error| format!("the demo's nodes do not start: {error}");
+        let nodes = MockNodeSet::new(has_ipv6).map_err(|error| StartError(start_error(error)))?;
+        let nodes = Arc::new(nodes);
+        let loader_nodes = Arc::clone(&nodes);
+        let loader: ConfigLoadFn = Arc::new(move |_| {
+            let attached = Cell::new(Ok(()));
+            let adjust = |linked: &mut ValidatedConfig| {
+                attached.set(loader_nodes.redirect_probes(&mut linked.parts.inventory));
+                if !self.listen.is_empty() {
+                    linked.server.listen.clone_from(&self.listen);
+                } else if !has_ipv6 {
+                    linked.server.listen.retain(SocketAddr::is_ipv4);
+                }
+                if let Some(listen) = self.admin {
+                    linked.server.admin = Some(AdminConfig { listen, allowed_hosts: Vec::new() });
+                }
+            };
+            let mut reading = ConfigLoader {
+                adjust: &adjust,
+                ..ConfigLoader::from_file_system(local_file_system(), &config)
+            }
+            .load_tracked();
+            if let Err(error) = attached.into_inner() {
+                reading.result = Err(vec![Diagnostic::global_error(start_error(error))]);
+            }
+            reading
+        });
+        Ok((start_server(InitialConfig::from_load(loader(None))?, &loader)?, nodes))
+    }
+}
+
+/// Prints the welcome text with commands to try. Unless `is_first`, another demo is running, so the commands
+/// include this one's --config.
+fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Option<&TcpListener>) {
+    let address = server.addresses().first().copied();
+    let (host, port) =
+        address.map_or(("127.0.0.1".into(), 5300), |address| (address.ip().to_string(), address.port()));
+    let dig = format!("dig @{host} -p {port} +noall +answer");
+    let inventory = &server.snapshot_cell().load().plan.inventory;
+    let nodes: usize = inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
+    print_stdout(format_args!(
+        "steerdns demo: {nodes} nodes in {} clusters, answering on {}\n\n\
+         Who gets what? In another terminal:\n\
+         \x20 {dig} play.live.example.com +subnet=175.139.142.0/24      # a viewer in Kuala Lumpur: Singapore\n\
+         \x20 {dig} play.live.example.com +subnet=177.32.10.0/24        # a viewer in Brazil: São Paulo\n\
+         \x20 {dig} play.live.example.com AAAA +subnet=2003:e2::/32     # a viewer in Germany: Frankfurt\n\
+         \x20 {dig} TXT _why.play.live.example.com +subnet=175.139.142.0/24   # and why\n\n",
+        inventory.clusters.len(),
+        server.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
+    ));
+    let file = demo_dir.config_path();
+    let (hint, flag) = match is_first {
+        true => ("from any directory without a steerdns.toml of your own".to_owned(), String::new()),
+        false => {
+            ("by its file, since another demo runs, too".into(), format!(" --config {}", file.display()))
+        }
+    };
+    print_stdout(format_args!("All commands reach this demo, {hint}:\n"));
+    if let Some(program) = exe_outside_path() {
+        print_stdout(format_args!("  alias steerdns='{}'\n", program.display()));
+    }
+    print_stdout(format_args!(
+        "\x20 steerdns status{flag}                               # are viewers served, and what is wrong?\n\
+         \x20 steerdns explain play.live.example.com --client 175.139.142.7{flag}\n\
+         \x20 steerdns explain play.live.example.com --client 177.32.10.7 --down gru{flag}   # Brazil without São Paulo\n\
+         \x20 steerdns drain sin-1 --why \"new disk\"{flag}         # no new viewers; `steerdns undrain sin-1` ends it\n\
+         \x20 steerdns top{flag}                                  # all of it, live\n\n\
+         Here:\n\
+         \x20 kill sin-1      its process dies: connections are refused. `kill gru` kills all of São Paulo\n\
+         \x20 freeze sin-1    it hangs: connections open, nothing answers\n\
+         \x20 revive sin-1\n\
+         \x20 learn           a carrier in Perth takes a detour: learns that from its viewers' times, and moves them\n\
+         \x20 nodes           lists all nodes\n\
+         \x20 quit\n\n\
+         Change its files, and a moment later the change is in force: {}\n",
+        file.parent().unwrap_or(&file).display(),
+    ));
+    if let Some(player) = player.and_then(|player| player.local_addr().ok()) {
+        print_stdout(format_args!("See a player change over while it plays: http://{player}/\n"));
+    }
+    if let Some(admin) = server.admin_address() {
+        print_stdout(format_args!(
+            "Watch it in a browser: http://{admin}/   (metrics: http://{admin}/metrics)\n"
+        ));
+    }
+    print_stdout("\n");
+}
+
+/// Returns this program's path if a shell would not find it in `PATH`, as after `cargo build`.
+fn exe_outside_path() -> Option<PathBuf> {
+    let exe = std::env::current_exe().ok()?.canonicalize().ok()?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut candidates = std::env::split_paths(&path).map(|directory| directory.join("steerdns"));
+    let found =
+        candidates.find(|candidate| candidate.is_file()).and_then(|candidate| candidate.canonicalize().ok());
+    (found.as_ref() != Some(&exe)).then_some(exe)
+}
+
+/// Runs the commands typed on standard input until `quit` or a signal.
+async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
+    let mut lines = spawn_stdin_reader();
+    let (Ok(mut term), Ok(mut interrupt)) =
+        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
+    else {
+        return;
+    };
+    let mut reading = true;
+    loop {
+        let line = tokio::select! {
+            line = lines.recv(), if reading => line,
+            _ = term.recv() => return,
+            _ = interrupt.recv() => return,
+        };
+        let Some(line) = line else {
+            reading = false; // Standard input is closed. Keep serving until a signal arrives.
+            continue;
+        };
+        let mut tokens = line.split_whitespace();
+        let (key, state) = match (tokens.next(), tokens.next()) {
+            (Some("kill"), Some(key)) => (key, MockNodeState::Killed),
+            (Some("freeze"), Some(key)) => (key, MockNodeState::Frozen),
+            (Some("revive"), Some(key)) => (key, MockNodeState::Alive),
+            (Some("nodes"), None) => {
+                print_nodes(server);
+                continue;
+            }
+            (Some("learn"), None) => {
+                let config = demo_dir.config_path();
+                let directory = config.parent().unwrap_or(&config);
+                tokio::select! {
+                    () = learn::run_learn_demo(server, directory) => continue,
+                    _ = term.recv() => return,
+                    _ = interrupt.recv() => return,
+                }
+            }
+            (Some("quit" | "exit"), None) => return,
+            (None, _) => continue,
+            _ => {
+                print_stdout(
+                    "Type `kill sin-1`, `freeze sin-1`, `revive sin-1`, `learn`, `nodes` or `quit`.\n",
+                );
+                continue;
+            }
+        };
+        tokio::select! {
+            () = change_node_state(server, nodes, key, state) => {}
+            _ = term.recv() => return,
+            _ = interrupt.recv() => return,
+        }
+    }
+}
+
+/// Returns a channel of the lines typed on standard input. The reader thread is never joined, because a
+/// terminal read cannot be canceled.
+fn spawn_stdin_reader() -> mpsc::Receiver<String> {
+    let (sender, lines) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        for line in io::stdin().lines().map_while(Result::ok) {
+            if sender.blocking_send(line).is_err() {
+                return;
+            }
+        }
+    });
+    lines
+}
+
+/// Kills, freezes or revives the nodes that match `target`, and prints how long the answers took to reflect
+/// that.
+async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, state: MockNodeState) {
+    let keys = match find_nodes(server, target) {
+        Ok(keys) => keys,
+        Err(message) => {
+            print_stdout(format_args!("{message}\n"));
+            return;
+        }
+    };
+    let started_at = Instant::now();
+    nodes.set_state(&keys, state);
+    let should_be_served = state == MockNodeState::Alive;
+    while started_at.elapsed() < CHANGE_TIMEOUT {
+        if keys.iter().all(|node| is_in_rotation(server, node) == should_be_served) {
+            let seconds = started_at.elapsed().as_secs_f64();
+            let message = if should_be_served { "is in the answers again" } else { "left the answers" };
+            print_stdout(format_args!("{target} {message} after {seconds:.2} s\n"));
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    print_stdout(format_args!(
+        "{target}: the answers did not follow within {} s\n",
+        CHANGE_TIMEOUT.as_secs()
+    ));
+}
+
+/// Returns the keys of the nodes that match the selector `target`.
+fn find_nodes(server: &Server, target: &str) -> Result<Vec<MockNodeKey>, String> {
+    let snapshot = server.snapshot_cell().load();
+    let inventory = &snapshot.plan.inventory;
+    let target =
+        resolve_selector(&NodeSelector::parse(target)?, inventory).map_err(|error| error.to_string())?;
+    let cluster_keys = |cluster: &Cluster| -> Vec<MockNodeKey> {
+        let nodes = cluster.nodes.iter().filter(|node| target.matches_node(cluster, node));
+        nodes.map(|node| (Arc::clone(&cluster.key), Arc::clone(&node.key))).collect()
+    };
+    Ok(inventory.clusters.iter().flat_map(cluster_keys).collect())
+}
+
+/// Returns whether any address of the node is currently in rotation.
+fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
+    let snapshot = server.snapshot_cell().load();
+    let mut clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+    let Some((cluster, pools)) = clusters.find(|(candidate, _)| candidate.key == *cluster) else {
+        return false;
+    };
+    let addresses =
+        cluster.nodes.iter().filter(|candidate| candidate.key == *node).flat_map(|node| &node.addresses);
+    let mut addresses = addresses.map(|address| address.ip);
+    addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.contains(ip) && pool.pool.open_slots != 0))
+}
+
+fn print_nodes(server: &Server) {
+    let snapshot = server.snapshot_cell().load();
+    for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+        for target_state in &pools.targets {
+            let key = &target_state.target.spec.key;
+            let cause = target_state
+                .local_verdict
+                .current_cause()
+                .map(|cause| format!("  {cause}"))
+                .unwrap_or_default();
+            print_stdout(format_args!(
+                "{:<5} {:<7} {:<18} {:<7} {:<8}{cause}\n",
+                cluster.key,
+                key.node,
+                key.address.to_string(),
+                key.check,
+                target_state.local_verdict.verdict.as_str()
+            ));
+        }
+    }
+}

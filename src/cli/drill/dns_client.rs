@@ -1,0 +1,126 @@
+//! A DNS client for `drill --real`, which queries the running server and extracts the addresses from its
+//! answers.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+use crate::dns::wire::client;
+use crate::dns::wire::edns::ClientSubnet;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::io::probe::dns::exchange_over_tcp;
+
+/// The response timeout. It is short because the server is on this machine.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A query that simulates one client.
+#[derive(Clone, Debug)]
+pub(crate) struct DrillQuery {
+    pub(crate) name: Name,
+    /// The client subnet, as the server formatted it.
+    pub(crate) client: Option<String>,
+    message: client::OutgoingQuery,
+}
+
+/// The addresses in a response.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct AddressAnswer {
+    pub(crate) addresses: Vec<IpAddr>,
+    /// The TTL of these addresses, in seconds.
+    pub(crate) ttl_secs: u32,
+}
+
+impl DrillQuery {
+    /// Parses a query from the server's description of a drill. Returns `None` if it is malformed.
+    pub(crate) fn from_json(json: &Value) -> Option<DrillQuery> {
+        let name = Name::parse(json["name"].as_str()?, Some(&Name::root())).ok()?;
+        let rtype = if json["type"].as_str()? == "A" { rtype::A } else { rtype::AAAA };
+        let client = json["client"].as_str().map(str::to_owned);
+        let subnet = match &client {
+            Some(client) => {
+                let (address, prefix_len) = client.split_once('/')?;
+                Some(ClientSubnet::new(address.parse().ok()?, prefix_len.parse().ok()?)?)
+            }
+            None => None,
+        };
+        let message = client::OutgoingQuery::new(&name, rtype, subnet.as_ref());
+        Some(DrillQuery { name, client, message })
+    }
+}
+
+/// A TCP connection to the server. Rate limiting drops only UDP responses, so any missing answer is caused by
+/// the drill.
+pub(crate) struct DrillClient {
+    server: SocketAddr,
+    stream: Option<TcpStream>,
+    id: u16,
+}
+
+impl DrillClient {
+    /// Creates a client that queries `server` from the server's own IP address, because the server chose the
+    /// queries for a resolver at that address.
+    pub(crate) fn new(server: SocketAddr) -> DrillClient {
+        DrillClient { server, stream: None, id: 0 }
+    }
+
+    /// Sends a query. Returns `None` if there is no response, or if it has no addresses.
+    pub(crate) async fn resolve(&mut self, query: &DrillQuery) -> Option<AddressAnswer> {
+        // The server may have closed the connection since the last query. The second attempt opens a new one.
+        for _ in 0..2 {
+            match timeout(QUERY_TIMEOUT, self.send_query(query)).await {
+                Ok(Ok(answer)) => return answer.filter(|answer| !answer.addresses.is_empty()),
+                Ok(Err(_)) | Err(_) => self.stream = None,
+            }
+        }
+        None
+    }
+
+    /// Sends a query once, connecting if needed. Returns `None` if the server responds with an error.
+    async fn send_query(&mut self, query: &DrillQuery) -> io::Result<Option<AddressAnswer>> {
+        self.id = self.id.wrapping_add(1);
+        let mut message = query.message.clone();
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            none => none.insert(connect_from_same_ip(self.server).await?),
+        };
+        let bytes = exchange_over_tcp(stream, message.encode_with_id(self.id.to_be_bytes())).await?;
+        let response = message.parse_response(&bytes);
+        let response = response.map_err(|_| io::Error::other("no response to this question"))?;
+        let address = |rdata: &[u8]| match rdata.len() {
+            4 => rdata.first_chunk::<4>().map(|v4| IpAddr::from(*v4)),
+            _ => rdata.first_chunk::<16>().map(|v6| IpAddr::from(*v6)),
+        };
+        Ok((response.rcode == 0).then(|| AddressAnswer {
+            addresses: response.records.iter().filter_map(|record| address(record.rdata)).collect(),
+            ttl_secs: response.records.first().map_or(0, |record| record.ttl_secs),
+        }))
+    }
+}
+
+/// Connects to `server` from the same IP address.
+async fn connect_from_same_ip(server: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if server.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.bind(SocketAddr::new(server.ip(), 0))?;
+    socket.connect(server).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn query_requires_a_valid_name_and_client_subnet() {
+        let is_valid = |name: &str, client: &str| {
+            DrillQuery::from_json(&json!({ "name": name, "type": "A", "client": client })).is_some()
+        };
+        assert!(is_valid("a.example.", "203.0.113.0/24") && is_valid("a.", "2001:db8::/56"));
+        assert!(!is_valid("a..", "203.0.113.0/24") && !is_valid("a.", "1.2.3.4/99"));
+    }
+}

@@ -1,0 +1,335 @@
+//! `steerdns drill`: simulates a failure, or injects one into the running server.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+pub mod dns_client;
+pub mod real;
+pub mod report;
+pub mod scheduled;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use self::real::{DRILL_CANCELED, LiveDrillArgs};
+use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
+use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
+use super::monitor::status_text::answer_counts;
+use super::support::control_client::ControlClient;
+use super::{print_stdout, report_failure};
+use crate::files::clusters::selectors::resolve_selector;
+use crate::files::diagnostic::render;
+use crate::health::overrides::NodeSelector;
+use crate::insight::history::document::{ReportRow, ReportSection};
+use crate::io::load::ConfigLoader;
+use crate::places::cluster::Inventory;
+use crate::places::geo::location_table::LocationTable;
+use crate::serving::impact::baseline::{DemandModel, ImpactBaseline};
+use crate::serving::impact::report::ImpactReport;
+use crate::serving::plan::Plan;
+
+/// Shows what a failure would do, from the files alone: where clients would go, at which latency, and how full clusters would get; without
+/// --kill, for the worst single failure of a node, of a cluster and of a region. With --real, the running server treats the nodes as
+/// failed, and the drill measures how fast they leave the answers.
+#[derive(Debug, clap::Args)]
+pub(super) struct DrillArgs {
+    /// What fails: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
+    #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
+    kill: Vec<NodeSelector>,
+    /// Show the worst single failure of this kind
+    #[arg(long, value_enum, value_name = "KIND", conflicts_with = "kill")]
+    worst: Option<FailureDomain>,
+    /// What is down before the failure
+    #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
+    down: Vec<NodeSelector>,
+    /// In which format the report is printed
+    #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
+    format: ImpactFormat,
+    /// Weigh clients by how often the running server answered with each cluster: who moves, what clusters carry, --fail-if-moved
+    #[arg(long)]
+    live: bool,
+    /// How full the fullest cluster is assumed to be, in percent of its `capacity`
+    #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
+    peak: f64,
+    /// Fail if clients of any service get no answer
+    #[arg(long)]
+    fail_if_unanswered: bool,
+    /// Fail if more than this share of all clients move to another cluster
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
+    fail_if_moved: Option<f64>,
+    /// Fail if a cluster exceeds its `capacity`, after load is balanced again
+    #[arg(long)]
+    fail_if_over_capacity: bool,
+    #[command(flatten)]
+    real: LiveDrillArgs,
+    #[command(flatten)]
+    recorded: ScheduledDrillArgs,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+pub(crate) enum ImpactFormat {
+    /// For a terminal.
+    Text,
+    /// For programs.
+    Json,
+    /// For a ticket.
+    Markdown,
+}
+
+/// Kinds of single failures.
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+pub(super) enum FailureDomain {
+    Node,
+    Cluster,
+    Region,
+}
+
+impl FailureDomain {
+    pub(super) const ALL: [FailureDomain; 3] =
+        [FailureDomain::Node, FailureDomain::Cluster, FailureDomain::Region];
+
+    /// Returns the lowercase name used in output.
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            FailureDomain::Node => "node",
+            FailureDomain::Cluster => "cluster",
+            FailureDomain::Region => "region",
+        }
+    }
+
+    /// Returns one selector for each configured node, cluster or region.
+    pub(super) fn selectors(self, inventory: &Inventory) -> Vec<NodeSelector> {
+        let clusters = &inventory.clusters;
+        let keys: Vec<String> = match self {
+            FailureDomain::Cluster => clusters.iter().map(|cluster| cluster.key.to_string()).collect(),
+            FailureDomain::Region => {
+                let regions: BTreeSet<_> =
+                    clusters.iter().filter_map(|cluster| cluster.region.as_ref()).collect();
+                regions.into_iter().map(|region| format!("region:{region}")).collect()
+            }
+            FailureDomain::Node => {
+                let nodes = |cluster: &crate::places::cluster::Cluster| {
+                    let key = Arc::clone(&cluster.key);
+                    cluster.nodes.iter().map(move |node| format!("{key}/{}", node.key)).collect::<Vec<_>>()
+                };
+                clusters.iter().flat_map(nodes).collect()
+            }
+        };
+        keys.iter().filter_map(|key| NodeSelector::parse(key).ok()).collect()
+    }
+}
+
+/// The tolerance for rounding errors in sums of many shares.
+pub(super) const ROUNDING_TOLERANCE: f64 = 1e-9;
+
+/// The exit status for a usage error.
+pub(super) const EXIT_USAGE: u8 = 2;
+
+impl DrillArgs {
+    pub(super) fn run(self) -> ExitCode {
+        let usage = |message| {
+            report_failure(message);
+            ExitCode::from(EXIT_USAGE)
+        };
+        let period = match self.recorded.prepare(self.real.is_requested()) {
+            Ok(period) => period,
+            Err(message) => return usage(message),
+        };
+        let outcome = match self.real.is_requested() {
+            true => self.real.run(&self.server, &self.kill, self.format).map_err(|message| (1, message)),
+            false => self.simulate(),
+        };
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err((EXIT_USAGE, message)) => return usage(message),
+            Err((_, message)) => {
+                report_failure(&message);
+                DrillRunOutcome {
+                    is_canceled: message == DRILL_CANCELED,
+                    faults: vec![message],
+                    ..DrillRunOutcome::default()
+                }
+            }
+        };
+        self.recorded.finish(&self.server, period, outcome)
+    }
+
+    /// Simulates the drill from the configuration and prints the result. An error has the exit status and a
+    /// message.
+    fn simulate(&self) -> Result<DrillRunOutcome, (u8, String)> {
+        let config = self.server.config_path().map_err(|message| (1, message))?;
+        let loaded = ConfigLoader::new(config).load();
+        let loaded = loaded.map_err(|diagnostics| {
+            (1, render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
+        })?;
+        let demand = if self.live {
+            DemandModel::AnswerCounts(fetch_answer_counts(&self.server).map_err(|message| (1, message))?)
+        } else {
+            DemandModel::AddressSpace
+        };
+        let plan = Arc::new(loaded.plan);
+        let resolve_all = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, (u8, String)> {
+            let results = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
+            results.collect::<Result<_, _>>().map_err(|error| (EXIT_USAGE, error.to_string()))
+        };
+        let (kill, down) = (resolve_all(&self.kill)?, resolve_all(&self.down)?);
+        let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
+        let simulation = SimulationBaseline::new(&plan, &down);
+        let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
+        let impacts = self.compute_impacts(&kill, &simulation.failure_simulator(&stage), &plan);
+        if let Some(kind) = self.worst.filter(|_| impacts.is_empty()) {
+            return Err((1, no_failure_reason(kind, &plan.inventory)));
+        }
+        self.print_impacts(&impacts);
+        let reasons: BTreeSet<String> =
+            impacts.iter().flat_map(|(_, impact)| self.threshold_violations(impact)).collect();
+        for reason in &reasons {
+            eprintln!("steerdns: {reason}");
+        }
+        let faults = reasons.into_iter().collect();
+        Ok(DrillRunOutcome {
+            faults,
+            is_canceled: false,
+            section: Some(impacts_section(&impacts)),
+            json: impacts_to_json(&impacts),
+        })
+    }
+
+    /// Returns the impact of the failure in `kill`, or if that is empty, of the worst single failure of each
+    /// kind.
+    fn compute_impacts(
+        &self,
+        kill: &[NodeSelector],
+        simulator: &FailureSimulator<'_>,
+        plan: &Plan,
+    ) -> Vec<(Option<FailureDomain>, ImpactReport)> {
+        if !kill.is_empty() {
+            return vec![(None, simulator.compute_impact(kill))];
+        }
+        let kinds = self.worst.map_or(FailureDomain::ALL.to_vec(), |kind| vec![kind]);
+        let worst = kinds.into_iter().filter_map(|kind| {
+            let candidates = simulator.most_severe(simulator.simulate_each(kind.selectors(&plan.inventory)));
+            let impacts = candidates.into_iter().map(|target| simulator.compute_impact(&[target]));
+            // Among equally severe failures, the first one that `FailureDomain::selectors` lists counts as
+            // the worst.
+            let worst =
+                impacts.reduce(|worst, next| if next.cmp_severity(&worst).is_gt() { next } else { worst });
+            Some((Some(kind), worst?))
+        });
+        worst.collect()
+    }
+
+    fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)]) {
+        if self.format == ImpactFormat::Json {
+            print_stdout(serde_json::to_string_pretty(&impacts_to_json(impacts)).unwrap_or_default() + "\n");
+            return;
+        }
+        let mut text = String::new();
+        for (index, (kind, impact)) in impacts.iter().enumerate() {
+            if let Some(kind) = kind {
+                let line = if index == 0 { "" } else { "\n" };
+                let mark = if self.format == ImpactFormat::Markdown { "##" } else { "==" };
+                text += &format!("{line}{mark} the worst single {}:\n", kind.as_str());
+            }
+            text += &if self.format == ImpactFormat::Markdown {
+                impact.format_markdown()
+            } else {
+                impact.format_text()
+            };
+        }
+        print_stdout(text);
+    }
+
+    /// Returns the reasons why the --fail-if options reject `impact`.
+    fn threshold_violations(&self, impact: &ImpactReport) -> Vec<String> {
+        let killed = impact.killed.join(", ");
+        let mut violations = Vec::new();
+        if self.fail_if_unanswered && impact.unanswered > 0.0 {
+            violations.push(format!(
+                "{killed}: {:.1} % of a service's clients are not answered",
+                impact.unanswered * 100.0
+            ));
+        }
+        let (moved, subject) = match &impact.queries {
+            Some(queries) => (queries.moved, "the queries"),
+            None => (impact.moved, "all clients"),
+        };
+        let violation = check_moved_limit(self.fail_if_moved, moved, subject);
+        violations.extend(violation.map(|message| format!("{killed}: {message}")));
+        if self.fail_if_over_capacity && impact.fullest.is_none() {
+            let message = "no cluster with a `capacity` is asked for anything";
+            violations.push(format!("{message}: --fail-if-over-capacity has nothing to judge"));
+        }
+        if self.fail_if_over_capacity {
+            violations.extend(impact.overloaded_clusters().map(|over| {
+                format!("{killed}: {} is at {:.0} %", over.cluster, over.full_after.unwrap_or(0.0) * 100.0)
+            }));
+        }
+        violations
+    }
+}
+
+/// Converts the impacts to JSON: either the one for --kill, or the worst of each kind.
+fn impacts_to_json(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> serde_json::Value {
+    match impacts {
+        [(None, impact)] => json!(impact),
+        worst => {
+            let to_entry = |(kind, impact): &(Option<FailureDomain>, ImpactReport)| {
+                (kind.map_or("", FailureDomain::as_str).to_owned(), json!(impact))
+            };
+            json!({ "worst": worst.iter().map(to_entry).collect::<serde_json::Map<_, _>>() })
+        }
+    }
+}
+
+/// Builds the section about the impacts for the --report file.
+fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportSection {
+    let row = |(kind, impact): &(Option<FailureDomain>, ImpactReport)| ReportRow {
+        cells: vec![
+            kind.map_or("--kill".into(), |kind| format!("the worst single {}", kind.as_str())),
+            impact.summary(),
+        ],
+        span: None,
+        is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
+    };
+    let (title, columns) = ("The drill on paper".into(), vec!["failure", "what it would do"]);
+    ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }
+}
+
+/// Returns a message if the share `moved` exceeds `limit`. `subject` names what moves, such as clients or
+/// queries.
+pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -> Option<String> {
+    let limit = limit.filter(|limit| moved > *limit + ROUNDING_TOLERANCE)?;
+    Some(format!("{:.1} % of {subject} change the cluster, more than {:.1} %", moved * 100.0, limit * 100.0))
+}
+
+/// Fetches how many times the running server has answered with each cluster since it started.
+pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc<str>, u64>, String> {
+    let status = server.get_typed("/status")?;
+    let counts: BTreeMap<Arc<str>, u64> =
+        answer_counts(&status).into_iter().map(|(cluster, count)| (cluster.into(), count)).collect();
+    match counts.values().sum::<u64>() {
+        0 => Err("the running server has answered nothing yet: leave --live out".into()),
+        _ => Ok(counts),
+    }
+}
+
+/// Explains why there is no worst failure of this kind.
+fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
+    match kind {
+        FailureDomain::Region if inventory.clusters.iter().all(|cluster| cluster.region.is_none()) => {
+            "no cluster has a `region`: there is no worst one".into()
+        }
+        kind => format!("no {} is left that could fail: all are down", kind.as_str()),
+    }
+}
+
+/// Parses `5%`, `5 %` or `5` as the fraction 0.05.
+pub(super) fn parse_percent(text: &str) -> Result<f64, String> {
+    let number = text.trim_end_matches('%').trim().parse::<f64>().ok();
+    let number = number.filter(|number| number.is_finite() && (0.0..=1000.0).contains(number));
+    number.map(|number| number / 100.0).ok_or_else(|| "write e.g. `5%`, from 0 to 1000".into())
+}

@@ -1,0 +1,340 @@
+//! `steerdns drill --real`: starts a drill on the running server, and measures it with DNS queries.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::io::{self, BufRead, IsTerminal, Write as _};
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::ImpactFormat;
+use super::dns_client::{DrillClient, DrillQuery};
+use super::report::{DrillQueryStats, INTERRUPTED, LiveDrillReport, RECOVERY_TIMEOUT};
+use super::scheduled::DrillRunOutcome;
+use crate::cli::control::change_args::login_name;
+use crate::cli::print_stdout;
+use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::health::overrides::NodeSelector;
+use crate::server::traffic::drill_requests::{DRILL_POLL_INTERVAL, DrillRequest};
+use crate::steering::slots::SLOTS;
+
+/// The error for a drill that the operator canceled before it started.
+pub(crate) const DRILL_CANCELED: &str = "no drill was started";
+
+/// A drill on the running server.
+#[derive(Debug, clap::Args)]
+pub(crate) struct LiveDrillArgs {
+    /// Rehearse on the running server: it treats the nodes of --kill as failed, and the drill measures how fast they leave the answers
+    #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
+    real: bool,
+    /// How long the drill lasts, at most 10m
+    #[arg(long = "for", value_name = "TIME", default_value = "60s", requires = "real")]
+    length: String,
+    /// Do not ask for confirmation
+    #[arg(long, requires = "real")]
+    yes: bool,
+    /// Execute the drill even if clients of a service would get no answer
+    #[arg(long, requires = "real")]
+    force: bool,
+    /// Your name, for the audit log; by default the logged-in user
+    #[arg(long, value_name = "NAME", requires = "real")]
+    who: Option<String>,
+    /// Your reason, for the audit log
+    #[arg(long, value_name = "WORDS", requires = "real")]
+    why: Option<String>,
+}
+
+impl LiveDrillArgs {
+    pub(crate) fn is_requested(&self) -> bool {
+        self.real
+    }
+
+    /// Runs the drill, and prints its results.
+    ///
+    /// # Errors
+    /// The drill did not start, or was aborted.
+    pub(crate) fn run(
+        &self,
+        server: &ControlClient,
+        kill: &[NodeSelector],
+        format: ImpactFormat,
+    ) -> Result<DrillRunOutcome, String> {
+        let socket = server.socket_path()?;
+        let kill = kill.iter().map(ToString::to_string).collect();
+        let request = DrillRequest {
+            kill,
+            length: self.length.clone(),
+            who: self.who.clone().unwrap_or_else(login_name),
+            why: self.why.clone().unwrap_or_default(),
+            force: self.force,
+            dry: true,
+        };
+        let report = crate::cli::block_on(self.execute_drill(&socket, request))??;
+        print_stdout(match format {
+            ImpactFormat::Json => serde_json::to_string_pretty(&report).unwrap_or_default() + "\n",
+            ImpactFormat::Text | ImpactFormat::Markdown => report.to_text(),
+        });
+        let is_canceled = report.faults.iter().any(|fault| fault == INTERRUPTED);
+        Ok(DrillRunOutcome {
+            is_canceled,
+            section: Some(report.to_section()),
+            json: json!(report),
+            faults: report.faults,
+        })
+    }
+
+    /// Does a dry run, asks for confirmation, starts the drill, and polls until the nodes recover or a signal
+    /// arrives.
+    async fn execute_drill(&self, socket: &Path, request: DrillRequest) -> Result<LiveDrillReport, String> {
+        let socket = DrillControl(socket.to_owned());
+        let preview = socket.start_drill(&request).await?;
+        if !self.yes && !confirm_drill(&preview, &self.length)? {
+            return Err(DRILL_CANCELED.into());
+        }
+        // Catch signals only from here on, because Ctrl-C at the prompt must terminate the program.
+        let mut signals = StopSignals::new()?;
+        let mut monitor = DrillMonitor::new(&preview)?;
+        tokio::select! {
+            () = monitor.find_affected_answers() => {}
+            () = signals.recv() => return Err(DRILL_CANCELED.into()),
+        }
+        let who = request.who.clone();
+        let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
+        monitor.started_at = Instant::now();
+        let id = description["id"].as_u64().ok_or("the server's reply has no `id`")?;
+        let path = format!("/drill?{}", crate::cli::encode_query([("id", &*id.to_string()), ("who", &who)]));
+        let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut status, mut interrupted) = (Value::Null, false);
+        loop {
+            let poll = async {
+                tick.tick().await;
+                monitor.send_queries(status["state"] == "over").await;
+                socket.send_request("GET", &path, String::new()).await
+            };
+            // Ctrl-C stops the drill even while the server is slow to respond.
+            let latest = tokio::select! {
+                reply = poll => reply?,
+                () = signals.recv() => {
+                    interrupted = true;
+                    socket.send_request("DELETE", &path, String::new()).await?
+                }
+            };
+            status = latest;
+            let seconds = |key: &str| status[key].as_f64();
+            let waited = seconds("elapsed_s").zip(seconds("ended_s")).map(|(now, ended)| now - ended);
+            let is_late = waited.is_some_and(|waited| waited > RECOVERY_TIMEOUT.as_secs_f64());
+            if interrupted || status["state"] == "over" && (has_recovered(&status) || is_late) {
+                return Ok(monitor.into_report(&description, &status, interrupted));
+            }
+        }
+    }
+}
+
+/// A client for the drill routes on the control socket.
+struct DrillControl(PathBuf);
+
+impl DrillControl {
+    async fn start_drill(&self, request: &DrillRequest) -> Result<Value, String> {
+        self.send_request("POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
+    }
+
+    async fn send_request(&self, method: &str, path: &str, body: String) -> Result<Value, String> {
+        request_json(&self.0, method, path, body).await
+    }
+}
+
+/// Listens for Ctrl-C and SIGTERM, which stop the drill.
+struct StopSignals {
+    interrupt: tokio::signal::unix::Signal,
+    term: tokio::signal::unix::Signal,
+}
+
+impl StopSignals {
+    fn new() -> Result<StopSignals, String> {
+        let signal_error = |error: io::Error| format!("signals cannot be received: {error}");
+        let listen = |kind| signal(kind).map_err(signal_error);
+        Ok(StopSignals {
+            interrupt: listen(SignalKind::interrupt())?,
+            term: listen(SignalKind::terminate())?,
+        })
+    }
+
+    async fn recv(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.term.recv() => {}
+        }
+    }
+}
+
+/// Returns the strings in the JSON array `report[key]`.
+fn string_array(report: &Value, key: &str) -> Vec<String> {
+    report[key].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// Describes the dry run `preview` on the terminal, and asks whether to start the drill.
+fn confirm_drill(preview: &Value, length: &str) -> Result<bool, String> {
+    if !io::stdin().is_terminal() {
+        return Err("standard input is no terminal, so nobody can confirm the drill: use --yes".into());
+    }
+    let services = preview["services"].as_array().map_or(0, Vec::len);
+    eprintln!(
+        "the server will treat {} as failed for {length}; {services} services use them",
+        string_array(preview, "nodes").join(", ")
+    );
+    for other in string_array(preview, "not_in_answers") {
+        eprintln!("{other} is in no answer now, so the drill cannot measure it");
+    }
+    if !string_array(preview, "left").is_empty() {
+        eprintln!("clients of {} will get NO ANSWER", string_array(preview, "left").join(", "));
+    }
+    eprint!("start the drill? [yes/no] ");
+    let _ = io::stderr().flush();
+    let mut line = String::new();
+    io::stdin().lock().read_line(&mut line).map_err(|error| error.to_string())?;
+    Ok(line.trim() == "yes")
+}
+
+/// Returns whether all removed addresses are back in rotation, and all failed targets are up again.
+fn has_recovered(status: &Value) -> bool {
+    let all = |key: &str, gone: &str, back: &str| {
+        let items = status[key].as_array();
+        items.is_some_and(|items| items.iter().all(|item| item[gone].is_null() || !item[back].is_null()))
+    };
+    all("addresses", "removed_s", "back_s") && all("targets", "down_s", "up_s")
+}
+
+/// Sends DNS queries during the drill, and records their results.
+struct DrillMonitor {
+    started_at: Instant,
+    failed_addresses: Vec<IpAddr>,
+    client: DrillClient,
+    queries: Vec<DrillQueryStats>,
+}
+
+impl DrillMonitor {
+    /// Creates a monitor from the server's JSON description of the drill.
+    fn new(description: &Value) -> Result<DrillMonitor, String> {
+        let array = |key: &str| description[key].as_array().cloned().unwrap_or_default();
+        let parsed = |value: &Value| value.as_str()?.parse::<IpAddr>().ok();
+        let server = description["asked_at"].as_str().and_then(|server| server.parse::<SocketAddr>().ok());
+        let server = server.ok_or("the server does not say where it answers")?;
+        let new_stats = |description: &Value| {
+            let query = DrillQuery::from_json(description)?;
+            Some(DrillQueryStats {
+                name: query.name.to_string(),
+                r#type: if description["type"] == "A" { "A" } else { "AAAA" },
+                client: query.client.clone(),
+                seen: false,
+                queries_sent: 0,
+                unanswered: 0,
+                last_answer_s: None,
+                last_cached_s: None,
+                query,
+            })
+        };
+        Ok(DrillMonitor {
+            started_at: Instant::now(),
+            failed_addresses: array("addresses").iter().filter_map(parsed).collect(),
+            client: DrillClient::new(server),
+            queries: array("questions").iter().filter_map(new_stats).collect(),
+        })
+    }
+
+    /// Repeats each query until its answer contains a node that will fail, at most once for each slot. A
+    /// resolver gets the slots' addresses in rotation.
+    async fn find_affected_answers(&mut self) {
+        for stats in &mut self.queries {
+            for _ in 0..SLOTS {
+                let Some(answer) = self.client.resolve(&stats.query).await else { break };
+                stats.seen = answer.addresses.iter().any(|address| self.failed_addresses.contains(address));
+                if stats.seen {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Sends each query once. If `is_over`, only counts whether there is an answer.
+    async fn send_queries(&mut self, is_over: bool) {
+        for stats in &mut self.queries {
+            let answer = self.client.resolve(&stats.query).await;
+            stats.queries_sent += 1;
+            let Some(answer) = answer else {
+                stats.unanswered += 1;
+                continue;
+            };
+            if !is_over && answer.addresses.iter().any(|address| self.failed_addresses.contains(address)) {
+                let now_secs = self.started_at.elapsed().as_secs_f64();
+                stats.last_answer_s = Some(now_secs);
+                let cached_secs = now_secs + f64::from(answer.ttl_secs);
+                stats.last_cached_s =
+                    Some(stats.last_cached_s.map_or(cached_secs, |last| last.max(cached_secs)));
+            }
+        }
+    }
+
+    /// Builds and evaluates the final report from the drill's description and its last status.
+    fn into_report(self, description: &Value, status: &Value, interrupted: bool) -> LiveDrillReport {
+        let latest_time = |list: &str, key: &str| {
+            let items = status[list].as_array().cloned().unwrap_or_default();
+            let values: Option<Vec<f64>> = items.iter().map(|item| item[key].as_f64()).collect();
+            values.and_then(|values| values.into_iter().max_by(f64::total_cmp))
+        };
+        let max_over_queries = |field: fn(&DrillQueryStats) -> Option<f64>| {
+            self.queries.iter().filter_map(field).max_by(f64::total_cmp)
+        };
+        let (removed_secs, last_answer_secs) =
+            (latest_time("addresses", "removed_s"), max_over_queries(|stats| stats.last_answer_s));
+        let ended_secs = status["ended_s"].as_f64();
+        let ttls = description["services"].as_array().cloned().unwrap_or_default();
+        let ttl_secs = ttls.iter().filter_map(|service| service["ttl_s"].as_u64()).min();
+        let unanswered = self.queries.iter().map(|stats| stats.unanswered).sum();
+        let mut report = LiveDrillReport {
+            kill: string_array(description, "kill"),
+            not_in_answers: string_array(description, "not_in_answers"),
+            passed: false,
+            faults: Vec::new(),
+            ttl_s: ttl_secs,
+            suspect_s: latest_time("targets", "suspect_s"),
+            down_s: latest_time("targets", "down_s"),
+            removed_s: removed_secs,
+            last_answer_s: last_answer_secs,
+            last_cached_s: max_over_queries(|stats| stats.last_cached_s),
+            ended_s: ended_secs,
+            ended: status["why"].as_str().map(str::to_owned),
+            recovery_s: latest_time("addresses", "back_s").zip(ended_secs).map(|(back, ended)| back - ended),
+            queries_sent: self.queries.iter().map(|stats| stats.queries_sent).sum(),
+            unanswered,
+            questions: self.queries,
+        };
+        report.evaluate(interrupted);
+        report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drill_fails_if_no_answer_ever_contained_its_nodes() {
+        let questions = json!([{ "name": "play.example.", "type": "A" }]);
+        let description = json!({ "asked_at": "127.0.0.1:53", "questions": questions });
+        let status = json!({
+            "addresses": [{ "removed_s": 1.0, "back_s": 12.0 }], "targets": [], "ended_s": 10.0,
+        });
+        let faults = |seen: bool, last_answer_secs: Option<f64>| {
+            let mut monitor = DrillMonitor::new(&description).unwrap();
+            let stats = &mut monitor.queries[0];
+            (stats.queries_sent, stats.seen, stats.last_answer_s) = (9, seen, last_answer_secs);
+            monitor.into_report(&json!({ "services": [{ "ttl_s": 5 }] }), &status, false).faults
+        };
+        assert!(faults(true, None).is_empty() && faults(false, Some(0.5)).is_empty());
+        let never = "no DNS answer ever held one of these addresses, so nothing was measured";
+        assert_eq!(faults(false, None), [never]);
+    }
+}

@@ -1,0 +1,152 @@
+//! The measurements of `steerdns drill --real`, and their pass or fail evaluation.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::dns_client::DrillQuery;
+use crate::insight::history::document::{ReportRow, ReportSection};
+
+/// How long to wait for the nodes to recover after the drill ends.
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The fault reported when a signal stops the drill.
+pub(crate) const INTERRUPTED: &str = "the drill was interrupted";
+
+/// The measurements of a drill. All times are in seconds since it started.
+#[derive(Debug, Serialize)]
+pub(crate) struct LiveDrillReport {
+    /// The targets of --kill.
+    pub(crate) kill: Vec<String>,
+    /// Nodes that were not in rotation when the drill started, and so cannot be measured.
+    pub(crate) not_in_answers: Vec<String>,
+    /// Whether all nodes were removed from answers within the TTL and recovered afterward, and every query
+    /// was answered.
+    pub(crate) passed: bool,
+    /// The reasons why the drill failed.
+    pub(crate) faults: Vec<String>,
+    /// The lowest TTL of the services that use the nodes.
+    pub(crate) ttl_s: Option<u64>,
+    /// When the last target became suspect.
+    pub(crate) suspect_s: Option<f64>,
+    /// When the last target went down.
+    pub(crate) down_s: Option<f64>,
+    /// When the last address was removed from answers, according to the server.
+    pub(crate) removed_s: Option<f64>,
+    /// When a DNS answer last contained an address of a failed node.
+    pub(crate) last_answer_s: Option<f64>,
+    /// When the last such answer expires from caches.
+    pub(crate) last_cached_s: Option<f64>,
+    /// When the drill ended.
+    pub(crate) ended_s: Option<f64>,
+    /// Why the drill ended.
+    pub(crate) ended: Option<String>,
+    /// How long after the end the last address was back in rotation.
+    pub(crate) recovery_s: Option<f64>,
+    /// The number of DNS queries sent.
+    #[serde(rename = "asked")]
+    pub(crate) queries_sent: u64,
+    /// The number of DNS queries that got no answer.
+    pub(crate) unanswered: u64,
+    /// The measurements for each query.
+    pub(crate) questions: Vec<DrillQueryStats>,
+}
+
+/// One query, and the measurements of its answers.
+#[derive(Debug, Serialize)]
+pub(crate) struct DrillQueryStats {
+    pub(crate) name: String,
+    pub(crate) r#type: &'static str,
+    pub(crate) client: Option<String>,
+    /// Whether an answer contained an address of a failed node before the drill started.
+    pub(crate) seen: bool,
+    #[serde(rename = "asked")]
+    pub(crate) queries_sent: u64,
+    pub(crate) unanswered: u64,
+    pub(crate) last_answer_s: Option<f64>,
+    pub(crate) last_cached_s: Option<f64>,
+    #[serde(skip)]
+    pub(crate) query: DrillQuery,
+}
+
+impl LiveDrillReport {
+    /// Sets `faults` and `passed` from the measurements.
+    pub(crate) fn evaluate(&mut self, interrupted: bool) {
+        let mut faults = Vec::new();
+        let ttl_secs = self.ttl_s.unwrap_or(0) as f64;
+        match self.removed_s {
+            None => faults.push("not every address left the answers".to_owned()),
+            Some(removed) if removed > ttl_secs => {
+                faults.push(format!(
+                    "the last address left the answers after {removed:.1} s: the TTL is {ttl_secs} s"
+                ));
+            }
+            Some(_) => {}
+        }
+        if let Some(last) = self.last_answer_s.filter(|last| *last > ttl_secs) {
+            faults.push(format!("an answer held a dead node after {last:.1} s: the TTL is {ttl_secs} s"));
+        }
+        if self.unanswered > 0 {
+            faults.push(format!("{} of {} questions had no answer", self.unanswered, self.queries_sent));
+        }
+        if self.queries_sent == 0 {
+            faults.push("no client gets these nodes, so no DNS query could measure them".into());
+        } else if self.last_answer_s.is_none() && !self.questions.iter().any(|stats| stats.seen) {
+            faults.push("no DNS answer ever held one of these addresses, so nothing was measured".into());
+        }
+        if interrupted {
+            faults.push(INTERRUPTED.into());
+        } else if self.recovery_s.is_none() {
+            faults.push(format!("not every node came back within {} s", RECOVERY_TIMEOUT.as_secs()));
+        }
+        self.passed = faults.is_empty();
+        self.faults = faults;
+    }
+
+    /// Returns the formatted measurements, each with its label.
+    fn labeled_measurements(&self) -> [(&'static str, String); 8] {
+        let seconds = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2} s"));
+        let ttl = self.ttl_s.map_or("-".into(), |ttl| format!("{ttl} s"));
+        [
+            ("suspect", seconds(self.suspect_s)),
+            ("down", seconds(self.down_s)),
+            ("out of the answers, by the server", seconds(self.removed_s)),
+            ("last DNS answer with one of them", seconds(self.last_answer_s)),
+            ("that answer expires in caches", seconds(self.last_cached_s)),
+            ("lowest TTL of their services", ttl),
+            ("back in the answers after the end", seconds(self.recovery_s)),
+            (
+                "DNS queries, and those without an answer",
+                format!("{}, {}", self.queries_sent, self.unanswered),
+            ),
+        ]
+    }
+
+    /// Builds the section about the measurements for the --report file.
+    pub(crate) fn to_section(&self) -> ReportSection {
+        let row = |(label, value): (&str, String)| ReportRow {
+            cells: vec![label.into(), value],
+            ..ReportRow::default()
+        };
+        ReportSection {
+            title: format!("The drill of {}", self.kill.join(", ")),
+            columns: vec!["measured", "result"],
+            rows: self.labeled_measurements().map(row).into(),
+            remarks: self.not_in_answers.iter().map(|other| format!("Not in answers: {other}")).collect(),
+        }
+    }
+
+    /// Formats the report for a terminal.
+    pub(crate) fn to_text(&self) -> String {
+        let mut out = format!("drill of {}\n", self.kill.join(", "));
+        for (label, value) in self.labeled_measurements() {
+            out += &format!("  {label:<42} {value}\n");
+        }
+        for other in &self.not_in_answers {
+            out += &format!("not in answers: {other}\n");
+        }
+        for fault in &self.faults {
+            out += &format!("FAILED: {fault}\n");
+        }
+        out + if self.passed { "passed\n" } else { "" }
+    }
+}

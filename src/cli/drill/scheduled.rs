@@ -1,0 +1,241 @@
+//! Extra steps for scheduled drills: testing the alert receivers and writing a report.
+#![allow(clippy::disallowed_methods)] // I/O layer: writes files and sleeps.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::cli::monitor::alert::send_test_alert;
+use crate::cli::monitor::report::{HistoryCollection, read_server_config};
+use crate::cli::monitor::report_period::{ParsedPeriod, parse_period};
+use crate::cli::report_failure;
+use crate::cli::support::control_client::ControlClient;
+use crate::files::diagnostic::render;
+use crate::health::verdict::DRILL_LAYER;
+use crate::insight::alert::message::format_rfc3339;
+use crate::insight::history::document::{ReportDocument, ReportRow, ReportSection};
+use crate::insight::history::period::ReportPeriod;
+use crate::insight::history::report::IncidentReport;
+use crate::insight::history::report_text::build_report_document;
+use crate::io::admin::dashboard::render_report_html;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::load;
+use crate::io::notifier::NotifyDestination;
+use crate::serving::impact::displaced::DisplacementReason;
+
+/// The default report period for a simulated drill, which covers the entire history.
+const DEFAULT_LOOKBACK: &str = "7d";
+/// How long to wait for the end of the drill to appear in the history, which a busy server writes with a
+/// delay.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the history is read while waiting.
+const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The options for a drill from a timer.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ScheduledDrillArgs {
+    /// Afterwards send a test alert to each receiver, as `steerdns alert test` does, and fail if one does not take it
+    #[arg(long)]
+    test_alerts: bool,
+    /// Write the report of `steerdns report`, with the drill's results: to a file (*.html, *.json, else Markdown), or into a directory
+    #[arg(long, value_name = "PATH")]
+    report: Option<PathBuf>,
+    /// When the period of --report begins; by default with a drill of --real, else 7 days ago
+    #[arg(long, value_name = "TIME", requires = "report")]
+    since: Option<String>,
+}
+
+/// The outcome of a drill.
+#[derive(Debug, Default)]
+pub(crate) struct DrillRunOutcome {
+    /// The reasons why the drill failed.
+    pub(crate) faults: Vec<String>,
+    /// Whether the operator canceled the drill. No test alerts are sent in that case.
+    pub(crate) is_canceled: bool,
+    /// The human-readable results, or `None` if the drill did not run.
+    pub(crate) section: Option<ReportSection>,
+    /// The results as `--format json` prints them.
+    pub(crate) json: Value,
+}
+
+/// The result of a test alert, as `steerdns alert test --format json` prints it.
+#[derive(Debug, Serialize)]
+struct AlertTestResult {
+    receiver: String,
+    taken: bool,
+    why: Option<String>,
+}
+
+impl ScheduledDrillArgs {
+    /// Validates the options before a drill starts, and returns the report period so far.
+    ///
+    /// # Errors
+    /// The report directory does not exist, or --since is invalid.
+    pub(crate) fn prepare(&self, is_real: bool) -> Result<ParsedPeriod, String> {
+        let directory =
+            self.report.as_deref().map(|path| match path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+                true => path,
+                false => path.parent().unwrap_or(path),
+            });
+        if let Some(missing) = directory.filter(|dir| *dir != Path::new("") && !dir.is_dir()) {
+            return Err(format!("--report: there is no directory `{}`", missing.display()));
+        }
+        // A period must not be empty.
+        let default_since = if is_real { "1ms" } else { DEFAULT_LOOKBACK };
+        parse_period(self.since.as_deref().unwrap_or(default_since), None, unix_now())
+    }
+
+    /// Tests the receivers and writes the report, if requested, and returns the exit status. Both steps also
+    /// run after a drill that failed or could not start, because scheduled drills are unattended.
+    pub(crate) fn finish(
+        &self,
+        server: &ControlClient,
+        report_period: ParsedPeriod,
+        mut outcome: DrillRunOutcome,
+    ) -> ExitCode {
+        let mut test_results = Vec::new();
+        if self.test_alerts && !outcome.is_canceled {
+            let before = outcome.faults.len();
+            test_results = send_test_alerts(server).unwrap_or_else(|message| {
+                outcome.faults.push(format!("no test alert was sent: {}", message.trim_end()));
+                Vec::new()
+            });
+            for AlertTestResult { receiver, why: reason, .. } in &test_results {
+                match reason {
+                    Some(reason) => outcome.faults.push(format!("{receiver}: {reason}")),
+                    None => eprintln!("steerdns: {receiver}: took the test alert"),
+                }
+            }
+            outcome.faults[before..].iter().for_each(|fault| eprintln!("steerdns: {fault}"));
+        }
+        let report_result = self
+            .report
+            .as_deref()
+            .map(|path| write_report(path, server, report_period, &outcome, &test_results));
+        match report_result {
+            Some(Err(message)) => report_failure(message),
+            _ if outcome.faults.is_empty() => ExitCode::SUCCESS,
+            _ => ExitCode::FAILURE,
+        }
+    }
+}
+
+/// Sends a test alert through each configured notifier, and returns the results.
+fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, String> {
+    let config = server.config_path()?;
+    let (alerting, server) = load::read_alert_config(config)
+        .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short))?;
+    if alerting.receivers.is_empty() {
+        return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
+    }
+    let notifiers = alerting
+        .receivers
+        .values()
+        .flat_map(|receiver| NotifyDestination::for_receiver(receiver, &server.name()));
+    let test_results = notifiers.map(|notifier| {
+        let reason = crate::cli::block_on(send_test_alert(&notifier))?
+            .map(|(label, reason)| format!("{label} was not taken: {reason}"));
+        Ok(AlertTestResult { receiver: notifier.name().to_string(), taken: reason.is_none(), why: reason })
+    });
+    test_results.collect()
+}
+
+/// Writes the report to the file `path`, or as Markdown and HTML if `path` is a directory.
+fn write_report(
+    path: &Path,
+    server: &ControlClient,
+    report_period: ParsedPeriod,
+    outcome: &DrillRunOutcome,
+    test_results: &[AlertTestResult],
+) -> Result<(), String> {
+    let report_data = collect_report_data(server, report_period.period.since_ms, outcome)?;
+    let document = prepend_drill_results(
+        build_report_document(&report_data, report_period.offset_secs),
+        outcome,
+        test_results,
+    );
+    let paths = match path.is_dir() {
+        true => {
+            let timestamp = format_rfc3339(Duration::from_millis(report_data.until.0)).replace(':', "");
+            let name = format!("drill-{}Z", timestamp.split('.').next().unwrap_or_default());
+            ["md", "html"].map(|extension| path.join(format!("{name}.{extension}"))).into()
+        }
+        false => vec![path.to_owned()],
+    };
+    for path in paths {
+        let text = match path
+            .extension()
+            .map(|extension| extension.to_ascii_lowercase())
+            .as_ref()
+            .and_then(|extension| extension.to_str())
+        {
+            Some("html" | "htm") => render_report_html(&document),
+            Some("json") => {
+                let mut json = json!(report_data);
+                (json["passed"], json["faults"]) = (outcome.faults.is_empty().into(), json!(outcome.faults));
+                (json["drill"], json["alert_tests"]) = (outcome.json.clone(), json!(test_results));
+                format!("{json:#}\n")
+            }
+            _ => document.to_markdown(),
+        };
+        std::fs::write(&path, text)
+            .map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
+        eprintln!("steerdns: the report is `{}`", path.display());
+    }
+    Ok(())
+}
+
+/// Builds the report data from `since_ms` until now, after waiting for this server's history to record the
+/// end of the drill.
+fn collect_report_data(
+    server: &ControlClient,
+    since_ms: u64,
+    outcome: &DrillRunOutcome,
+) -> Result<IncidentReport, String> {
+    let (server, started_at) = (read_server_config(server)?, Instant::now());
+    loop {
+        let mut histories = HistoryCollection::new(ReportPeriod {
+            since_ms,
+            until_ms: duration_to_millis(unix_now()).max(since_ms),
+        });
+        histories.add_local(&server)?;
+        let report_data = histories.merge();
+        let is_ongoing = report_data
+            .failures
+            .iter()
+            .any(|failure| !failure.ended && failure.cause.starts_with(DRILL_LAYER))
+            || report_data
+                .moves
+                .iter()
+                .any(|moved| !moved.ended && moved.key.why == DisplacementReason::Drill);
+        if !is_ongoing || outcome.is_canceled || started_at.elapsed() > HISTORY_TIMEOUT {
+            return histories.add_fleet(&server).map(|()| histories.merge());
+        }
+        std::thread::sleep(HISTORY_POLL_INTERVAL);
+    }
+}
+
+/// Returns `report` with the results of the drill and the alert tests prepended.
+fn prepend_drill_results(
+    report: ReportDocument,
+    outcome: &DrillRunOutcome,
+    test_results: &[AlertTestResult],
+) -> ReportDocument {
+    let failed = outcome.faults.iter().map(|fault| format!("THE DRILL FAILED: {fault}"));
+    let passed = outcome.faults.is_empty().then(|| "The drill passed.".to_owned());
+    let rows = test_results.iter().map(|AlertTestResult { receiver, taken, why: reason }| {
+        let cells = vec![receiver.clone(), reason.clone().unwrap_or_else(|| "took the test alert".into())];
+        ReportRow { cells, span: None, is_severe: !taken }
+    });
+    let (title, columns) = ("Test alerts".into(), vec!["receiver", "outcome"]);
+    let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };
+    let tests = Some(tests).filter(|tests| !tests.rows.is_empty());
+    ReportDocument {
+        title: format!("Drill. {}", report.title),
+        findings: failed.chain(passed).chain(report.findings).collect(),
+        sections: outcome.section.clone().into_iter().chain(tests).chain(report.sections).collect(),
+    }
+}

@@ -1,0 +1,123 @@
+//! `steerdns alert`: sends test alerts to the configured receivers.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::status::OutputFormat;
+use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::files::diagnostic::render;
+use crate::files::text::wording::{closest_match, format_list};
+use crate::insight::alert::message;
+use crate::insight::alert::receiver::AlertReceiver;
+use crate::io::clock::unix_now;
+use crate::io::load;
+use crate::io::notifier::{NotifyDestination, deliver_notification};
+
+/// Tests whether alerts arrive.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AlertArgs {
+    #[command(subcommand)]
+    action: AlertSubcommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum AlertSubcommand {
+    Test(AlertTestArgs),
+}
+
+/// Sends a test alert and its resolution to each receiver in steerdns.toml, whatever alerts it selects, and prints the outcome. The
+/// exit status is 1 if a receiver rejected one. No server needs to run.
+#[derive(Debug, clap::Args)]
+struct AlertTestArgs {
+    /// Test this receiver alone
+    #[arg(value_name = "RECEIVER")]
+    receiver: Option<String>,
+    /// Output format; `json`: one object a line
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    format: OutputFormat,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+impl AlertArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let AlertSubcommand::Test(test) = self.action;
+        match test.run() {
+            Ok(true) => ExitCode::SUCCESS,
+            Ok(false) => ExitCode::FAILURE,
+            Err(message) => report_failure(message),
+        }
+    }
+}
+
+impl AlertTestArgs {
+    /// Tests the receivers, and returns whether all of them accepted the test alert and its resolution.
+    fn run(self) -> Result<bool, String> {
+        let config = &self.config.path();
+        let read = load::read_alert_config(config)
+            .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full));
+        let (alerting, server) = read?;
+        let receivers: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
+        let names: Vec<&str> = receivers.iter().map(|receiver| &*receiver.name).collect();
+        if receivers.is_empty() {
+            return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
+        }
+        if let Some(name) = self.receiver.as_deref().filter(|name| !names.contains(name)) {
+            let hint = closest_match(name, names.iter().copied()).map_or_else(
+                || format!("there is {}", format_list(&names, "and")),
+                |closest| format!("there is `{closest}`"),
+            );
+            return Err(format!("no receiver is called `{name}` ({hint})"));
+        }
+        let mut all_accepted = true;
+        for receiver in receivers
+            .iter()
+            .filter(|receiver| self.receiver.as_deref().is_none_or(|name| name == &*receiver.name))
+        {
+            for notifier in NotifyDestination::for_receiver(receiver, &server.name()) {
+                let failure = crate::cli::block_on(send_test_alert(&notifier))?;
+                all_accepted &= failure.is_none();
+                print_stdout(format_test_result(&notifier, failure, self.format));
+            }
+        }
+        Ok(all_accepted)
+    }
+}
+
+/// Sends a test alert, and its resolution if the receiver gets resolutions. Returns `None` on success, or
+/// else which message failed and why.
+pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'static str, String)> {
+    let count = if notifier.receiver.send_resolved { 2 } else { 1 };
+    for (notification, label) in
+        message::test_notifications(unix_now()).iter().zip(["the test alert", "its resolution"]).take(count)
+    {
+        if let Err(failure) = deliver_notification(notifier, notification).await {
+            return Some((label, failure.to_string()));
+        }
+    }
+    None
+}
+
+/// Formats the test result for one receiver as a line.
+fn format_test_result(
+    notifier: &NotifyDestination,
+    failure: Option<(&str, String)>,
+    format: OutputFormat,
+) -> String {
+    let receiver = &*notifier.name();
+    match (format, failure) {
+        (OutputFormat::Json, failure) => {
+            let reason = failure.as_ref().map(|(_, reason)| reason);
+            format!("{}\n", json!({ "receiver": receiver, "taken": reason.is_none(), "why": reason }))
+        }
+        (OutputFormat::Text, None) if !notifier.receiver.send_resolved => {
+            format!("{receiver}: took the test alert\n")
+        }
+        (OutputFormat::Text, None) => format!("{receiver}: took the test alert and its resolution\n"),
+        (OutputFormat::Text, Some((label, reason))) => {
+            format!("{receiver}: {label} was not taken: {reason}\n")
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `steerdns audit`: lists the entries of the audit log.
+
+use std::process::ExitCode;
+
+use serde_json::Value;
+
+use super::status::OutputFormat;
+use super::status_text::json_str;
+use crate::cli::support::control_client::{ControlClient, ControlConnectError};
+use crate::cli::support::table::{format_table, is_color_enabled};
+use crate::cli::{print_stdout, report_failure};
+use crate::files::diagnostic::render;
+use crate::insight::history::entry::format_request_parameters;
+use crate::io::load;
+use crate::io::state;
+
+/// Lists who changed what on this server, from where, and with which outcome; the newest last.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AuditArgs {
+    /// Number of changes
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
+    last: usize,
+    /// Output format; `json`: one object a line
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    format: OutputFormat,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+impl AuditArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let entries = match self.fetch_entries() {
+            Ok(entries) => entries,
+            Err(message) => return report_failure(message),
+        };
+        print_stdout(match self.format {
+            OutputFormat::Json => entries.iter().map(|entry| format!("{entry}\n")).collect(),
+            OutputFormat::Text if entries.is_empty() => "nothing was changed\n".into(),
+            OutputFormat::Text => {
+                format_table(&entries.iter().map(audit_row).collect::<Vec<_>>(), is_color_enabled())
+                    .join("\n")
+                    + "\n"
+            }
+        })
+    }
+
+    /// Fetches the entries from the running server, or reads the audit log directly if no server is running.
+    fn fetch_entries(&self) -> Result<Vec<Value>, String> {
+        match self.server.get(&format!("/audit?last={}", self.last)) {
+            Ok(reply) => serde_json::from_str(&reply?).map_err(|_| "the server's answer is no JSON".into()),
+            Err(ControlConnectError { message, is_permission_denied: true }) => Err(message),
+            Err(_) => {
+                let server = load::read_server_config(self.server.config_path()?).map_err(|diagnostics| {
+                    render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
+                })?;
+                let entries = state::read_audit_entries(&server.state, self.last);
+                entries.map_err(|error| format!("the audit log cannot be read: {error}"))
+            }
+        }
+    }
+}
+
+fn audit_row(entry: &Value) -> Vec<String> {
+    let field = |key: &str| json_str(entry, key).to_owned();
+    let actor = format!("{} from {}", field("who"), field("from"));
+    let outcome = field("outcome");
+    let first = outcome.lines().next().unwrap_or_default();
+    let result = if entry["done"] == true { first.to_owned() } else { format!("refused: {first}") };
+    vec![field("at"), actor, field("what"), format_request_parameters(entry), result]
+}

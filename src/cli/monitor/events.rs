@@ -1,0 +1,115 @@
+//! `steerdns events`: lists or follows the running server's events.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::status::OutputFormat;
+use super::status_text::json_str;
+use crate::cli::support::control_client::{ControlClient, connect_error};
+use crate::cli::support::table::{format_table, is_color_enabled};
+use crate::cli::{print_stdout, report_failure};
+use crate::io::admin::control;
+use crate::io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change};
+
+/// How long --follow waits before it reconnects after the server stops.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+
+/// Lists what happened on the running server: verdicts, overrides, reloads, alerts, drills, commits; the newest last. On a terminal it
+/// leaves out nodes that were suspect for a moment and stayed up.
+#[derive(Debug, clap::Args)]
+pub(crate) struct EventsArgs {
+    /// Number of events
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
+    last: usize,
+    /// List all events on a terminal, too
+    #[arg(long)]
+    all: bool,
+    /// Go on with new events, also after restarts of the server, until Ctrl-C
+    #[arg(long, short)]
+    follow: bool,
+    /// Output format; `json`: one object a line
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    format: OutputFormat,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+impl EventsArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        if !self.follow {
+            // Request extra events, because some will be filtered out.
+            let count = if self.shows_all_events() { self.last } else { self.last.max(MAX_DASHBOARD_EVENTS) };
+            let events = match self.server.get_json(&format!("/events?last={count}")) {
+                Ok(events) => events.as_array().cloned().unwrap_or_default(),
+                Err(message) => return report_failure(message),
+            };
+            let events: Vec<Value> = events.into_iter().filter(|event| self.should_show(event)).collect();
+            return print_stdout(self.format_events(&events[events.len().saturating_sub(self.last)..]));
+        }
+        let socket = match self.server.socket_path() {
+            Ok(socket) => socket,
+            Err(message) => return report_failure(message),
+        };
+        match crate::cli::block_on(self.follow_events(&socket, format!("/events?last={}", self.last))) {
+            Ok(Ok(())) => ExitCode::SUCCESS,
+            Ok(Err(message)) | Err(message) => report_failure(message),
+        }
+    }
+
+    /// Streams events from the request `path` and prints them, reconnecting as needed, until standard output
+    /// is closed.
+    async fn follow_events(&self, socket: &Path, mut path: String) -> Result<(), String> {
+        let (mut is_stdout_open, mut has_received) = (true, false);
+        while is_stdout_open {
+            let current_path = path.clone();
+            let stream = control::follow_events(socket, &current_path, |event| {
+                let Ok(event) = serde_json::from_str::<Value>(event) else { return true };
+                path = format!("/events?after={}", event["id"]);
+                has_received = true;
+                if !self.should_show(&event) {
+                    return true;
+                }
+                let mut out = io::stdout().lock();
+                is_stdout_open =
+                    write!(out, "{}", self.format_events(&[event])).and_then(|()| out.flush()).is_ok();
+                is_stdout_open
+            });
+            match stream.await {
+                Err(error) if !has_received => {
+                    return Err(connect_error(socket, &error).into());
+                }
+                _ if is_stdout_open => tokio::time::sleep(RECONNECT_DELAY).await,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether to print all events, including those for nodes that were only briefly suspect.
+    fn shows_all_events(&self) -> bool {
+        self.all || self.format == OutputFormat::Json || !io::stdout().is_terminal()
+    }
+
+    fn should_show(&self, event: &Value) -> bool {
+        self.shows_all_events() || !is_minor_verdict_change(event)
+    }
+
+    fn format_events(&self, events: &[Value]) -> String {
+        let row = |event: &Value| {
+            let [timestamp, kind, message] =
+                ["at", "kind", "what"].map(|key| json_str(event, key).to_owned());
+            vec![format!("{timestamp:<24}"), format!("{kind:<11}"), message]
+        };
+        let lines = match self.format {
+            OutputFormat::Json => events.iter().map(Value::to_string).collect(),
+            OutputFormat::Text => {
+                format_table(&events.iter().map(row).collect::<Vec<_>>(), is_color_enabled())
+            }
+        };
+        lines.into_iter().map(|line| line + "\n").collect()
+    }
+}

@@ -1,0 +1,82 @@
+//! `steerdns nodes`: lists nodes and their health.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use super::status::OutputFormat;
+use super::status_text::{has_problem, rows_by_node, target_row};
+use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::table::{format_table, is_color_enabled};
+use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::files::text::wording::format_count;
+use crate::insight::status::TargetStatus;
+
+const TABLE_HEADER: [&str; 6] = ["node", "address", "check", "verdict", "for", "why"];
+
+/// Lists nodes with their verdicts, and what their failing checks report. On a terminal, only nodes with a problem; else all of them, with
+/// a line for each address and check.
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodesArgs {
+    /// Which nodes: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
+    #[arg(value_name = "PATTERN")]
+    target: Option<String>,
+    /// List all nodes on a terminal, too
+    #[arg(long)]
+    all: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    format: OutputFormat,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+impl NodesArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let query = encode_query(self.target.iter().map(|target| ("target", &**target)));
+        let path = format!("/nodes?{query}");
+        if self.format == OutputFormat::Json {
+            return match self.server.get_json(&path) {
+                Ok(nodes) => print_stdout(serde_json::to_string_pretty(&nodes).unwrap_or_default() + "\n"),
+                Err(message) => report_failure(message),
+            };
+        }
+        let targets: Vec<TargetStatus> = match self.server.get_typed(&path) {
+            Ok(targets) => targets,
+            Err(message) => return report_failure(message),
+        };
+        if targets.is_empty() && self.target.is_some() {
+            return print_stdout("no check probes these nodes, since no service chooses their cluster\n");
+        }
+        // Nodes that were requested by name are listed even if they are healthy.
+        match self.all || self.target.is_some() || !io::stdout().is_terminal() {
+            true => print_stdout(format_node_table(
+                targets.iter().map(|target| target_row(&target.cluster, target)).collect(),
+            )),
+            false => print_stdout(format_unhealthy_nodes(&targets)),
+        }
+    }
+}
+
+fn format_node_table(rows: Vec<Vec<String>>) -> String {
+    let rows: Vec<_> = std::iter::once(TABLE_HEADER.map(str::to_owned).to_vec()).chain(rows).collect();
+    format_table(&rows, is_color_enabled()).join("\n") + "\n"
+}
+
+/// Formats the unhealthy nodes, and the number of healthy ones.
+fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
+    let key = |target: &'_ TargetStatus| (Arc::clone(&target.cluster), Arc::clone(&target.node));
+    let all: BTreeSet<_> = targets.iter().map(key).collect();
+    let unhealthy_targets = || targets.iter().filter(|target| has_problem(target));
+    let unhealthy: BTreeSet<_> = unhealthy_targets().map(key).collect();
+    let healthy = format_count(all.len() - unhealthy.len(), "node");
+    if unhealthy.is_empty() {
+        return format!("{healthy}, and all are well: `steerdns nodes --all` lists them\n");
+    }
+    let rows = rows_by_node(unhealthy_targets().map(|target| (&target.cluster, target)));
+    format!(
+        "{}\nand {healthy} that are well: `steerdns nodes --all` lists them, too\n",
+        format_node_table(rows)
+    )
+}

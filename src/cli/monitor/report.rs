@@ -1,0 +1,288 @@
+//! `steerdns report`: generates an incident report from the history.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads files.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::report_period::{ParsedPeriod, parse_period};
+use crate::cli::drill::EXIT_USAGE;
+use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::files::diagnostic::render;
+use crate::files::server::ServerConfig;
+use crate::files::tables::csv;
+use crate::insight::alert::message::{format_rfc3339, parse_rfc3339};
+use crate::insight::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
+use crate::insight::history::period::ReportPeriod;
+use crate::insight::history::report::IncidentReport;
+use crate::insight::history::report_text::build_report_document;
+use crate::insight::history::server_log::ServerLog;
+use crate::insight::status::ServerStatus;
+use crate::io::admin::control;
+use crate::io::admin::dashboard::render_report_html;
+use crate::io::clock::{duration_to_millis, unix_now};
+use crate::io::load;
+use crate::io::state::{self, HISTORY_DIR, HistoryPage, MAX_HISTORY_BYTES};
+use crate::server::history::history_server_name;
+
+/// The maximum size of a --with file: the full histories of sixteen servers.
+const MAX_INPUT_BYTES: u64 = 16 * MAX_HISTORY_BYTES;
+
+/// Reports on a period of the last 7 days: what failed when, how fast it left the answers, which viewers were moved where and for how
+/// long, what was far away without need, who did what, and which alerts went to whom. No server needs to run; one that runs in a fleet
+/// adds what the others know.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReportArgs {
+    /// When the period begins: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago
+    #[arg(long, value_name = "TIME", default_value = "1d")]
+    since: String,
+    /// When the period ends; by default now
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// In which format the report is printed
+    #[arg(long, value_enum, default_value_t = ReportFormat::Markdown)]
+    format: ReportFormat,
+    /// Add the history of another server: a file of `--format log` (`-`: standard input), or a copy of its state directory
+    #[arg(long, value_name = "PATH")]
+    with: Vec<PathBuf>,
+    /// Do not ask the other servers of the fleet
+    #[arg(long)]
+    here: bool,
+    /// Read nothing but the histories of --with
+    #[arg(long, requires = "with", conflicts_with = "here")]
+    only: bool,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+enum ReportFormat {
+    /// For a ticket or a wiki.
+    Markdown,
+    /// A page with a timeline, in one file.
+    Html,
+    /// For programs.
+    Json,
+    /// The entries that the report is made of, for --with.
+    Log,
+}
+
+impl ReportArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let ParsedPeriod { period, offset_secs } =
+            match parse_period(&self.since, self.until.as_deref(), unix_now()) {
+                Ok(parsed) => parsed,
+                Err(message) => {
+                    report_failure(message);
+                    return ExitCode::from(EXIT_USAGE);
+                }
+            };
+        let histories = match self.collect_histories(period) {
+            Ok(histories) => histories,
+            Err(message) => return report_failure(message),
+        };
+        for (server, reason) in &histories.missing {
+            eprintln!("steerdns: {server}: {reason}");
+        }
+        print_stdout(match self.format {
+            ReportFormat::Markdown => build_report_document(&histories.merge(), offset_secs).to_markdown(),
+            ReportFormat::Html => render_report_html(&build_report_document(&histories.merge(), offset_secs)),
+            ReportFormat::Json => serde_json::to_string_pretty(&histories.merge()).unwrap_or_default() + "\n",
+            ReportFormat::Log => histories
+                .logs
+                .iter()
+                .map(|log| String::from_utf8_lossy(&log.to_json_lines()).into_owned())
+                .collect(),
+        })
+    }
+
+    /// Collects the histories that the options select: local, from --with, and from the fleet.
+    fn collect_histories(&self, period: ReportPeriod) -> Result<HistoryCollection, String> {
+        let mut histories = HistoryCollection::new(period);
+        if self.only {
+            return self.with.iter().try_for_each(|path| histories.add_path(path)).map(|()| histories);
+        }
+        let server = read_server_config(&self.server)?;
+        histories.add_local(&server)?;
+        self.with.iter().try_for_each(|path| histories.add_path(path))?;
+        if !self.here {
+            histories.add_fleet(&server)?;
+        }
+        Ok(histories)
+    }
+}
+
+/// Reads steerdns.toml on a best-effort basis, because an error in it may be the subject of the report.
+pub(crate) fn read_server_config(server: &ControlClient) -> Result<ServerConfig, String> {
+    let read = load::read_server_config_lenient(server.config_path()?);
+    read.map(|(server, _)| server)
+        .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
+}
+
+/// The server histories for one report period.
+pub(crate) struct HistoryCollection {
+    period: ReportPeriod,
+    logs: Vec<ServerLog>,
+    /// The fleet members whose histories could not be fetched, each with the reason.
+    missing: Vec<(String, String)>,
+}
+
+impl HistoryCollection {
+    pub(crate) fn new(period: ReportPeriod) -> HistoryCollection {
+        HistoryCollection { period, logs: Vec::new(), missing: Vec::new() }
+    }
+
+    /// Merges the histories into the data for one report.
+    pub(crate) fn merge(&self) -> IncidentReport {
+        IncidentReport::from_logs(&self.logs, &self.missing, self.period)
+    }
+
+    /// Adds the history from this server's state directory.
+    pub(crate) fn add_local(&mut self, server: &ServerConfig) -> Result<(), String> {
+        let page = state::read_history_page(&server.state.join(HISTORY_DIR), self.period, 0, usize::MAX)?;
+        let mut log = ServerLog::parse(&history_server_name(server), page.lines.as_bytes());
+        if control::is_server_reachable(&server.state) {
+            mark_running(&mut log);
+        }
+        // The audit log is on disk before a command returns, so it may have changes that the history lost.
+        let audit = state::read_audit_entries(&server.state, usize::MAX);
+        let audit = audit.map_err(|error| format!("the audit log cannot be read: {error}"))?;
+        let recorded = log.entries.iter().filter(|entry| matches!(entry.what, HistoryEvent::Change(_)));
+        let recorded: HashSet<Vec<u8>> = recorded.map(HistoryEntry::to_json_line).collect();
+        let changes = audit.iter().filter_map(|change| {
+            let time_ms = duration_to_millis(parse_rfc3339(change["at"].as_str()?)?);
+            Some(HistoryEntry {
+                ms: time_ms,
+                what: HistoryEvent::Change(AuditSummary::from_audit_entry(change)?.into()),
+            })
+        });
+        log.entries.extend(
+            changes
+                .filter(|entry| self.period.contains(entry.ms) && !recorded.contains(&entry.to_json_line())),
+        );
+        self.logs.push(log);
+        Ok(())
+    }
+
+    /// Adds the histories in a file, or the history in a directory.
+    fn add_path(&mut self, path: &Path) -> Result<(), String> {
+        let display_path = path.display();
+        let lines = match path.is_dir() {
+            true => {
+                let directory = Some(path.join(HISTORY_DIR)).filter(|subdir| subdir.is_dir());
+                state::read_history_page(directory.as_deref().unwrap_or(path), self.period, 0, usize::MAX)?
+                    .lines
+                    .into_bytes()
+            }
+            false => read_input(path).map_err(|error| format!("`{display_path}` cannot be read: {error}"))?,
+        };
+        let logs = ServerLog::parse_all(&lines);
+        if logs.is_empty() {
+            return Err(format!(
+                "`{display_path}` has no history: write one with `steerdns report --format log`"
+            ));
+        }
+        for log in logs {
+            // Servers without an `nsid` all have the same name.
+            let name =
+                if self.has_server(&log.name) { format!("{} ({display_path})", log.name) } else { log.name };
+            self.logs.push(ServerLog { name, ..log });
+        }
+        Ok(())
+    }
+
+    /// Adds the missing histories of the other fleet members. The local server fetches them concurrently.
+    pub(crate) fn add_fleet(&mut self, server: &ServerConfig) -> Result<(), String> {
+        if server.fleet.is_none() {
+            return Ok(());
+        }
+        let (socket, period) = (control::socket_path(&server.state), self.period);
+        let status =
+            crate::cli::block_on(request_json::<ServerStatus>(&socket, "GET", "/status", String::new()))?;
+        let names: Vec<String> = match status.as_ref().ok().and_then(ServerStatus::parse_fleet) {
+            Some(fleet) if fleet.outside.is_none() => {
+                fleet.servers.into_iter().map(|other| other.server).collect()
+            }
+            _ => state::read_fleet_state(&server.state)
+                .unwrap_or_default()
+                .members
+                .keys()
+                .map(ToString::to_string)
+                .collect(),
+        };
+        let fetches = names.into_iter().filter(|name| !self.has_server(name)).map(|name| {
+            let (socket, is_running) = (socket.clone(), status.is_ok());
+            async move {
+                let log = if is_running {
+                    fetch_peer_history(&socket, &name, period).await
+                } else {
+                    Err("this server does not run".into())
+                };
+                (name, log)
+            }
+        });
+        let fetches: Vec<_> = fetches.collect();
+        let mut replies =
+            crate::cli::block_on(async { tokio::task::JoinSet::from_iter(fetches).join_all().await })?;
+        replies.sort_by(|a, b| a.0.cmp(&b.0));
+        for (name, log) in replies {
+            match log {
+                Ok(log) => self.logs.push(log),
+                Err(reason) => self
+                    .missing
+                    .push((name, format!("its history could not be fetched ({reason}): add it with --with"))),
+            }
+        }
+        Ok(())
+    }
+
+    fn has_server(&self, server: &str) -> bool {
+        self.logs.iter().any(|log| log.name == server)
+    }
+}
+
+/// Marks a server as currently running, so that the time since its last entry does not count as a gap.
+fn mark_running(log: &mut ServerLog) {
+    let last = log.entries.last().map_or(0, |last| last.ms);
+    log.entries
+        .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), what: HistoryEvent::Alive });
+}
+
+/// Fetches the history of the fleet member `server` through the local server's control socket.
+async fn fetch_peer_history(socket: &Path, server: &str, period: ReportPeriod) -> Result<ServerLog, String> {
+    let [since, until] =
+        [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));
+    let (mut lines, mut next) = (String::new(), Some(0));
+    while let Some(offset) = next.filter(|_| lines.len() as u64 <= 2 * MAX_HISTORY_BYTES) {
+        let params = encode_query([
+            ("server", server),
+            ("since", &since),
+            ("until", &until),
+            ("from", &offset.to_string()),
+        ]);
+        let page: HistoryPage =
+            request_json(socket, "GET", &format!("/history?{params}"), String::new()).await?;
+        lines += &page.lines;
+        next = page.next;
+    }
+    let mut log = ServerLog::parse(server, lines.as_bytes());
+    mark_running(&mut log);
+    Ok(log)
+}
+
+/// Reads a file, or standard input for `-`, and converts it to UTF-8 without a byte order mark.
+fn read_input(path: &Path) -> io::Result<Vec<u8>> {
+    let reader: Box<dyn Read> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut bytes = Vec::new();
+    reader.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes)?;
+    match bytes.len() as u64 > MAX_INPUT_BYTES {
+        true => Err(io::Error::other(format!("larger than {} MiB", MAX_INPUT_BYTES >> 20))),
+        // Windows editors and shells add a byte order mark, or write UTF-16.
+        false => Ok(csv::decode_text(bytes).trim_start_matches('\u{feff}').into()),
+    }
+}

@@ -1,0 +1,81 @@
+//! `steerdns status`: shows the state of the running server.
+
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use crate::cli::support::control_client::{ControlClient, ControlConnectError};
+use crate::cli::support::table::{format_table, is_color_enabled};
+use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
+use crate::insight::status::{self, NodeStateCounts};
+
+/// Shows whether the running server serves viewers, what is wrong and why, and the state of each cluster. On a terminal a summary, else
+/// all of it as JSON.
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    /// Output format; by default that of `STEERDNS_FORMAT`, else `text` on a terminal and `json` in a pipe
+    #[arg(long, value_enum)]
+    format: Option<OutputFormat>,
+    /// Show the other nameservers of the fleet, and whether all have the latest changes
+    #[arg(long)]
+    fleet: bool,
+    #[command(flatten)]
+    server: ControlClient,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+pub(crate) enum OutputFormat {
+    Text,
+    Json,
+}
+
+impl StatusArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
+        let reply = match self.server.get("/status") {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(message)) | Err(ControlConnectError { message, .. }) => return report_failure(message),
+        };
+        match self.format.unwrap_or(if self.fleet { OutputFormat::Text } else { default_format }) {
+            OutputFormat::Json => print_stdout(format_args!("{reply}\n")),
+            OutputFormat::Text if self.fleet => match serde_json::from_str(&reply) {
+                Ok(status) => print_stdout(fleet::format_fleet_status(&status, is_color_enabled())),
+                Err(_) => report_failure("the server's answer is no JSON"),
+            },
+            OutputFormat::Text => match serde_json::from_str(&reply) {
+                Ok(status) => print_stdout(format_status(&status, is_color_enabled())),
+                Err(_) => report_failure("the server's answer is no JSON"),
+            },
+        }
+    }
+}
+
+fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
+    let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
+    if let Some(mode) = &status.udp.xdp {
+        out += &format!("XDP answers UDP {mode}\n");
+    }
+    if let Some(reason) = &status.udp.why_not_xdp {
+        out += &format!("sockets answer UDP, not XDP: {reason}\n");
+    }
+    let clusters = status.clusters.iter().map(|cluster| {
+        let NodeStateCounts { up, total: all, other_states: rest } = cluster.count_nodes();
+        let region = cluster.region.as_deref().unwrap_or_default().to_owned();
+        vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), rest]
+    });
+    let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(&json!(entry))]);
+    for (title, rows) in [
+        ("what is wrong", status_text::problem_rows(status)),
+        ("nodes that are not well", status_text::problem_node_rows(status)),
+        ("overrides", overrides.collect()),
+        ("what players get", status_text::player_rows(status)),
+        ("clusters", clusters.collect()),
+    ] {
+        if !rows.is_empty() {
+            out += &format!("\n{title}\n");
+            out.extend(format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")));
+        }
+    }
+    out
+}

@@ -1,0 +1,159 @@
+//! Formats parts of `/status` as text: the server summary, current problems, and unhealthy nodes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::cli::support::table::format_age;
+use crate::files::text::wording::format_count;
+use crate::insight::alert::display_state::DisplayState;
+use crate::insight::alert::git_sync::short_commit_id;
+use crate::insight::alert::summary::ActiveProblem;
+use crate::insight::status::{PlayerReportStatus, ServerStatus, TargetStatus};
+use crate::io::admin::dashboard::{format_throughput, strip_digits};
+
+/// The maximum number of rows in a list. When [`truncate_rows`] truncates one, a final row counts the rest.
+const MAX_ROWS: usize = 20;
+
+/// Returns the string `json[key]`, or an empty string if there is none.
+pub(crate) fn json_str<'v>(json: &'v Value, key: &str) -> &'v str {
+    json[key].as_str().unwrap_or_default()
+}
+
+/// Returns the array `json[key]`, or an empty slice if there is none.
+pub(crate) fn json_array<'v>(json: &'v Value, key: &str) -> &'v [Value] {
+    json[key].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns how many times the server has answered with each cluster, summed over all reasons.
+pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {
+    let mut counts = BTreeMap::new();
+    for row in &status.answers_by_cluster {
+        *counts.entry(&*row.cluster).or_default() += row.answers;
+    }
+    counts
+}
+
+/// Returns rows for recent player reports, most reports first: cluster, country, report count, throughput.
+pub(crate) fn player_rows(status: &ServerStatus) -> Vec<Vec<String>> {
+    let mut players: Vec<&PlayerReportStatus> = status.players.iter().flatten().collect();
+    players.sort_by_key(|row| Reverse(row.reports));
+    let row = |row: &&PlayerReportStatus| {
+        let country = row.country.as_deref().unwrap_or("unknown").to_owned();
+        let reports = format_count(row.reports as usize, "report");
+        vec![row.cluster.to_string(), country, reports, format_throughput(row.bits_per_s)]
+    };
+    players.iter().take(MAX_ROWS).map(row).collect()
+}
+
+/// Formats the server's version and uptime, and the age of its configuration.
+pub(crate) fn format_server_line(status: &ServerStatus) -> String {
+    let ServerStatus { version, uptime_s: uptime_secs, loaded_s_ago, .. } = status;
+    let mut line =
+        format!("{version}, up {}, files loaded {} ago", format_age(*uptime_secs), format_age(*loaded_s_ago));
+    if let Some(commit) = &status.commit {
+        let modified = if commit.modified { ", modified" } else { "" };
+        line += &format!(" (commit {}{modified})", short_commit_id(&commit.id));
+    }
+    line
+}
+
+/// Describes the problems of a probe target. Returns an empty string if there are none.
+fn describe_problems(target: &TargetStatus) -> String {
+    let hold_down = |remaining_secs: u64| {
+        format!("held down for {} more, since it keeps failing", format_age(remaining_secs))
+    };
+    let expires = |days: u64| format!("its certificate expires in {days} days");
+    let days_left = target.certificate_days_left.filter(|_| target.certificate_ends_soon == Some(true));
+    let parts = [
+        target.cause.clone(),
+        target.held_down_for_s.map(hold_down),
+        target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
+        target.drain.then(|| "reports that it is draining".into()),
+        target.warning.clone(),
+        days_left.map(expires),
+    ];
+    let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
+    parts.collect::<Vec<_>>().join("; ")
+}
+
+/// Returns whether a probe target is not up or has any other problem.
+pub(crate) fn has_problem(target: &TargetStatus) -> bool {
+    target.verdict != DisplayState::Up || !describe_problems(target).is_empty()
+}
+
+/// Returns rows for the nodes that have a problem.
+pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
+    let clusters = status.clusters.iter();
+    let targets =
+        clusters.flat_map(|cluster| cluster.targets.iter().map(|target| (&cluster.cluster, target)));
+    truncate_rows(rows_by_node(targets.filter(|(_, target)| has_problem(target))), "steerdns nodes")
+}
+
+/// Returns rows for probe targets, each given with its cluster key. Targets of one node that have the same
+/// problem share a row.
+pub(crate) fn rows_by_node<'v>(
+    targets: impl Iterator<Item = (&'v Arc<str>, &'v TargetStatus)>,
+) -> Vec<Vec<String>> {
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    let mut row_indexes = HashMap::new();
+    for (cluster, target) in targets {
+        let row = target_row(cluster, target);
+        // Durations differ from address to address.
+        let cause = strip_digits(target.cause.as_deref().unwrap_or_default());
+        let problem =
+            (target.verdict.display_name(), cause, &target.warning, target.held_down_for_s.is_some());
+        let index = *row_indexes.entry((cluster, &target.node, problem)).or_insert(rows.len());
+        match rows.get_mut(index) {
+            None => rows.push(row),
+            Some(first) => {
+                for column in [1, 2] {
+                    if !first[column].split(", ").any(|part| part == row[column]) {
+                        first[column] += &format!(", {}", row[column]);
+                    }
+                }
+            }
+        }
+    }
+    rows
+}
+
+/// Returns the row for a probe target: node, address, check, verdict, age of the verdict, problems.
+pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
+    let TargetStatus { node, address, check, verdict, age_s: age_secs, .. } = target;
+    let node = format!("{cluster}/{node}");
+    vec![
+        node,
+        address.clone(),
+        check.to_string(),
+        verdict.display_name().into(),
+        format_age(*age_secs),
+        describe_problems(target),
+    ]
+}
+
+/// Returns a row for each current problem: its severity, its summary, and its impact on clients.
+pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
+    let row = |problem: &ActiveProblem| {
+        let more = match problem.more.len() {
+            0 => String::new(),
+            more => format!("; and {more} more of the same"),
+        };
+        let description = format!("{}{more}; viewers {}", problem.summary, problem.viewers.description());
+        vec![problem.severity.name().to_owned(), description]
+    };
+    truncate_rows(status.problems().iter().map(row).collect(), "steerdns status --format json")
+}
+
+/// Truncates `rows` to the maximum, and adds a row that counts the rest and names the `command` that lists
+/// them all.
+fn truncate_rows(mut rows: Vec<Vec<String>>, command: &str) -> Vec<Vec<String>> {
+    if rows.len() > MAX_ROWS {
+        let more = format!("and {} more: `{command}`", rows.len() - MAX_ROWS);
+        rows.truncate(MAX_ROWS);
+        rows.push(vec![more]);
+    }
+    rows
+}

@@ -1,0 +1,156 @@
+//! `steerdns import`: converts the configuration of another nameserver or DNS tool.
+#![allow(clippy::disallowed_methods)] // I/O layer: writes files.
+
+use std::fs;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use crate::cli::analyze::check::DiagnosticFormatArg;
+use crate::cli::{print_stdout, report_failure};
+use crate::dns::wire::name::Name;
+use crate::files::diagnostic::Diagnostic;
+use crate::files::diagnostic::render;
+use crate::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use crate::files::read::FileSystem;
+use crate::files::text::wording::{format_count, format_list};
+use crate::io::load::ConfigLoader;
+use crate::io::load::disk::{list_entries, read_file};
+
+/// The maximum number of existing files listed in the error message.
+const MAX_LISTED_FILES: usize = 5;
+
+/// Converts the configuration of another nameserver, of Route 53, Terraform, octoDNS or DNSControl, and lists what steerdns does differently.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ImportArgs {
+    /// The nameserver or tool that it is from
+    #[arg(value_enum)]
+    peer: ImportSourceArg,
+    /// gdnsd: its config; knot: knot.conf; pdns: pdns.conf, named.conf, the geoip backend's YAML or a zone; bind: named.conf or
+    /// a zone; nsd: nsd.conf; route53: what `aws route53 list-resource-record-sets` and `list-health-checks`, or `cli53 export` write;
+    /// terraform: what `terraform show -json` writes of a state or a plan; octodns: zones, or the configuration; dnscontrol: what
+    /// `print-ir` or `get-zones --format=zone` write
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Write steerdns.toml and zones/ into this directory
+    #[arg(long, value_name = "DIR", default_value = "imported")]
+    into: PathBuf,
+    /// Overwrite existing files
+    #[arg(long)]
+    force: bool,
+    /// The TCP port of the check for nodes that the source does not probe
+    #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    /// The directory that stands for `/` in the paths of a copied configuration [default: files are looked for beside it]
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// The view of BIND, the tag of DNSControl, or `private` for the private zones of Terraform [default: what the public gets]
+    #[arg(long, value_name = "NAME")]
+    view: Option<String>,
+    /// A zone for records of Terraform whose zone is not in its files; may be repeated
+    #[arg(long = "zone", value_name = "NAME", value_parser = parse_zone_name)]
+    zones: Vec<Name>,
+    /// How remarks are printed
+    #[arg(long, value_enum, default_value_t = DiagnosticFormatArg::Full)]
+    format: DiagnosticFormatArg,
+}
+
+/// A nameserver or tool whose configuration can be converted.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum ImportSourceArg {
+    Gdnsd,
+    Knot,
+    Pdns,
+    Route53,
+    Octodns,
+    Bind,
+    Nsd,
+    #[value(alias = "opentofu", alias = "tofu")]
+    Terraform,
+    Dnscontrol,
+}
+
+fn parse_zone_name(text: &str) -> Result<Name, String> {
+    Name::parse(text, Some(&Name::root())).map_err(|error| error.to_string())
+}
+
+impl From<ImportSourceArg> for ImportFormat {
+    fn from(source: ImportSourceArg) -> ImportFormat {
+        match source {
+            ImportSourceArg::Gdnsd => ImportFormat::Gdnsd,
+            ImportSourceArg::Knot => ImportFormat::Knot,
+            ImportSourceArg::Pdns => ImportFormat::Pdns,
+            ImportSourceArg::Route53 => ImportFormat::Route53,
+            ImportSourceArg::Octodns => ImportFormat::Octodns,
+            ImportSourceArg::Bind => ImportFormat::Bind,
+            ImportSourceArg::Nsd => ImportFormat::Nsd,
+            ImportSourceArg::Terraform => ImportFormat::Terraform,
+            ImportSourceArg::Dnscontrol => ImportFormat::Dnscontrol,
+        }
+    }
+}
+
+impl ImportArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let current_dir = std::env::current_dir().unwrap_or_default();
+        let disk = FileSystem { read_file: &read_file, list_dir: &list_entries };
+        let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
+        let options = ImportOptions { current_dir, default_check_port: self.port, root, view, zones };
+        let ImportOutput { files, diagnostics: remarks } =
+            match import_config(self.peer.into(), &self.files, disk, &options) {
+                Ok(imported) => imported,
+                Err(diagnostics) => {
+                    print_stdout(self.format_diagnostics(&diagnostics));
+                    return report_failure("nothing was written, since the files have errors");
+                }
+            };
+        if let Err(message) = self.write_files(&files) {
+            return report_failure(message);
+        }
+        let config = self.into.join("steerdns.toml");
+        let loaded = ConfigLoader::new(&config).load();
+        let mut text = self.format_diagnostics(&remarks);
+        if self.format == DiagnosticFormatArg::Full {
+            let remarks = if remarks.is_empty() {
+                "everything was converted".into()
+            } else {
+                format_count(remarks.len(), "remark")
+            };
+            text += &format!("{remarks}; {} in {}\n", format_count(files.len(), "file"), self.into.display());
+        }
+        match &loaded {
+            Ok(_) if self.format == DiagnosticFormatArg::Full => {
+                let config = config.display();
+                print_stdout(format_args!(
+                    "{text}`steerdns check --config {config}` accepts them; `steerdns serve --config {config}` answers on port 5300\n"
+                ))
+            }
+            Ok(_) => print_stdout(text),
+            Err(diagnostics) => {
+                print_stdout(text + &self.format_diagnostics(diagnostics));
+                report_failure("the new files have errors: correct them, and run `steerdns check`")
+            }
+        }
+    }
+
+    fn format_diagnostics(&self, diagnostics: &[Diagnostic]) -> String {
+        render::render_diagnostics(diagnostics, self.format.to_render_format(std::io::stdout().is_terminal()))
+    }
+
+    /// Writes all files to the output directory. Without --force, writes none if any of them already exists.
+    fn write_files(&self, files: &[(PathBuf, String)]) -> Result<(), String> {
+        let existing = files.iter().map(|(path, _)| self.into.join(path)).filter(|path| path.exists());
+        let existing: Vec<String> = existing.map(|path| path.display().to_string()).collect();
+        if !existing.is_empty() && !self.force {
+            let names = format_list(&existing[..existing.len().min(MAX_LISTED_FILES)], "and");
+            return Err(format!("{names} would be overwritten: choose another `--into`, or use `--force`"));
+        }
+        for (path, text) in files {
+            let path = self.into.join(path);
+            let directory = path.parent().unwrap_or(Path::new("."));
+            let result = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
+            result.map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! `steerdns init`: generates a starter configuration.
+
+use std::io::{self, IsTerminal};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use crate::cli::support::table::format_table;
+use crate::cli::{PACKAGED_CONFIG_DIR, print_stdout, report_failure, setup::init_files, setup::init_prompts};
+use crate::files::clusters::location::format_point;
+use crate::files::diagnostic::render;
+use crate::files::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
+use crate::files::text::wording::{format_count, format_value};
+
+/// The state directory of the packaged server, which cannot write anywhere else.
+const PACKAGED_STATE_DIR: &str = "/var/lib/steerdns";
+
+const EXAMPLES: &str = "\
+Examples:
+  steerdns init
+  steerdns init --zone live.example.com \\
+      --cluster sin=192.0.2.11,192.0.2.12 --cluster Mumbai=198.51.100.11
+  steerdns init --zone live.example.com --nameserver 192.0.2.53,203.0.113.53 \\
+      --cluster hq=192.0.2.11+2001:db8::11 --place hq=48.14,11.58 \\
+      --service play=http/healthz --service ingest=rtmp";
+
+/// Writes starter files for a zone and its clusters, and prints the delegation that the parent zone needs. At a terminal, it asks for what
+/// is missing unless --zone and --cluster are given.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct InitArgs {
+    /// The zone that is delegated to steerdns, such as live.example.com
+    #[arg(long, value_name = "NAME", value_parser = input::parse_host_name)]
+    zone: Option<String>,
+    /// A cluster and its nodes; may be repeated. A NAME that is a city or an airport code is also its place. Commas separate nodes, `+` joins
+    /// the addresses of one node, and `@ADDRESS:PORT` behind a node sends its probes there
+    #[arg(long = "cluster", value_name = "NAME=NODES")]
+    clusters: Vec<String>,
+    /// The place of a cluster whose name does not tell it: a city, an airport code, or LATITUDE,LONGITUDE; may be repeated
+    #[arg(long = "place", value_name = "NAME=PLACE")]
+    places: Vec<String>,
+    /// A steered name in the zone, and how its nodes are checked; may be repeated. CHECK is `KIND[:PORT][/PATH]`, with the kinds tcp, tls, http,
+    /// https, hls, flv, rtmp, rtmps and srt, or just a port (80 and 8080: http, 443 and 8443: https, 1935: rtmp, others: tcp). Without a
+    /// PATH, any response and any certificate pass [default: play=http:80]
+    #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = input::parse_service)]
+    services: Vec<InitService>,
+    /// The public addresses of the machines that will run steerdns, or their names in another zone. Commas separate machines, and `+` joins
+    /// the addresses of one [default: two example addresses]
+    #[arg(long = "nameserver", value_name = "ADDRESSES")]
+    nameservers: Vec<String>,
+    /// Where the server answers; may be repeated
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:5300")]
+    listen: Vec<SocketAddr>,
+    /// Where the operator's page and /metrics are
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9353")]
+    admin: SocketAddr,
+    /// The language of the comments in the files
+    #[arg(long, value_enum, default_value_t = LanguageArg::En)]
+    lang: LanguageArg,
+    /// Write steerdns.toml and zones/ into this directory
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    into: PathBuf,
+    /// Replace existing files, and keep each as NAME.bak
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum LanguageArg {
+    /// English
+    En,
+    /// Simplified Chinese
+    #[value(alias = "zh-CN", alias = "zh-cn", alias = "zh_CN")]
+    Zh,
+}
+
+impl InitArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let has_required_flags = self.zone.is_some() && !self.clusters.is_empty();
+        let mut starter = match self.starter_from_flags() {
+            Ok(_) if !has_required_flags && !io::stdin().is_terminal() => {
+                return report_usage_error(&format!(
+                    "without a terminal, `init` needs --zone and --cluster\n\n{EXAMPLES}"
+                ));
+            }
+            Ok(starter) => starter,
+            Err(message) => return report_usage_error(&message),
+        };
+        match self.generate_files(&mut starter, has_required_flags) {
+            Ok(report) => print_stdout(report + &self.format_next_steps(&starter)),
+            Err(message) => report_failure(message),
+        }
+    }
+
+    /// Builds the starter configuration from the flags. The zone and all lists may still be empty.
+    fn starter_from_flags(&self) -> Result<InitConfig, String> {
+        let zone = self.zone.clone().unwrap_or_default();
+        let nameservers = input::parse_nameservers(&self.nameservers.join(","), &zone);
+        let is_packaged = self.into.canonicalize().is_ok_and(|into| into == Path::new(PACKAGED_CONFIG_DIR));
+        Ok(InitConfig {
+            zone,
+            clusters: self.parse_clusters()?,
+            services: self.services.clone(),
+            nameservers: nameservers.map_err(|message| format!("--nameserver: {message}"))?,
+            listen: self.listen.clone(),
+            admin: self.admin,
+            state: if is_packaged { PACKAGED_STATE_DIR } else { "state" },
+            language: match self.lang {
+                LanguageArg::En => CommentLanguage::English,
+                LanguageArg::Zh => CommentLanguage::Chinese,
+            },
+        })
+    }
+
+    /// Parses the --cluster and --place flags, merging clusters with the same name.
+    fn parse_clusters(&self) -> Result<Vec<InitCluster>, String> {
+        let mut locations = Vec::new();
+        for flag in &self.places {
+            let flag_error = |message| format!("--place {}: {message}", format_value(flag));
+            let (name, location) =
+                flag.split_once('=').ok_or_else(|| flag_error("write NAME=PLACE".into()))?;
+            locations.push((
+                input::parse_cluster_name(name).map_err(flag_error)?.0,
+                input::parse_location(location).map_err(flag_error)?,
+            ));
+        }
+        let mut clusters: Vec<InitCluster> = Vec::new();
+        for flag in &self.clusters {
+            let flag_error = |message| format!("--cluster {}: {message}", format_value(flag));
+            let (name, nodes) = flag
+                .split_once('=')
+                .ok_or_else(|| flag_error("write NAME=NODES, as in `sin=192.0.2.11`".into()))?;
+            let ((key, inferred), nodes) = (
+                input::parse_cluster_name(name).map_err(flag_error)?,
+                input::parse_nodes(nodes).map_err(flag_error)?,
+            );
+            let given = locations.iter().rfind(|(name, _)| *name == key).map(|(_, location)| *location);
+            let location =
+                given.or(inferred).ok_or_else(|| flag_error(input::missing_location_message(&key)))?;
+            match clusters.iter_mut().find(|cluster| cluster.key == key) {
+                Some(cluster) => cluster.nodes.extend(nodes),
+                None => clusters.push(InitCluster { key, location, nodes }),
+            }
+        }
+        match locations.iter().find(|(key, _)| clusters.iter().all(|cluster| cluster.key != *key)) {
+            Some((key, _)) => Err(format!("--place {key}: no --cluster has that name")),
+            None => Ok(clusters),
+        }
+    }
+
+    /// Completes `starter` with prompts or defaults, validates and writes its files, and returns a report of
+    /// what was written.
+    fn generate_files(&self, starter: &mut InitConfig, has_required_flags: bool) -> Result<String, String> {
+        if !has_required_flags {
+            // Fail before the first prompt, so that the operator's answers are not wasted.
+            if !self.force {
+                init_files::ensure_absent(
+                    &self.into,
+                    ["steerdns.toml", "zones/clusters.toml"].map(Path::new),
+                )?;
+            }
+            init_prompts::prompt_for_missing(starter, &mut io::stdin().lock())?;
+        }
+        if starter.services.is_empty() {
+            starter.services.push(input::parse_service(init_prompts::DEFAULT_SERVICE)?);
+        }
+        let files = starter.render_files();
+        if !self.force {
+            init_files::ensure_absent(&self.into, files.iter().map(|(path, _)| &**path))?;
+        }
+        let notes = init_files::validate_files(&self.into, &files)?;
+        let mut report = init_files::write_files(&self.into, &files)?;
+        if starter.state != PACKAGED_STATE_DIR {
+            report += &init_files::gitignore_state_dir(&self.into)?;
+        }
+        let row = |cluster: &InitCluster| {
+            let location = match cluster.location {
+                InitLocation::City(city) => format!("{} ({})", city.name, city.country()),
+                InitLocation::Point(point) => format_point(point),
+            };
+            vec![cluster.key.clone(), location, format_count(cluster.nodes.len(), "node")]
+        };
+        let rows: Vec<_> = starter.clusters.iter().map(row).collect();
+        report += "\n";
+        report.extend(format_table(&rows, false).iter().map(|line| format!("  {line}\n")));
+        for service in starter.services.iter().filter(|service| service.kind == "tcp") {
+            let (name, port) = (&service.name, service.port);
+            report += &format!(
+                "\nThe `tcp` check of `{name}` does not detect a hung server. If port {port} speaks HTTP, HTTPS or RTMP,\n\
+                 name that protocol: `--service {name}=http:{port}`.\n"
+            );
+        }
+        if !notes.is_empty() {
+            report += &format!("\n{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short));
+        }
+        Ok(report)
+    }
+
+    /// Formats instructions for trying the configuration and delegating the zone.
+    fn format_next_steps(&self, starter: &InitConfig) -> String {
+        let serve = match self.into.join("steerdns.toml").to_string_lossy() {
+            _ if starter.state == PACKAGED_STATE_DIR => "sudo systemctl restart steerdns".into(),
+            _ if self.into == Path::new(".") => "steerdns serve".into(),
+            config => format!("steerdns serve --config '{}'", config.replace('\'', r"'\''")),
+        };
+        let (address, port) = match (self.listen[0].ip(), self.listen[0].port()) {
+            (IpAddr::V4(Ipv4Addr::UNSPECIFIED), port) => (Ipv4Addr::LOCALHOST.into(), port),
+            (IpAddr::V6(Ipv6Addr::UNSPECIFIED), port) => (Ipv6Addr::LOCALHOST.into(), port),
+            specific => specific,
+        };
+        let (name, zone) = (starter.service_fqdn(&starter.services[0]), &starter.zone);
+        let parent = match zone.split_once('.') {
+            Some((_, parent)) if parent.contains('.') => format!("whoever runs {parent}"),
+            _ => format!("the registrar of {zone}"),
+        };
+        let examples = match starter.nameservers.is_empty() {
+            true => format!(
+                ".\nTheir addresses are examples: write your nameservers' own, here and in zones/{zone}.zone"
+            ),
+            false => String::new(),
+        };
+        let records: String =
+            starter.render_delegation().lines().map(|record| format!("  {record}\n")).collect();
+        format!(
+            "\nStart the server, and ask it for a viewer in Kuala Lumpur:\n\n  {serve}\n  \
+             dig @{address} -p {port} +short {name} +subnet=175.139.142.0/24\n\n\
+             Once your nameservers answer on port 53, ask {parent} for these records{examples}:\n\n{records}"
+        )
+    }
+}
+
+/// Prints a usage error, and returns exit status 2.
+fn report_usage_error(message: &str) -> ExitCode {
+    report_failure(message);
+    ExitCode::from(2)
+}

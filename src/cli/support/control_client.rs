@@ -1,0 +1,211 @@
+//! Finds the running server, and sends requests to its control socket.
+
+use std::cell::OnceCell;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path, demo::dirs};
+use crate::files::diagnostic::render;
+use crate::files::diagnostic::{Diagnostic, has_errors};
+use crate::io::admin::control;
+use crate::io::load;
+
+/// Which server to ask.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct ControlClient {
+    /// The path of steerdns.toml.
+    #[arg(
+        long = "config",
+        value_name = "FILE",
+        help = "The steerdns.toml of the server.\n\
+                By default the one in this directory, else the one in /etc/steerdns or that of the running demo"
+    )]
+    named: Option<PathBuf>,
+    /// The path that was given or found.
+    #[arg(skip)]
+    config: OnceCell<PathBuf>,
+}
+
+impl ControlClient {
+    /// Creates a client for the server of the steerdns.toml at `config`, or of the default one.
+    pub(crate) fn new(config: Option<PathBuf>) -> ControlClient {
+        ControlClient { named: config, config: OnceCell::new() }
+    }
+
+    /// Returns the path of the server's steerdns.toml.
+    ///
+    /// # Errors
+    /// Several demos are running, and --config does not select one.
+    pub(crate) fn config_path(&self) -> Result<&Path, String> {
+        if let Some(cached) = self.config.get() {
+            return Ok(cached);
+        }
+        let config = match &self.named {
+            Some(named) => named.clone(),
+            None => discover_config()?,
+        };
+        Ok(self.config.get_or_init(|| config))
+    }
+
+    /// Returns the path of the control socket. If steerdns.toml now has errors, prints them and continues,
+    /// because the server is still running its last good configuration.
+    pub(crate) fn socket_path(&self) -> Result<PathBuf, String> {
+        let config = self.config_path()?;
+        if self.named.is_none() && !config.exists() {
+            return Err(format!(
+                "no server runs here: neither this directory nor {PACKAGED_CONFIG_DIR} has a steerdns.toml, and no demo runs. \
+                 Start one with `steerdns demo`, or name the file of yours with --config"
+            ));
+        }
+        let render = |diagnostics: &[Diagnostic]| {
+            render::render_diagnostics(diagnostics, render::DiagnosticFormat::Full)
+        };
+        let (server, diagnostics) =
+            load::read_server_config_lenient(config).map_err(|diagnostics| render(&diagnostics))?;
+        if has_errors(&diagnostics) {
+            eprintln!(
+                "{}steerdns: the running server still has the last good file, and is asked",
+                render(&diagnostics)
+            );
+        }
+        Ok(control::socket_path(&server.state))
+    }
+
+    /// Sends a GET request, and returns the reply. The outer error means that the server was unreachable, and
+    /// the inner one that it rejected the request.
+    pub(crate) fn get(&self, path: &str) -> Result<Result<String, String>, ControlConnectError> {
+        self.send_request("GET", path, String::new())
+    }
+
+    /// Sends a request with a body. See [`ControlClient::get`] for the result.
+    pub(crate) fn send_request(
+        &self,
+        method: &str,
+        path: &str,
+        body: String,
+    ) -> Result<Result<String, String>, ControlConnectError> {
+        let socket = self.socket_path()?;
+        crate::cli::block_on(control::call_server(&socket, method, path, body))?
+            .map_err(|error| connect_error(&socket, &error))
+    }
+
+    /// Sends a GET request, and parses the reply as untyped JSON.
+    pub(crate) fn get_json(&self, path: &str) -> Result<Value, String> {
+        self.get_typed(path)
+    }
+
+    /// Sends a GET request, and parses the reply as one of the [`status`](crate::insight::status) types.
+    pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        parse_reply(&self.get(path)??)
+    }
+}
+
+/// Returns the steerdns.toml to use when --config is not given.
+///
+/// ```text
+/// ./steerdns.toml, the operator's own                -> that one, whether or not its server is running
+/// ./steerdns.toml as in a checkout, or /etc/steerdns -> that one if this user can reach its server, else the demo's
+/// neither                                            -> the demo's
+/// ```
+fn discover_config() -> Result<PathBuf, String> {
+    let default_path = default_config_path();
+    let (exists, is_example) = (default_path.exists(), dirs::is_example_config(&default_path));
+    let is_custom = exists && !default_path.starts_with(PACKAGED_CONFIG_DIR) && !is_example;
+    if is_custom || exists && is_server_reachable(&default_path) {
+        return Ok(default_path);
+    }
+    let demos = dirs::running_demo_configs();
+    match &demos[..] {
+        [] => Ok(default_path),
+        [demo] => {
+            if exists && !is_example {
+                eprintln!(
+                    "steerdns: no server of `{}` answers this user, so this is the running demo",
+                    default_path.display()
+                );
+            }
+            Ok(demo.clone())
+        }
+        several => {
+            let flags: Vec<String> =
+                several.iter().map(|demo| format!("\n  --config {}", demo.display())).collect();
+            Err(format!("{} demos run: choose one with{}", several.len(), flags.join("")))
+        }
+    }
+}
+
+/// Returns whether a server is running with this steerdns.toml, and this user may send it commands.
+fn is_server_reachable(config: &Path) -> bool {
+    let server = load::read_server_config_lenient(config).ok();
+    server.is_some_and(|(server, _)| control::is_server_reachable(&server.state))
+}
+
+/// Extracts `outcome` from the JSON reply to a change request.
+pub(crate) fn extract_outcome(reply: &str) -> String {
+    let reply: Value = serde_json::from_str(reply).unwrap_or_default();
+    reply["outcome"].as_str().unwrap_or_default().to_owned()
+}
+
+/// The server could not be reached.
+pub(crate) struct ControlConnectError {
+    pub(crate) message: String,
+    /// Whether this user lacks permission to open the socket, in which case a server may be running.
+    pub(crate) is_permission_denied: bool,
+}
+
+impl From<String> for ControlConnectError {
+    fn from(message: String) -> ControlConnectError {
+        ControlConnectError { message, is_permission_denied: false }
+    }
+}
+
+impl From<ControlConnectError> for String {
+    fn from(error: ControlConnectError) -> String {
+        error.message
+    }
+}
+
+/// Sends a request to the control socket at `socket`, and parses the JSON reply.
+pub(crate) async fn request_json<T: DeserializeOwned>(
+    socket: &Path,
+    method: &str,
+    path: &str,
+    body: String,
+) -> Result<T, String> {
+    let reply = control::call_server(socket, method, path, body)
+        .await
+        .map_err(|error| connect_error(socket, &error))?;
+    parse_reply(&reply?)
+}
+
+/// Parses a JSON reply from the server.
+pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String> {
+    serde_json::from_str(reply).map_err(|_| "the server's answer is no JSON".into())
+}
+
+/// Builds the error for a control socket that could not be reached. If a demo is running, the message says
+/// how to reach it.
+pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlConnectError {
+    let (display_path, is_permission_denied) =
+        (socket.display(), error.kind() == io::ErrorKind::PermissionDenied);
+    let message = match (is_permission_denied, dirs::running_demo_configs().first()) {
+        (true, _) => {
+            format!(
+                "this user may not open `{display_path}`: use sudo, or be the user that the server runs as"
+            )
+        }
+        (false, None) => {
+            format!("no server answers on `{display_path}` ({error}): does one run with this --config?")
+        }
+        (false, Some(demo)) => {
+            format!(
+                "no server answers on `{display_path}` ({error}). For the running demo use --config {}",
+                demo.display()
+            )
+        }
+    };
+    ControlConnectError { message, is_permission_denied }
+}
