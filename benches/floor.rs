@@ -1,14 +1,17 @@
-//! Measures what our UDP engine adds to the kernel's own cost: its CPU time per query, compared with a thread that only calls
-//! recvmmsg, sets QR, and calls sendmmsg. `cargo bench --bench floor [-- [rounds] [kind]]`; Linux.
+//! Benchmarks the overhead of the UDP engine over the kernel's own cost. Compares its CPU time per query with
+//! that of an echo thread that only calls recvmmsg, sets QR, and calls sendmmsg. Run `cargo bench --bench
+//! floor [-- [rounds] [kind]]`. Linux only.
 //!
-//! Without a kind, the engine also only sets QR, which shows its own cost. With one (`"static A"`, `"steered, ECS"`, as in
-//! `benches/support`), it gives real answers, with the geography of `STEERDNS_CITY_DB` where that names a file.
+//! Without a kind, the engine also only sets QR, which isolates its overhead. With a kind (`"static A"`,
+//! `"steered, ECS"`; see `benches/support`), it sends real responses, using the GeoIP database in
+//! `STEERDNS_CITY_DB` if that is set.
 //!
-//! Also reports quantiles of the cost of single batches, which show what a mean hides. They use the thread's CPU clock, which
-//! stops while another thread has its core.
+//! Also reports quantiles of the cost per batch, to expose outliers that a mean hides. These use the thread's
+//! CPU clock, which stops while another thread runs on its core.
 //!
-//! Each round loads the echo, the engine, and the echo again (in reverse in every second round) from a closed loop on another
-//! core, and reads the CPU clocks of their threads. The ratio of the two echoes shows how reliable the machine's figures are.
+//! Each round drives the echo server, the engine and a second echo server (in reverse order every other
+//! round) from a closed loop on another core, and reads the CPU clocks of their threads. The ratio between
+//! the two echo servers shows the measurement noise.
 #![allow(unsafe_code, reason = "the floor is made of the system calls themselves")]
 #![allow(clippy::disallowed_methods, reason = "a bench has clocks and sockets of its own")]
 
@@ -17,7 +20,7 @@ mod support;
 
 fn main() {
     #[cfg(target_os = "linux")]
-    linux::run();
+    linux::run_benchmark();
     #[cfg(not(target_os = "linux"))]
     println!("floor: the engine that it measures is for Linux");
 }
@@ -43,131 +46,140 @@ mod linux {
     use steerdns::serving::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
     use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
 
-    use super::support::{self, Asker, KINDS, Kind, NETWORKS, World};
+    use super::support::{self, BenchFixture, NETWORK_COUNT, QUERY_CASES, QueryCase, QueryRunner};
 
     const ROUNDS: usize = 40;
-    /// Queries of one measurement: some 0.1 s.
-    const QUERIES: usize = 100_000;
-    /// The most unanswered queries at a time.
-    const WINDOW: usize = 128;
-    const BATCH: usize = 32;
-    /// As in the engine, for a fair comparison.
-    const BUFFER: usize = 1344;
+    /// Queries per measurement, which takes about 0.1 s.
+    const QUERIES_PER_SLICE: usize = 100_000;
+    /// The maximum number of unanswered queries.
+    const MAX_IN_FLIGHT: usize = 128;
+    const BATCH_SIZE: usize = 32;
+    /// The same size as in the engine, for a fair comparison.
+    const BUFFER_LEN: usize = 1344;
 
-    pub(super) fn run() {
+    pub(super) fn run_benchmark() {
         let args: Vec<String> = std::env::args().skip(1).collect();
         let rounds = args.iter().find_map(|arg| arg.parse().ok()).unwrap_or(ROUNDS);
-        let kind = KINDS.into_iter().find(|kind| args.iter().any(|arg| arg == kind.label));
-        let world = kind.map(|_| World::new());
-        // An Asker has every signature made that these questions need.
-        let snapshot =
-            kind.zip(world.as_ref()).map(|(kind, world)| Asker::new(world, kind).snapshot().clone());
-        let mut load = Load::new(kind, world.map(|world| world.networks).unwrap_or_default());
+        let kind = QUERY_CASES.into_iter().find(|kind| args.iter().any(|arg| arg == kind.label));
+        let fixture = kind.map(|_| BenchFixture::new());
+        // Creating the runner precomputes every signature that these queries need.
+        let snapshot = kind
+            .zip(fixture.as_ref())
+            .map(|(kind, fixture)| QueryRunner::new(fixture, kind).snapshot().clone());
+        let mut load = LoadGenerator::new(kind, fixture.map(|fixture| fixture.networks).unwrap_or_default());
         let two_cores = thread::available_parallelism().is_ok_and(|cores| cores.get() >= 2);
         let server_core = two_cores.then_some(1);
         let stop = Arc::new(AtomicBool::new(false));
         let servers = [
-            started(&stop, server_core, echo),
-            started(&stop, server_core, move |socket, stop| match snapshot {
-                Some(snapshot) => engine(socket, stop, snapshot, answer),
-                None => engine(socket, stop, Snapshot::default(), respond),
+            spawn_server(&stop, server_core, run_echo_server),
+            spawn_server(&stop, server_core, move |socket, stop| match snapshot {
+                Some(snapshot) => run_engine(socket, stop, snapshot, respond_timed),
+                None => run_engine(socket, stop, Snapshot::default(), respond_qr_only),
             }),
-            started(&stop, server_core, echo),
+            spawn_server(&stop, server_core, run_echo_server),
         ];
         if two_cores {
-            pin(0);
+            pin_to_core(0);
         }
         let mut ratios = [Vec::new(), Vec::new()];
-        let mut spent = [Vec::new(), Vec::new()];
+        let mut cpu_ns_per_query = [Vec::new(), Vec::new()];
         for round in 0..=rounds {
             let mut ns = [0.0; 3];
             let order = if round % 2 == 0 { [0, 1, 2] } else { [2, 1, 0] };
             for i in order {
-                ns[i] = load.slice(&servers[i]);
+                ns[i] = load.measure_slice(&servers[i]);
             }
             if round == 0 {
-                continue; // warms up
+                continue; // Warm-up round.
             }
-            let floor = (ns[0] + ns[2]) / 2.0;
-            spent[0].push(floor);
-            spent[1].push(ns[1]);
+            let baseline_ns = (ns[0] + ns[2]) / 2.0;
+            cpu_ns_per_query[0].push(baseline_ns);
+            cpu_ns_per_query[1].push(ns[1]);
             ratios[0].push(ns[2] / ns[0]);
-            ratios[1].push(ns[1] / floor);
+            ratios[1].push(ns[1] / baseline_ns);
         }
         stop.store(true, Ordering::Relaxed);
         let batches = servers.map(|server| server.thread.join().expect("a server's thread ends in order"));
         println!("{}", kind.map_or("nothing but QR", |kind| kind.label));
-        println!("{rounds} rounds of {QUERIES} queries; lower quartile, median, upper quartile");
-        println!("  echo     ns per query    {}", quartiles(&mut spent[0], 0));
-        println!("  steerdns ns per query    {}", quartiles(&mut spent[1], 0));
-        println!("  echo     to itself       {}", quartiles(&mut ratios[0], 3));
-        println!("  steerdns to echo         {}", quartiles(&mut ratios[1], 3));
-        println!("full batches of {BATCH}, µs of their thread's clock: median, 90, 99, 99.9 %, the dearest");
+        println!("{rounds} rounds of {QUERIES_PER_SLICE} queries; lower quartile, median, upper quartile");
+        println!("  echo     ns per query    {}", format_quartiles(&mut cpu_ns_per_query[0], 0));
+        println!("  steerdns ns per query    {}", format_quartiles(&mut cpu_ns_per_query[1], 0));
+        println!("  echo     to itself       {}", format_quartiles(&mut ratios[0], 3));
+        println!("  steerdns to echo         {}", format_quartiles(&mut ratios[1], 3));
+        println!(
+            "full batches of {BATCH_SIZE}, µs of their thread's clock: median, 90, 99, 99.9 %, the dearest"
+        );
         for (server, mut batches) in ["echo", "steerdns", "echo"].into_iter().zip(batches) {
             batches.sort_unstable();
-            let at = |share: f64| batches.get((batches.len() as f64 * share) as usize).or(batches.last());
-            let told = [0.5, 0.9, 0.99, 0.999, 1.0].map(|share| at(share).map_or(0.0, |ns| *ns as f64 / 1e3));
-            println!("  {server:<8} {}", told.map(|us| format!("{us:>8.1}")).concat());
+            let quantile =
+                |fraction: f64| batches.get((batches.len() as f64 * fraction) as usize).or(batches.last());
+            let quantiles_us = [0.5, 0.9, 0.99, 0.999, 1.0]
+                .map(|fraction| quantile(fraction).map_or(0.0, |ns| *ns as f64 / 1e3));
+            println!("  {server:<8} {}", quantiles_us.map(|us| format!("{us:>8.1}")).concat());
         }
     }
 
-    fn quartiles(values: &mut [f64], digits: usize) -> String {
+    /// Sorts `values` and formats their three quartiles with `digits` decimal places.
+    fn format_quartiles(values: &mut [f64], digits: usize) -> String {
         values.sort_by(f64::total_cmp);
-        let at = |share: f64| values[((values.len() - 1) as f64 * share).round() as usize];
-        format!("{:>8.digits$} {:>8.digits$} {:>8.digits$}", at(0.25), at(0.5), at(0.75))
+        let quantile = |fraction: f64| values[((values.len() - 1) as f64 * fraction).round() as usize];
+        format!("{:>8.digits$} {:>8.digits$} {:>8.digits$}", quantile(0.25), quantile(0.5), quantile(0.75))
     }
 
-    struct Served {
+    /// A server under test. Its thread returns the CPU time of each full batch, in ns.
+    struct ServerThread {
         address: SocketAddr,
         thread: JoinHandle<Vec<u64>>,
     }
 
     thread_local! {
-        static BATCHES: RefCell<Batches> = RefCell::default();
+        static BATCH_TIMER: RefCell<BatchTimer> = RefCell::default();
     }
 
-    /// The cost of full batches for this thread, from one reception to the next.
+    /// Records this thread's CPU time for each full batch, from one receive call to the next.
     #[derive(Default)]
-    struct Batches {
-        /// The current batch: when it was received, by the clock that answers see and by the thread's CPU clock, and its number
-        /// of queries.
-        received: Option<Instant>,
-        began: u64,
+    struct BatchTimer {
+        /// The current batch: its receive time as the query handler sees it, its start on the thread's CPU
+        /// clock, and its number of queries.
+        received_at: Option<Instant>,
+        start_cpu_ns: u64,
         queries: usize,
-        ns: Vec<u64>,
+        samples_ns: Vec<u64>,
     }
 
-    impl Batches {
-        fn next(&mut self, queries: usize) {
-            let now = own_cpu_ns();
-            if self.queries == BATCH {
-                self.ns.push(now - self.began);
+    impl BatchTimer {
+        /// Starts timing a new batch, and records the previous one if it was full.
+        fn start_batch(&mut self, queries: usize) {
+            let now = current_thread_cpu_ns();
+            if self.queries == BATCH_SIZE {
+                self.samples_ns.push(now - self.start_cpu_ns);
             }
-            (self.began, self.queries) = (now, queries);
+            (self.start_cpu_ns, self.queries) = (now, queries);
         }
     }
 
-    fn started(
+    /// Binds a loopback UDP socket and runs `serve` on a new thread, pinned to `core` if given.
+    fn spawn_server(
         stop: &Arc<AtomicBool>,
         core: Option<usize>,
         serve: impl FnOnce(UdpSocket, &Arc<AtomicBool>) + Send + 'static,
-    ) -> Served {
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let listeners = listen::bind_listeners(any, 1, 0).expect("loopback has free ports");
+    ) -> ServerThread {
+        let local_addr = SocketAddr::from(([127, 0, 0, 1], 0));
+        let listeners = listen::bind_listeners(local_addr, 1, 0).expect("loopback has free ports");
         let socket = listeners.udp.into_iter().next().expect("one was asked for");
         let stop = Arc::clone(stop);
         let thread = thread::spawn(move || {
             if let Some(core) = core {
-                pin(core);
+                pin_to_core(core);
             }
             serve(socket, &stop);
-            BATCHES.with_borrow_mut(|batches| take(&mut batches.ns))
+            BATCH_TIMER.with_borrow_mut(|batches| take(&mut batches.samples_ns))
         });
-        Served { address: listeners.address, thread }
+        ServerThread { address: listeners.address, thread }
     }
 
-    /// Sets QR and counts the query: the least that an engine can do.
-    fn respond(
+    /// Sets QR and counts the query, which is the minimum work for a query handler.
+    fn respond_qr_only(
         _: &Snapshot,
         _: &mut Worker,
         _: QueryTime,
@@ -180,8 +192,8 @@ mod linux {
         ReplyAction::Send(len, ResponseInfo { qtype: 1, ..ResponseInfo::default() })
     }
 
-    /// Answers, and reads the clock where a batch begins.
-    fn answer(
+    /// Answers a query normally, and reads the CPU clock at the start of each batch.
+    fn respond_timed(
         snapshot: &Snapshot,
         worker: &mut Worker,
         now: QueryTime,
@@ -190,70 +202,80 @@ mod linux {
         peer: IpAddr,
         transport: Transport,
     ) -> ReplyAction {
-        BATCHES.with_borrow_mut(|batches| {
-            if batches.received != Some(now.instant) {
-                batches.received = Some(now.instant);
-                batches.next(0);
+        BATCH_TIMER.with_borrow_mut(|batches| {
+            if batches.received_at != Some(now.instant) {
+                batches.received_at = Some(now.instant);
+                batches.start_batch(0);
             }
             batches.queries += 1;
         });
         respond::respond(snapshot, worker, now, buf, len, peer, transport)
     }
 
-    fn engine<R: QueryHandler>(socket: UdpSocket, stop: &Arc<AtomicBool>, snapshot: Snapshot, respond: R) {
-        let live = Arc::new(SnapshotCell::new(snapshot));
-        let (lane, _errands) = deferred::slow_path_channel(1);
-        let answering = HandlerContext {
-            snapshot_cell: live,
+    /// Runs the steerdns UDP engine with the given query handler until `stop` is set.
+    fn run_engine<R: QueryHandler>(
+        socket: UdpSocket,
+        stop: &Arc<AtomicBool>,
+        snapshot: Snapshot,
+        respond: R,
+    ) {
+        let snapshot_cell = Arc::new(SnapshotCell::new(snapshot));
+        let (slow_path, _deferred) = deferred::slow_path_channel(1);
+        let context = HandlerContext {
+            snapshot_cell,
             respond,
-            slow_path: lane,
+            slow_path,
             panic_log: Arc::default(),
             stop: Arc::clone(stop),
         };
-        let tally = QueryCounters::new(Transport::Udp, IpFamily::V4);
-        udp::serve(&Arc::new(socket), &answering, Worker::default(), &tally, 1232)
+        let counters = QueryCounters::new(Transport::Udp, IpFamily::V4);
+        udp::serve(&Arc::new(socket), &context, Worker::default(), &counters, 1232)
             .expect("the socket is good");
     }
 
-    /// Messages for recvmmsg and sendmmsg, which must never move.
+    /// Buffers and headers for recvmmsg and sendmmsg. Self-referential, so it must never move.
     #[repr(C, align(64))]
-    struct Messages {
-        headers: [libc::mmsghdr; BATCH],
-        iovs: [libc::iovec; BATCH],
-        peers: [libc::sockaddr_in; BATCH],
-        buffers: [[u8; BUFFER]; BATCH],
+    struct MessageBatch {
+        headers: [libc::mmsghdr; BATCH_SIZE],
+        iovs: [libc::iovec; BATCH_SIZE],
+        peers: [libc::sockaddr_in; BATCH_SIZE],
+        buffers: [[u8; BUFFER_LEN]; BATCH_SIZE],
     }
 
-    impl Messages {
-        fn new(named: bool) -> Box<Messages> {
-            // SAFETY: all of it is plain data that may be zero.
-            let mut it: Box<Messages> = Box::new(unsafe { zeroed() });
-            let all = &raw mut *it;
-            for i in 0..BATCH {
-                // SAFETY: the pointers stay within `it`, which is boxed and does not move.
+    impl MessageBatch {
+        /// Allocates a batch. `with_peers` adds space for peer addresses, which an unconnected socket needs.
+        fn new(with_peers: bool) -> Box<MessageBatch> {
+            // SAFETY: all fields are plain data for which zero is valid.
+            let mut messages: Box<MessageBatch> = Box::new(unsafe { zeroed() });
+            let ptr = &raw mut *messages;
+            for i in 0..BATCH_SIZE {
+                // SAFETY: the pointers stay within `messages`, which is boxed and does not move.
                 unsafe {
-                    (*all).iovs[i].iov_base = (&raw mut (*all).buffers[i]).cast();
-                    (*all).iovs[i].iov_len = BUFFER;
-                    let header = &raw mut (*all).headers[i].msg_hdr;
-                    (*header).msg_iov = &raw mut (*all).iovs[i];
+                    (*ptr).iovs[i].iov_base = (&raw mut (*ptr).buffers[i]).cast();
+                    (*ptr).iovs[i].iov_len = BUFFER_LEN;
+                    let header = &raw mut (*ptr).headers[i].msg_hdr;
+                    (*header).msg_iov = &raw mut (*ptr).iovs[i];
                     (*header).msg_iovlen = 1;
-                    if named {
-                        (*header).msg_name = (&raw mut (*all).peers[i]).cast();
+                    if with_peers {
+                        (*header).msg_name = (&raw mut (*ptr).peers[i]).cast();
                         (*header).msg_namelen = size_of::<libc::sockaddr_in>() as u32;
                     }
                 }
             }
-            it
+            messages
         }
 
+        /// Receives up to one batch, and returns the number of datagrams (0 on error or timeout).
         fn receive(&mut self, socket: &UdpSocket) -> usize {
             let (fd, headers) = (socket.as_raw_fd(), self.headers.as_mut_ptr());
-            // SAFETY: the headers lead to what they say, within `self`.
-            let n =
-                unsafe { libc::recvmmsg(fd, headers, BATCH as u32, libc::MSG_WAITFORONE as _, null_mut()) };
+            // SAFETY: the headers point to buffers of the stated sizes within `self`.
+            let n = unsafe {
+                libc::recvmmsg(fd, headers, BATCH_SIZE as u32, libc::MSG_WAITFORONE as _, null_mut())
+            };
             usize::try_from(n).unwrap_or(0)
         }
 
+        /// Sends the first `n` messages, skipping any that fail.
         fn send(&mut self, socket: &UdpSocket, n: usize) {
             let mut sent = 0;
             while sent < n {
@@ -265,81 +287,81 @@ mod linux {
         }
     }
 
-    /// The baseline server.
-    fn echo(socket: UdpSocket, stop: &Arc<AtomicBool>) {
-        let mut messages = Messages::new(true);
+    /// Runs the baseline server, which returns each query with QR set, until `stop` is set.
+    fn run_echo_server(socket: UdpSocket, stop: &Arc<AtomicBool>) {
+        let mut messages = MessageBatch::new(true);
         while !stop.load(Ordering::Relaxed) {
             let n = messages.receive(&socket);
-            BATCHES.with_borrow_mut(|batches| batches.next(n));
+            BATCH_TIMER.with_borrow_mut(|batches| batches.start_batch(n));
             for i in 0..n {
                 messages.iovs[i].iov_len = messages.headers[i].msg_len as usize;
                 messages.buffers[i][2] |= 0x80;
             }
             messages.send(&socket, n);
             for i in 0..n {
-                messages.iovs[i].iov_len = BUFFER;
+                messages.iovs[i].iov_len = BUFFER_LEN;
             }
         }
     }
 
-    /// The queries that servers get.
-    struct Load {
+    /// Generates the queries that are sent to the servers.
+    struct LoadGenerator {
         query: Vec<u8>,
-        subnet_at: Option<usize>,
+        subnet_offset: Option<usize>,
         networks: Vec<[u8; 3]>,
-        next: usize,
+        next_network: usize,
     }
 
-    impl Load {
-        fn new(kind: Option<Kind>, networks: Vec<[u8; 3]>) -> Load {
-            let (query, subnet_at) = support::query(kind.unwrap_or(KINDS[0]));
-            Load { query, subnet_at, networks, next: 0 }
+    impl LoadGenerator {
+        fn new(kind: Option<QueryCase>, networks: Vec<[u8; 3]>) -> LoadGenerator {
+            let (query, subnet_offset) = support::build_query(kind.unwrap_or(QUERY_CASES[0]));
+            LoadGenerator { query, subnet_offset, networks, next_network: 0 }
         }
 
-        /// Loads a server in a closed loop; returns its thread's CPU nanoseconds per answer.
-        fn slice(&mut self, server: &Served) -> f64 {
+        /// Drives a server in a closed loop. Returns its thread's CPU time per response, in ns.
+        fn measure_slice(&mut self, server: &ServerThread) -> f64 {
             let client = UdpSocket::bind("127.0.0.1:0").expect("loopback has free ports");
             client.connect(server.address).expect("loopback is reachable");
             client.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout that is not zero");
-            let (mut queries, mut answers) = (Messages::new(false), Messages::new(false));
-            for i in 0..BATCH {
+            let (mut queries, mut answers) = (MessageBatch::new(false), MessageBatch::new(false));
+            for i in 0..BATCH_SIZE {
                 queries.buffers[i][..self.query.len()].copy_from_slice(&self.query);
                 queries.iovs[i].iov_len = self.query.len();
             }
-            let begun = cpu_ns(&server.thread);
-            let (mut answered, mut under_way) = (0, 0);
-            while answered < QUERIES {
-                while under_way + BATCH <= WINDOW {
-                    if let Some(at) = self.subnet_at {
+            let start_ns = thread_cpu_ns(&server.thread);
+            let (mut answered, mut in_flight) = (0, 0);
+            while answered < QUERIES_PER_SLICE {
+                while in_flight + BATCH_SIZE <= MAX_IN_FLIGHT {
+                    if let Some(offset) = self.subnet_offset {
                         for buffer in &mut queries.buffers {
-                            buffer[at..at + 3].copy_from_slice(&self.networks[self.next]);
-                            self.next = (self.next + 1) % NETWORKS;
+                            buffer[offset..offset + 3].copy_from_slice(&self.networks[self.next_network]);
+                            self.next_network = (self.next_network + 1) % NETWORK_COUNT;
                         }
                     }
-                    queries.send(&client, BATCH);
-                    under_way += BATCH;
+                    queries.send(&client, BATCH_SIZE);
+                    in_flight += BATCH_SIZE;
                 }
                 let n = answers.receive(&client);
                 answered += n;
-                under_way = if n == 0 { 0 } else { under_way - n }; // nothing arrives any more, so the rest is lost
+                in_flight = if n == 0 { 0 } else { in_flight - n }; // A timeout means that the remaining queries were lost.
             }
-            (cpu_ns(&server.thread) - begun) as f64 / answered as f64
+            (thread_cpu_ns(&server.thread) - start_ns) as f64 / answered as f64
         }
     }
 
-    fn cpu_ns<T>(thread: &JoinHandle<T>) -> u64 {
+    fn thread_cpu_ns<T>(thread: &JoinHandle<T>) -> u64 {
         let mut clock = 0;
-        // SAFETY: the thread has not been joined; the place lives until the call returns.
+        // SAFETY: the thread has not been joined, and `clock` outlives the call.
         assert_eq!(unsafe { libc::pthread_getcpuclockid(thread.as_pthread_t(), &raw mut clock) }, 0);
-        read(clock)
+        read_clock_ns(clock)
     }
 
-    fn own_cpu_ns() -> u64 {
-        read(libc::CLOCK_THREAD_CPUTIME_ID)
+    fn current_thread_cpu_ns() -> u64 {
+        read_clock_ns(libc::CLOCK_THREAD_CPUTIME_ID)
     }
 
-    fn read(clock: libc::clockid_t) -> u64 {
-        // SAFETY: the time is plain data, and lives until the call returns.
+    fn read_clock_ns(clock: libc::clockid_t) -> u64 {
+        // SAFETY: `time` is plain data and outlives the call.
         unsafe {
             let mut time: libc::timespec = zeroed();
             assert_eq!(libc::clock_gettime(clock, &raw mut time), 0);
@@ -348,8 +370,8 @@ mod linux {
     }
 
     /// Pins this thread to one core, if permitted.
-    fn pin(core: usize) {
-        // SAFETY: the set is plain data, and lives until the call returns.
+    fn pin_to_core(core: usize) {
+        // SAFETY: `set` is plain data and outlives the call.
         unsafe {
             let mut set: libc::cpu_set_t = zeroed();
             libc::CPU_SET(core, &mut set);

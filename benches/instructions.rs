@@ -1,15 +1,15 @@
-//! Counts instructions per answer, by kind. They repeat exactly, unlike nanoseconds, and therefore decide whether a change to
-//! the path of a query is acceptable. Needs valgrind:
+//! Counts the instructions per response for each kind of query. Unlike timings, the counts are exactly
+//! reproducible, so they decide whether a change to the query path is acceptable. Requires valgrind.
 //!
 //! ```text
-//! cargo bench --bench instructions            every kind
-//! cargo bench --bench instructions -- ECS     those whose label holds the word
-//! cargo bench --bench instructions -- --check fails where a kind costs more than benches/instructions.txt says
-//! cargo bench --bench instructions -- --renew writes that file
+//! cargo bench --bench instructions            all kinds
+//! cargo bench --bench instructions -- ECS     kinds whose label contains "ECS"
+//! cargo bench --bench instructions -- --check fails if a kind exceeds its baseline in benches/instructions.txt
+//! cargo bench --bench instructions -- --renew rewrites that file
 //! ```
 //!
-//! Runs itself under callgrind once for each kind, which counts only within [`answer`], and divides by the number of answers.
-//! The last profile of each kind stays in target/callgrind: `callgrind_annotate` shows where the instructions go.
+//! Runs itself under callgrind once per kind, counts only inside [`answer`], and divides by the number of
+//! responses. The latest profile of each kind stays in target/callgrind, for use with `callgrind_annotate`.
 #![allow(clippy::disallowed_methods, reason = "a bench has a disk of its own")]
 
 mod support;
@@ -21,154 +21,166 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use steerdns::serving::answer::worker::ReplyAction;
-use support::{Asker, KINDS, Kind, World};
+use support::{BenchFixture, QUERY_CASES, QueryCase, QueryRunner};
 
-/// The number of counted answers.
-const ANSWERS: u64 = 20_000;
-/// Marks the inner run, which callgrind observes.
-const INNER: &str = "--of-kind";
-/// The permitted difference from the recorded count, in percent. Any change elsewhere makes the compiler arrange code slightly
+/// The number of queries answered in each run.
+const ITERATIONS: u64 = 20_000;
+/// The flag that selects the child process, which runs under callgrind.
+const CHILD_FLAG: &str = "--of-kind";
+/// The allowed deviation from the baseline. Unrelated changes make the compiler lay out code slightly
 /// differently.
-const SLACK_PERCENT: f64 = 3.0;
+const TOLERANCE_PERCENT: f64 = 3.0;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let done = match args.as_slice() {
-        [INNER, label] => {
-            run(KINDS.into_iter().find(|kind| kind.label == *label).expect("a kind of ours"));
+    let result = match args.as_slice() {
+        [CHILD_FLAG, label] => {
+            run_queries(QUERY_CASES.into_iter().find(|kind| kind.label == *label).expect("a kind of ours"));
             Ok(())
         }
-        ["--check"] => check(),
-        ["--renew"] => renew(),
-        words => show(words),
+        ["--check"] => check_against_baseline(),
+        ["--renew"] => write_baseline(),
+        filters => print_counts(filters),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("instructions: {why}");
+        Err(reason) => {
+            eprintln!("instructions: {reason}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Prints the kinds whose labels contain all of these words.
-fn show(words: &[&str]) -> Result<(), String> {
-    for kind in KINDS.into_iter().filter(|kind| words.iter().all(|word| kind.label.contains(word))) {
-        println!("{:<20}{:>8.1}", kind.label, per_answer(kind)?);
+/// Prints the instruction count of each kind whose label contains all `filters`.
+fn print_counts(filters: &[&str]) -> Result<(), String> {
+    for kind in
+        QUERY_CASES.into_iter().filter(|kind| filters.iter().all(|filter| kind.label.contains(filter)))
+    {
+        println!("{:<20}{:>8.1}", kind.label, instructions_per_query(kind)?);
     }
     Ok(())
 }
 
-/// Compares every kind with the file.
-fn check() -> Result<(), String> {
-    let text = std::fs::read_to_string(file()).map_err(|error| format!("{}: {error}", file().display()))?;
-    let (compiler, mut held) = read(&text)?;
-    let (mut dearer, mut cheaper) = (Vec::new(), Vec::new());
-    for kind in KINDS {
+/// Compares every kind with the baseline file, and fails on a regression beyond the tolerance.
+fn check_against_baseline() -> Result<(), String> {
+    let text = std::fs::read_to_string(baseline_path())
+        .map_err(|error| format!("{}: {error}", baseline_path().display()))?;
+    let (compiler, mut baseline) = parse_baseline(&text)?;
+    let (mut regressed, mut improved) = (Vec::new(), Vec::new());
+    for kind in QUERY_CASES {
         let label = kind.label;
-        let held = held.remove(label).ok_or_else(|| format!("`{label}` is not in the file: --renew"))?;
-        let count = per_answer(kind)?;
-        let percent = (count / held - 1.0) * 100.0;
-        println!("{label:<20}{count:>8.1}{held:>8.1}{percent:>+8.1} %");
-        if percent > SLACK_PERCENT {
-            dearer.push(label);
-        } else if percent < -SLACK_PERCENT {
-            cheaper.push(label);
+        let baseline =
+            baseline.remove(label).ok_or_else(|| format!("`{label}` is not in the file: --renew"))?;
+        let count = instructions_per_query(kind)?;
+        let percent = (count / baseline - 1.0) * 100.0;
+        println!("{label:<20}{count:>8.1}{baseline:>8.1}{percent:>+8.1} %");
+        if percent > TOLERANCE_PERCENT {
+            regressed.push(label);
+        } else if percent < -TOLERANCE_PERCENT {
+            improved.push(label);
         }
     }
-    if let Some(label) = held.keys().next() {
+    if let Some(label) = baseline.keys().next() {
         return Err(format!("there is no kind `{label}` any more: --renew"));
     }
-    let other = match rustc() {
-        ours if ours == compiler => String::new(),
-        ours => format!(" (the file is of {compiler}, this is {ours})"),
+    let compiler_note = match rustc_version() {
+        current if current == compiler => String::new(),
+        current => format!(" (the file is of {compiler}, this is {current})"),
     };
-    if !cheaper.is_empty() {
-        println!("cheaper by more than {SLACK_PERCENT} %: {}: --renew{other}", cheaper.join("; "));
+    if !improved.is_empty() {
+        println!(
+            "cheaper by more than {TOLERANCE_PERCENT} %: {}: --renew{compiler_note}",
+            improved.join("; ")
+        );
     }
-    if dearer.is_empty() {
+    if regressed.is_empty() {
         return Ok(());
     }
-    Err(format!("dearer by more than {SLACK_PERCENT} %: {}{other}", dearer.join("; ")))
+    Err(format!("dearer by more than {TOLERANCE_PERCENT} %: {}{compiler_note}", regressed.join("; ")))
 }
 
-/// Writes the file.
-fn renew() -> Result<(), String> {
-    let mut text =
-        format!("# Instructions per answer, by `cargo bench --bench instructions -- --renew`: {}\n", rustc());
-    for kind in KINDS {
-        writeln!(text, "{:<20}{:>8.1}", kind.label, per_answer(kind)?).expect("a String takes all");
+/// Measures every kind and rewrites the baseline file.
+fn write_baseline() -> Result<(), String> {
+    let mut text = format!(
+        "# Instructions per answer, by `cargo bench --bench instructions -- --renew`: {}\n",
+        rustc_version()
+    );
+    for kind in QUERY_CASES {
+        writeln!(text, "{:<20}{:>8.1}", kind.label, instructions_per_query(kind)?)
+            .expect("a String takes all");
     }
     print!("{text}");
-    std::fs::write(file(), text).map_err(|error| format!("{}: {error}", file().display()))
+    std::fs::write(baseline_path(), text).map_err(|error| format!("{}: {error}", baseline_path().display()))
 }
 
-/// The file with the recorded counts.
-fn file() -> PathBuf {
+/// Returns the path of the file with the recorded instruction counts.
+fn baseline_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/instructions.txt")
 }
 
-/// The compiler that made the file, and the counts by kind.
-fn read(text: &str) -> Result<(&str, BTreeMap<&str, f64>), String> {
-    let (head, lines) = text.split_once('\n').unwrap_or_default();
-    let (_, compiler) = head.rsplit_once(": ").unwrap_or_default();
-    let held = lines.lines().map(|line| {
+/// Parses the baseline file into the compiler version that produced it and the counts by label.
+fn parse_baseline(text: &str) -> Result<(&str, BTreeMap<&str, f64>), String> {
+    let (header, lines) = text.split_once('\n').unwrap_or_default();
+    let (_, compiler) = header.rsplit_once(": ").unwrap_or_default();
+    let baseline = lines.lines().map(|line| {
         let (label, count) = line.rsplit_once(' ')?;
         Some((label.trim_end(), count.parse().ok()?))
     });
-    let held = held.collect::<Option<_>>().ok_or("a line of the file is no label and count: --renew")?;
-    Ok((compiler, held))
+    let baseline =
+        baseline.collect::<Option<_>>().ok_or("a line of the file is no label and count: --renew")?;
+    Ok((compiler, baseline))
 }
 
-/// The compiler that cargo uses. Counts of different compilers cannot be compared.
-fn rustc() -> String {
-    let told = Command::new("rustc").arg("--version").output();
-    told.map(|told| String::from_utf8_lossy(&told.stdout).trim().to_owned()).unwrap_or_default()
+/// Returns the version of the compiler that cargo uses. Counts from different compilers are not comparable.
+fn rustc_version() -> String {
+    let output = Command::new("rustc").arg("--version").output();
+    output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }
 
-/// The instructions of one answer.
-fn per_answer(kind: Kind) -> Result<f64, String> {
-    let count = watched(kind).map_err(|why| format!("`{}`: {why}", kind.label))?;
-    Ok(count as f64 / ANSWERS as f64)
+/// Measures the mean number of instructions needed to answer one query of this kind.
+fn instructions_per_query(kind: QueryCase) -> Result<f64, String> {
+    let count = run_under_callgrind(kind).map_err(|reason| format!("`{}`: {reason}", kind.label))?;
+    Ok(count as f64 / ITERATIONS as f64)
 }
 
-/// The instructions that callgrind counts for a kind's run.
-fn watched(kind: Kind) -> Result<u64, String> {
+/// Runs this program under callgrind for one kind of query, and returns the total instruction count.
+fn run_under_callgrind(kind: QueryCase) -> Result<u64, String> {
     let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/callgrind");
     std::fs::create_dir_all(&out).map_err(|error| format!("{}: {error}", out.display()))?;
     let out = out.join(kind.label.replace([' ', ','], "_"));
-    let ours = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
-    let run = Command::new("valgrind")
+    let exe = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
+    let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--collect-atstart=no", "--toggle-collect=*instructions::answer*"])
         .arg(format!("--callgrind-out-file={}", out.display()))
-        .arg(ours)
-        .args([INNER, kind.label])
+        .arg(exe)
+        .args([CHILD_FLAG, kind.label])
         .output()
         .map_err(|error| format!("valgrind is needed, and did not start: {error}"))?;
-    let text = String::from_utf8_lossy(&run.stderr);
+    let text = String::from_utf8_lossy(&output.stderr);
     // `==123== Collected : 4660000`
     let count = text
         .lines()
         .find(|line| line.contains("Collected"))
         .and_then(|line| line.rsplit(' ').next()?.parse().ok());
     match count {
-        Some(count) if run.status.success() => Ok(count),
-        _ => Err(format!("valgrind ended with {}:\n{text}", run.status)),
+        Some(count) if output.status.success() => Ok(count),
+        _ => Err(format!("valgrind ended with {}:\n{text}", output.status)),
     }
 }
 
-fn run(kind: Kind) {
-    let world = World::new();
-    let mut asker = Asker::new(&world, kind);
-    for _ in 0..ANSWERS {
-        asker.prepare();
-        black_box(answer(&mut asker));
+/// Answers a fixed number of queries of one kind. This is the workload of the child process.
+fn run_queries(kind: QueryCase) {
+    let fixture = BenchFixture::new();
+    let mut runner = QueryRunner::new(&fixture, kind);
+    for _ in 0..ITERATIONS {
+        runner.prepare_query();
+        black_box(answer(&mut runner));
     }
 }
 
-/// The function whose instructions are counted.
+/// Answers the prepared query. Callgrind counts only inside this function, and selects it by name.
 #[inline(never)]
-fn answer(asker: &mut Asker<'_>) -> ReplyAction {
-    asker.answer()
+fn answer(runner: &mut QueryRunner<'_>) -> ReplyAction {
+    runner.answer_query()
 }

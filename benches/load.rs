@@ -1,8 +1,8 @@
-//! Measures seconds and memory of a load: with each built-in table; with a City database (`STEERDNS_CITY_DB=<file>`);
-//! with that database when only rules have changed; and with 100,000 static names. `cargo bench --bench load [rounds]`; memory
-//! on Linux only.
+//! Benchmarks the time and memory needed to load a configuration: with each built-in GeoIP table, with a City
+//! database (`STEERDNS_CITY_DB=<file>`), with that database when only rules have changed, and with 100,000
+//! static names. Run `cargo bench --bench load [rounds]`. Memory is reported on Linux only.
 //!
-//! Runs each round of each kind in its own process, so that no load affects the next.
+//! Each round of each case runs in its own process, so that one load cannot affect the next.
 
 #![allow(clippy::disallowed_methods, reason = "a bench reads what the kernel says of it")]
 
@@ -15,41 +15,43 @@ use std::sync::Arc;
 
 use steerdns::files::validate::ValidatedConfig;
 use steerdns::io::load::{ConfigLoader, LoadTimings, LoadedConfig};
-use support::{city, loaded};
+use support::{city_db_path, load_example};
 use tempfile::TempDir;
 
 const ROUNDS: usize = 5;
-/// The number of static names.
-const NAMES: usize = 100_000;
-/// Marks the inner run.
-const INNER: &str = "--of-kind";
-const EMBEDDED: &str = "embedded table";
-const REGIONS: &str = "built-in region table";
-const CITY: &str = "City database";
-/// A reload of a server, which has kept places and other rules' maps.
-const RULES: &str = "City database, rules changed";
-const MANY: &str = "100,000 names";
+/// The number of static names in the large-zone case.
+const STATIC_NAMES: usize = 100_000;
+/// The flag that selects the child process, which measures one load.
+const CHILD_FLAG: &str = "--of-kind";
+const CASE_COUNTRY_TABLE: &str = "embedded table";
+const CASE_REGION_TABLE: &str = "built-in region table";
+const CASE_CITY_DB: &str = "City database";
+/// A reload by a server that has cached the locations and the maps of the previous rules.
+const CASE_RULES_CHANGED: &str = "City database, rules changed";
+const CASE_MANY_NAMES: &str = "100,000 names";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
-    if let [flag, kind, directory @ ..] = args.as_slice()
-        && flag == INNER
+    if let [flag, case, directory @ ..] = args.as_slice()
+        && flag == CHILD_FLAG
     {
-        run(kind, directory.first().map(Path::new));
+        measure_load(case, directory.first().map(Path::new));
         return ExitCode::SUCCESS;
     }
     let rounds = args.first().and_then(|arg| arg.parse().ok()).unwrap_or(ROUNDS);
     println!(
         "median of {rounds} rounds: seconds of reading, locating, compiling; MB resident after, and at the peak"
     );
-    for kind in [EMBEDDED, REGIONS, CITY, RULES, MANY] {
-        if [CITY, RULES].contains(&kind) && city().is_none() {
-            println!("{kind}: left out, {} names none", support::CITY_DB);
+    for case in [CASE_COUNTRY_TABLE, CASE_REGION_TABLE, CASE_CITY_DB, CASE_RULES_CHANGED, CASE_MANY_NAMES] {
+        if [CASE_CITY_DB, CASE_RULES_CHANGED].contains(&case) && city_db_path().is_none() {
+            println!("{case}: left out, {} names none", support::CITY_DB_VAR);
             continue;
         }
-        let kept = (kind == RULES).then(|| city().map(|database| kept(&database))).flatten();
-        let directory = kept.as_ref().map(TempDir::path);
-        let runs = (0..rounds).map(|_| inner(kind, directory));
+        let cached_dir = (case == CASE_RULES_CHANGED)
+            .then(|| city_db_path().map(|database| prepare_cached_config(&database)))
+            .flatten();
+        let directory = cached_dir.as_ref().map(TempDir::path);
+        let runs = (0..rounds).map(|_| measure_in_child(case, directory));
         let Some(mut runs) = runs.collect::<Option<Vec<_>>>() else {
             eprintln!("load: a run failed");
             return ExitCode::FAILURE;
@@ -59,13 +61,14 @@ fn main() -> ExitCode {
             runs[rounds / 2].0[column]
         };
         let row: Vec<String> = (0..5).map(|column| format!("{:8.3}", median(column))).collect();
-        println!("{kind:<28}{}   {}", row.join(""), runs[0].1);
+        println!("{case:<28}{}   {}", row.join(""), runs[0].1);
     }
     ExitCode::SUCCESS
 }
 
-/// The example's files with this database, after a load that kept its results and a change of one rule.
-fn kept(database: &Path) -> TempDir {
+/// Writes the example configuration with this GeoIP database, loads it once to fill the cache, and then
+/// changes one rule.
+fn prepare_cached_config(database: &Path) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let config = directory.path().join("steerdns.toml");
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("it is written");
@@ -84,52 +87,54 @@ fn kept(database: &Path) -> TempDir {
     write("zones/live.example.com.toml", include_str!("../zones/live.example.com.toml"));
     write("zones/live.example.com.zone", include_str!("../zones/live.example.com.zone"));
     write("geoip/rtt.csv", include_str!("../geoip/rtt.csv"));
-    loaded_by_server(&config).cache_update.expect("a server's load").run().expect("it is kept");
+    load_with_cache(&config).cache_update.expect("a server's load").run().expect("it is kept");
     let changed = clusters.replace("prefer = [\"jkt\", \"sin\"]", "prefer = [\"sin\", \"jkt\"]");
     assert_ne!(changed, clusters, "the example has such a rule");
     write("zones/clusters.toml", &changed);
     directory
 }
 
-/// Loads as a server does when it starts.
-fn loaded_by_server(config: &Path) -> LoadedConfig {
+/// Loads a configuration with caching enabled, as the server does at startup.
+fn load_with_cache(config: &Path) -> LoadedConfig {
     ConfigLoader { map_cache: Some(&Arc::default()), ..ConfigLoader::new(config) }
         .load()
         .expect("the example is in order")
 }
 
-/// The figures of a run, and its description of the maps.
-fn inner(kind: &str, directory: Option<&Path>) -> Option<(Vec<f64>, String)> {
-    let mut run = Command::new(std::env::current_exe().ok()?);
-    let run = run.args([INNER, kind]).args(directory).output().ok()?;
-    let text = String::from_utf8(run.stdout).ok()?;
+/// Measures one load in a child process. Returns its timings and memory figures and a description of the
+/// maps, or `None` if it failed.
+fn measure_in_child(case: &str, directory: Option<&Path>) -> Option<(Vec<f64>, String)> {
+    let mut command = Command::new(std::env::current_exe().ok()?);
+    let output = command.args([CHILD_FLAG, case]).args(directory).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
     let (numbers, maps) = text.trim_end().split_once(';')?;
     let numbers: Vec<f64> = numbers.split(' ').map(str::parse).collect::<Result<_, _>>().ok()?;
     Some((numbers, maps.to_string()))
 }
 
-fn run(kind: &str, directory: Option<&Path>) {
-    let database = if kind == CITY { city() } else { None };
-    let names = if kind == MANY { NAMES } else { 0 };
+/// Loads the configuration for one case and prints the results. Runs in the child process.
+fn measure_load(case: &str, directory: Option<&Path>) {
+    let database = if case == CASE_CITY_DB { city_db_path() } else { None };
+    let names = if case == CASE_MANY_NAMES { STATIC_NAMES } else { 0 };
     let loaded = match directory {
-        Some(directory) => loaded_by_server(&directory.join("steerdns.toml")),
-        None if kind == REGIONS => {
+        Some(directory) => load_with_cache(&directory.join("steerdns.toml")),
+        None if case == CASE_REGION_TABLE => {
             let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("steerdns.toml");
             let without_expectations = |linked: &mut ValidatedConfig| linked.expectations.clear();
             ConfigLoader { adjust: &without_expectations, ..ConfigLoader::new(&example) }
                 .load()
                 .expect("the example is valid")
         }
-        None => loaded(names, database.as_deref()),
+        None => load_example(names, database.as_deref()),
     };
-    let LoadedConfig { plan, geo_data: geography, timings: took, .. } = loaded;
-    if kind == RULES {
+    let LoadedConfig { plan, geo_data: geography, timings, .. } = loaded;
+    if case == CASE_RULES_CHANGED {
         assert!(geography.databases.is_empty(), "places were kept, and no database was read");
     }
-    drop(geography); // like `serve`
-    let LoadTimings { reading, geo_data: geography, compiling } = took;
-    let seconds = [reading, geography, compiling].map(|took| took.as_secs_f64());
-    let (resident, peak) = (status_mb("VmRSS:"), status_mb("VmHWM:"));
+    drop(geography); // As `serve` does.
+    let LoadTimings { reading, geo_data: geography, compiling } = timings;
+    let seconds = [reading, geography, compiling].map(|duration| duration.as_secs_f64());
+    let (resident, peak) = (proc_status_mb("VmRSS:"), proc_status_mb("VmHWM:"));
     let maps: Vec<String> = plan
         .maps
         .iter()
@@ -150,8 +155,8 @@ fn run(kind: &str, directory: Option<&Path>) {
     );
 }
 
-/// A figure from the kernel about this process's memory, in MB; 0 where there is none.
-fn status_mb(field: &str) -> f64 {
+/// Reads a memory field of /proc/self/status, in MB. Returns 0 if it is unavailable.
+fn proc_status_mb(field: &str) -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with(field));
     let kib = line.and_then(|line| line.split_whitespace().nth(1)).and_then(|kib| kib.parse::<f64>().ok());

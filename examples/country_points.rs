@@ -1,4 +1,4 @@
-//! Makes `src/places/geo/country_data.rs`: every country's continent and the centroid of its largest polygon.
+//! Generates `src/places/geo/country_data.rs`: each country's continent and the centroid of its largest polygon.
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7 countries-list@3        (and unpack them)
@@ -6,21 +6,22 @@
 //!     countries-list/countries.min.json > src/places/geo/country_data.rs
 //! ```
 //!
-//! Shapes: world-atlas (ISC), made of Natural Earth (public domain). Codes: i18n-iso-countries (MIT). Continents:
-//! countries-list (MIT). Only facts are taken from them, no text.
+//! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
+//! Continents: countries-list (MIT). Only facts are taken from these sources, no text.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A tool for developers: it may read files, and stop.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A developer tool may read files and panic.
 
 mod shapes;
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use shapes::{Ring, codes_by_number, shapes};
+use shapes::{PolygonRing, codes_by_number, country_polygons};
 
-/// Territories that the shapes lack (too small, or drawn as a part of another country), Antarctica, which goes around the
-/// pole, and Kiribati, whose largest island is 3,000 km from its people.
-const BY_HAND: [(&str, f64, f64); 16] = [
+/// Fixed points for territories without a shape (too small, or drawn as part of another country), for
+/// Antarctica, which surrounds the pole, and for Kiribati, whose largest island is 3,000 km from its
+/// population.
+const POINT_OVERRIDES: [(&str, f64, f64); 16] = [
     ("AQ", -77.85, 166.67),
     ("KI", 1.42, 173.0),
     ("BQ", 12.18, -68.26),
@@ -39,9 +40,9 @@ const BY_HAND: [(&str, f64, f64); 16] = [
     ("YT", -12.83, 45.15),
 ];
 
-/// Countries whose population lives far from their centroid, with a point near most of it, to a degree. Otherwise a viewer in Kuala
-/// Lumpur would be on Borneo, and one in Algiers in the Sahara.
-const PEOPLE_BY_HAND: [(&str, f64, f64); 34] = [
+/// Countries whose population lives far from the centroid, with a point near most of it, accurate to one
+/// degree. Otherwise a client in Kuala Lumpur would be located on Borneo, and one in Algiers in the Sahara.
+const POPULATION_CENTERS: [(&str, f64, f64); 34] = [
     ("AO", -9.5, 14.0),
     ("AR", -33.6, -60.5),
     ("BO", -17.0, -66.0),
@@ -78,26 +79,27 @@ const PEOPLE_BY_HAND: [(&str, f64, f64); 34] = [
     ("YE", 14.8, 44.8),
 ];
 
-/// Countries that GeoIP databases assign to another continent than the list does.
-const CONTINENTS_BY_HAND: [(&str, &str); 1] = [("RU", "EU")];
+/// Countries for which GeoIP databases report a different continent than countries-list.
+const CONTINENT_OVERRIDES: [(&str, &str); 1] = [("RU", "EU")];
 
-fn by_hand() -> impl Iterator<Item = (&'static str, f64, f64)> {
-    BY_HAND.into_iter().chain(PEOPLE_BY_HAND)
+/// Returns the code, latitude and longitude of each country whose point is not computed from its shape.
+fn fixed_points() -> impl Iterator<Item = (&'static str, f64, f64)> {
+    POINT_OVERRIDES.into_iter().chain(POPULATION_CENTERS)
 }
 
 fn main() {
     let mut files = std::env::args()
         .skip(1)
         .map(|path| -> Value { serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap() });
-    let (atlas, codes, list) = (files.next().unwrap(), files.next().unwrap(), files.next().unwrap());
+    let (atlas, codes, country_list) = (files.next().unwrap(), files.next().unwrap(), files.next().unwrap());
     let mut countries: BTreeMap<String, (f64, f64)> =
-        by_hand().map(|(code, lat, lon)| (code.into(), (lat, lon))).collect();
+        fixed_points().map(|(code, lat, lon)| (code.into(), (lat, lon))).collect();
     let numbers = codes_by_number(&codes);
     let mut areas = BTreeMap::new();
-    for (code, polygon) in shapes(&atlas, &numbers) {
-        let (area, lat, lon) = centroid(&polygon[0]);
-        let by_hand = by_hand().any(|(country, ..)| country == code);
-        if !by_hand && area > *areas.get(code).unwrap_or(&0.0) {
+    for (code, polygon) in country_polygons(&atlas, &numbers) {
+        let (area, lat, lon) = area_and_centroid(&polygon[0]);
+        let has_fixed_point = fixed_points().any(|(country, ..)| country == code);
+        if !has_fixed_point && area > *areas.get(code).unwrap_or(&0.0) {
             areas.insert(code, area);
             countries.insert(code.into(), (lat, lon));
         }
@@ -122,34 +124,36 @@ fn main() {
     sorted.sort_unstable();
     for code in sorted {
         let (lat, lon) = countries[code];
-        let by_hand =
-            CONTINENTS_BY_HAND.iter().find(|(country, _)| *country == code).map(|(_, continent)| *continent);
-        let continent = match by_hand.unwrap_or_else(|| list[code]["continent"].as_str().unwrap()) {
-            "AF" => "Africa",
-            "AN" => "Antarctica",
-            "AS" => "Asia",
-            "EU" => "Europe",
-            "NA" => "NorthAmerica",
-            "OC" => "Oceania",
-            "SA" => "SouthAmerica",
-            other => panic!("no continent `{other}`"),
-        };
+        let continent_override =
+            CONTINENT_OVERRIDES.iter().find(|(country, _)| *country == code).map(|(_, continent)| *continent);
+        let continent =
+            match continent_override.unwrap_or_else(|| country_list[code]["continent"].as_str().unwrap()) {
+                "AF" => "Africa",
+                "AN" => "Antarctica",
+                "AS" => "Asia",
+                "EU" => "Europe",
+                "NA" => "NorthAmerica",
+                "OC" => "Oceania",
+                "SA" => "SouthAmerica",
+                other => panic!("no continent `{other}`"),
+            };
         println!("    (\"{code}\", {continent}, {lat:.2}, {lon:.2}),");
     }
     println!("];");
 }
 
-/// Area and centroid in a cylindrical equal-area projection: (lon, sin lat).
-fn centroid(ring: &Ring) -> (f64, f64, f64) {
-    // Over the antimeridian longitudes go on beyond 180.
-    let mut before = ring[0].0;
+/// Returns the relative area, latitude and longitude of a ring's centroid, computed in a cylindrical
+/// equal-area projection (lon, sin lat).
+fn area_and_centroid(ring: &PolygonRing) -> (f64, f64, f64) {
+    // Across the antimeridian, let longitudes continue past 180.
+    let mut prev_lon = ring[0].0;
     let unwrapped = ring.iter().map(|(lon, lat)| {
-        before = lon + 360.0 * ((before - lon) / 360.0).round();
-        (before, lat.to_radians().sin())
+        prev_lon = lon + 360.0 * ((prev_lon - lon) / 360.0).round();
+        (prev_lon, lat.to_radians().sin())
     });
-    let flat: Ring = unwrapped.collect();
+    let projected: PolygonRing = unwrapped.collect();
     let (mut area, mut x, mut y) = (0.0, 0.0, 0.0);
-    for (from, to) in flat.iter().zip(flat.iter().cycle().skip(1)) {
+    for (from, to) in projected.iter().zip(projected.iter().cycle().skip(1)) {
         let cross = from.0 * to.1 - to.0 * from.1;
         area += cross;
         x += (from.0 + to.0) * cross;

@@ -1,4 +1,4 @@
-//! What the benches share: the example's world with all nodes up, and questions for it.
+//! Shared benchmark code: the example configuration with all nodes up, and queries for it.
 #![allow(dead_code, unreachable_pub, reason = "each bench uses its own part")]
 #![allow(clippy::disallowed_methods, reason = "a bench has a clock and a disk of its own")]
 
@@ -21,83 +21,88 @@ use steerdns::serving::plan::input::RrlConfig;
 use steerdns::serving::publisher::Publisher;
 use steerdns::serving::snapshot::Snapshot;
 
-/// The environment variable that names a City database; without it, benches use the embedded country table.
-pub const CITY_DB: &str = "STEERDNS_CITY_DB";
-/// The number of client subnets that are used in turn.
-pub const NETWORKS: usize = 100_000;
-/// The wall clock.
-const UNIX_S: u64 = 1_800_000_000;
+/// The environment variable with the path of a City database. If it is unset, benchmarks use the built-in
+/// country table.
+pub const CITY_DB_VAR: &str = "STEERDNS_CITY_DB";
+/// The number of client subnets that queries cycle through.
+pub const NETWORK_COUNT: usize = 100_000;
+/// The fixed wall-clock time.
+const UNIX_TIME_SECS: u64 = 1_800_000_000;
 /// The resolver's address.
 pub const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(91, 198, 174, 53));
 
-/// A question, and the kind of answer that it gets.
+/// A query that produces one kind of response.
 #[derive(Clone, Copy, Debug)]
-pub struct Kind {
-    /// Its name in reports.
+pub struct QueryCase {
+    /// The name shown in reports.
     pub label: &'static str,
     /// The queried name.
     pub qname: &'static str,
     /// The queried type.
     pub qtype: u16,
-    /// Whether it has a client subnet, a different one each time.
-    pub subnet: bool,
-    /// Whether the regions of a fleet differ on a node.
-    pub apart: bool,
-    /// Whether the zone is signed, and signatures are wanted.
+    /// Whether the query carries a client subnet, which changes with each iteration.
+    pub has_subnet: bool,
+    /// Whether the regions of a fleet disagree about a node's health.
+    pub split_fleet: bool,
+    /// Whether the zone is signed and the query sets the DO bit.
     pub signed: bool,
 }
 
-const fn kind(label: &'static str, qname: &'static str, qtype: u16, subnet: bool) -> Kind {
-    Kind { label, qname, qtype, subnet, apart: false, signed: false }
+const fn query_case(label: &'static str, qname: &'static str, qtype: u16, has_subnet: bool) -> QueryCase {
+    QueryCase { label, qname, qtype, has_subnet, split_fleet: false, signed: false }
 }
 
-/// One question for each kind of answer. All have EDNS, like those of resolvers.
-pub const KINDS: [Kind; 13] = [
-    kind("static A", "ns1.live.example.com.", 1, false),
-    kind("static TXT", "live.example.com.", 16, false),
-    kind("wildcard A", "a.docs.live.example.com.", 1, false),
-    kind("NODATA", "ns1.live.example.com.", 15, false),
-    kind("NXDOMAIN", "nothing.live.example.com.", 1, false),
-    kind("referral", "www.sub.live.example.com.", 1, false),
-    kind("steered", "play.live.example.com.", 1, false),
-    kind("steered, ECS", "play.live.example.com.", 1, true),
-    Kind { apart: true, ..kind("split fleet, ECS", "play.live.example.com.", 1, true) },
-    kind("CNAME to a service", "www.live.example.com.", 1, false),
-    Kind { signed: true, ..kind("signed, ECS", "play.live.example.com.", 1, true) },
-    Kind { signed: true, ..kind("signed static A", "ns1.live.example.com.", 1, false) },
-    Kind { signed: true, ..kind("signed NXDOMAIN", "nothing.live.example.com.", 1, false) },
+/// One query for each kind of response. All use EDNS, as resolvers do.
+pub const QUERY_CASES: [QueryCase; 13] = [
+    query_case("static A", "ns1.live.example.com.", 1, false),
+    query_case("static TXT", "live.example.com.", 16, false),
+    query_case("wildcard A", "a.docs.live.example.com.", 1, false),
+    query_case("NODATA", "ns1.live.example.com.", 15, false),
+    query_case("NXDOMAIN", "nothing.live.example.com.", 1, false),
+    query_case("referral", "www.sub.live.example.com.", 1, false),
+    query_case("steered", "play.live.example.com.", 1, false),
+    query_case("steered, ECS", "play.live.example.com.", 1, true),
+    QueryCase { split_fleet: true, ..query_case("split fleet, ECS", "play.live.example.com.", 1, true) },
+    query_case("CNAME to a service", "www.live.example.com.", 1, false),
+    QueryCase { signed: true, ..query_case("signed, ECS", "play.live.example.com.", 1, true) },
+    QueryCase { signed: true, ..query_case("signed static A", "ns1.live.example.com.", 1, false) },
+    QueryCase { signed: true, ..query_case("signed NXDOMAIN", "nothing.live.example.com.", 1, false) },
 ];
 
-/// Regions of a fleet, for clusters.toml.
-const VANTAGES: &str = "[vantage.eu]\nplace = [50.11, 8.68]\n[vantage.asia]\nplace = [1.35, 103.82]\n";
+/// The vantage points of a fleet, to append to clusters.toml.
+const VANTAGES_TOML: &str = "[vantage.eu]\nplace = [50.11, 8.68]\n[vantage.asia]\nplace = [1.35, 103.82]\n";
 
-/// The example's world with all nodes up.
-pub struct World {
-    /// The Snapshot for answers.
+/// Snapshots of the example configuration with all nodes up.
+pub struct BenchFixture {
+    /// The plain snapshot.
     pub snapshot: Snapshot,
-    /// That Snapshot with pools for each region of a fleet. Answers look these up only while the regions disagree on a node.
-    pub apart: Snapshot,
-    /// That Snapshot with a signed zone.
+    /// The snapshot with pools for each region of a fleet. Queries use these only while the regions disagree
+    /// about a node.
+    pub split_fleet: Snapshot,
+    /// The snapshot with a signed zone.
     pub signed: Snapshot,
-    /// The first three octets of /24 networks whose country is known, drawn evenly.
+    /// The first three bytes of uniformly drawn /24 networks with a known country.
     pub networks: Vec<[u8; 3]>,
-    /// When the snapshot was made.
+    /// When the snapshot was published.
     pub now: Instant,
 }
 
-/// Loads the example with `names` additional static names, and with the City database if given.
-pub fn loaded(names: usize, database: Option<&Path>) -> LoadedConfig {
+/// Loads the example configuration with `extra_names` more static names, and with a City database if one is
+/// given.
+pub fn load_example(extra_names: usize, database: Option<&Path>) -> LoadedConfig {
     let config = match database {
         Some(path) => {
             format!("listen = ['127.0.0.1:5300']\n[geoip]\ndatabases = [{:?}]\n", path.to_string_lossy())
         }
         None => "listen = ['127.0.0.1:5300']\n".to_string(),
     };
-    let zone = zone(names);
-    let file = |path: &Path| -> io::Result<Vec<u8>> {
+    let zone = example_zone_text(extra_names);
+    let read_file = |path: &Path| -> io::Result<Vec<u8>> {
         Ok(match path.file_name().and_then(|name| name.to_str()) {
             Some("steerdns.toml") => config.clone().into(),
-            Some("clusters.toml") => [include_str!("../../zones/clusters.toml"), VANTAGES].concat().into(),
+            Some("clusters.toml") => {
+                [include_str!("../../zones/clusters.toml"), VANTAGES_TOML].concat().into()
+            }
             Some("live.example.com.toml") => {
                 [include_str!("../../zones/live.example.com.toml"), "\n[dnssec]\nsign = true\n"]
                     .concat()
@@ -109,134 +114,146 @@ pub fn loaded(names: usize, database: Option<&Path>) -> LoadedConfig {
         })
     };
     let files = ["clusters.toml", "live.example.com.toml", "live.example.com.zone"];
-    let names = |_: &Path| Ok(files.map(String::from).to_vec());
+    let list_dir = |_: &Path| Ok(files.map(String::from).to_vec());
     let loaded = ConfigLoader::from_file_system(
-        FileSystem { read_file: &file, list_dir: &names },
+        FileSystem { read_file: &read_file, list_dir: &list_dir },
         Path::new("steerdns.toml"),
     )
     .load();
-    loaded.unwrap_or_else(|issues| panic!("the example is in order: {issues:#?}"))
+    loaded.unwrap_or_else(|diagnostics| panic!("the example is in order: {diagnostics:#?}"))
 }
 
-/// The example's zone with a delegation and `names` additional names.
-fn zone(names: usize) -> String {
+/// Returns the example zone file, extended with a delegation and `extra_names` A records.
+fn example_zone_text(extra_names: usize) -> String {
     let mut zone = include_str!("../../zones/live.example.com.zone").to_string();
     zone.push_str("sub NS ns.sub\nsub NS ns2.sub\nns.sub A 192.0.2.54\nns2.sub A 192.0.2.55\n");
-    for n in 0..names {
+    for n in 0..extra_names {
         writeln!(zone, "n{n} A 192.0.2.{}", n % 256).expect("a String takes everything");
     }
     zone
 }
 
-/// The City database that the environment names.
-pub fn city() -> Option<PathBuf> {
-    std::env::var_os(CITY_DB).map(PathBuf::from)
+/// Returns the path of the City database, if the environment sets one.
+pub fn city_db_path() -> Option<PathBuf> {
+    std::env::var_os(CITY_DB_VAR).map(PathBuf::from)
 }
 
-impl World {
-    /// The world with the databases that the environment names.
-    pub fn new() -> World {
-        let LoadedConfig { mut plan, geo_data: geography, .. } = loaded(0, city().as_deref());
-        // Counts towards rate limits like a real server, but never reaches them.
+impl BenchFixture {
+    /// Loads the example configuration, using the City database from the environment if there is one.
+    pub fn new() -> BenchFixture {
+        let LoadedConfig { mut plan, geo_data: geography, .. } = load_example(0, city_db_path().as_deref());
+        // Include the cost of rate limiting, with a limit that is never reached.
         plan.settings.rrl = Some(RrlConfig::new(u32::MAX, 2, 24, 56, vec![]));
-        let places = geography.build_location_table();
-        let mut networks = Vec::with_capacity(NETWORKS);
-        let mut random = 1_u64;
-        while networks.len() < NETWORKS {
-            // Knuth's MMIX generator: the same networks each time.
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let [a, b, c, ..] = random.to_be_bytes();
-            if places.lookup(IpAddr::from([a, b, c, 1])).country.is_some() {
+        let locations = geography.build_location_table();
+        let mut networks = Vec::with_capacity(NETWORK_COUNT);
+        let mut state = 1_u64;
+        while networks.len() < NETWORK_COUNT {
+            // Knuth's MMIX generator, so that every run uses the same networks.
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            let [a, b, c, ..] = state.to_be_bytes();
+            if locations.lookup(IpAddr::from([a, b, c, 1])).country.is_some() {
                 networks.push([a, b, c]);
             }
         }
         let now = Instant::now();
         let mut publisher = Publisher::new_simulated(Arc::new(plan), |_| false, now);
         let snapshot = publisher.publish(now).0.expect("the first one is new");
-        let mut apart = snapshot.clone();
-        apart.regional_pools = vec![apart.pools.clone(); 2];
-        let signed = Snapshot { signing: signing(&snapshot).into(), ..snapshot.clone() };
-        World { snapshot, apart, signed, networks, now }
+        let mut split_fleet = snapshot.clone();
+        split_fleet.regional_pools = vec![split_fleet.pools.clone(); 2];
+        let signed = Snapshot { signing: build_signing(&snapshot).into(), ..snapshot.clone() };
+        BenchFixture { snapshot, split_fleet, signed, networks, now }
     }
 }
 
-/// What signs the example's zone.
-fn signing(snapshot: &Snapshot) -> SigningState {
+/// Generates a key and builds the DNSSEC signing state for the example zone.
+fn build_signing(snapshot: &Snapshot) -> SigningState {
     let zone = &snapshot.plan.served_zones[0];
     let policy = zone.dnssec.clone().expect("it is to be signed");
     let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).expect("there are random numbers"));
-    let signer =
-        ZoneSigner::new(&zone.origin, &[ZoneKey { key, times: KeyTiming::default() }], &policy, UNIX_S);
+    let signer = ZoneSigner::new(
+        &zone.origin,
+        &[ZoneKey { key, times: KeyTiming::default() }],
+        &policy,
+        UNIX_TIME_SECS,
+    );
     SigningState { zones: vec![signer.map(Arc::new)], ..SigningState::default() }
 }
 
-/// Asks one question repeatedly, in one buffer, like an answering thread.
-pub struct Asker<'w> {
-    world: &'w World,
+/// Answers one query repeatedly from one buffer, as a worker thread does.
+pub struct QueryRunner<'w> {
+    fixture: &'w BenchFixture,
     snapshot: &'w Snapshot,
     worker: Worker,
     query: Vec<u8>,
-    subnet_at: Option<usize>,
-    next: usize,
+    subnet_offset: Option<usize>,
+    next_network: usize,
     buf: Box<[u8; 1280]>,
 }
 
-/// The octets of a question, and the offset of its client subnet's address.
-pub fn query(kind: Kind) -> (Vec<u8>, Option<usize>) {
+/// Encodes the query of a case. Returns its bytes and, if it has a client subnet, the offset of that address.
+pub fn build_query(case: QueryCase) -> (Vec<u8>, Option<usize>) {
     let mut query = vec![0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-    name::encode_name(kind.qname.as_bytes(), None, &mut query).expect("a name");
-    query.extend(kind.qtype.to_be_bytes());
+    name::encode_name(case.qname.as_bytes(), None, &mut query).expect("a name");
+    query.extend(case.qtype.to_be_bytes());
     query.extend([0, 1]);
-    query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, if kind.signed { 0x80 } else { 0 }, 0]);
-    if kind.subnet {
+    query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, if case.signed { 0x80 } else { 0 }, 0]);
+    if case.has_subnet {
         query.extend([0, 11, 0, 8, 0, 7, 0, 1, 24, 0, 0, 0, 0]);
     } else {
         query.extend([0, 0]);
     }
-    let subnet_at = kind.subnet.then_some(query.len() - 3);
-    (query, subnet_at)
+    let subnet_offset = case.has_subnet.then_some(query.len() - 3);
+    (query, subnet_offset)
 }
 
-impl<'w> Asker<'w> {
-    /// For one kind of question.
-    pub fn new(world: &'w World, kind: Kind) -> Asker<'w> {
-        let (query, subnet_at) = query(kind);
+impl<'w> QueryRunner<'w> {
+    /// Creates a runner for one case. For a signed case, also fills the signature cache.
+    pub fn new(fixture: &'w BenchFixture, case: QueryCase) -> QueryRunner<'w> {
+        let (query, subnet_offset) = build_query(case);
         let worker = Worker { may_sign: true, ..Worker::new(1, 7) };
-        let snapshot = match kind {
-            Kind { apart: true, .. } => &world.apart,
-            Kind { signed: true, .. } => &world.signed,
-            _ => &world.snapshot,
+        let snapshot = match case {
+            QueryCase { split_fleet: true, .. } => &fixture.split_fleet,
+            QueryCase { signed: true, .. } => &fixture.signed,
+            _ => &fixture.snapshot,
         };
-        let mut asker =
-            Asker { world, snapshot, worker, query, subnet_at, next: 0, buf: Box::new([0; 1280]) };
-        // Each signature is made once: that does not count.
-        for _ in 0..if kind.signed { NETWORKS } else { 0 } {
-            asker.prepare();
-            asker.answer();
+        let mut runner = QueryRunner {
+            fixture,
+            snapshot,
+            worker,
+            query,
+            subnet_offset,
+            next_network: 0,
+            buf: Box::new([0; 1280]),
+        };
+        // Each signature is computed only once, so keep that cost out of the measurement.
+        for _ in 0..if case.signed { NETWORK_COUNT } else { 0 } {
+            runner.prepare_query();
+            runner.answer_query();
         }
-        asker
+        runner
     }
 
-    /// What its questions are answered from.
+    /// Returns the snapshot that queries are answered from.
     pub fn snapshot(&self) -> &'w Snapshot {
         self.snapshot
     }
 
-    /// Writes the query to the buffer, with the next client subnet where it has one.
+    /// Copies the query into the buffer, with the next client subnet if it has one.
     #[inline]
-    pub fn prepare(&mut self) {
+    pub fn prepare_query(&mut self) {
         self.buf[..self.query.len()].copy_from_slice(&self.query);
-        if let Some(at) = self.subnet_at {
-            self.buf[at..at + 3].copy_from_slice(&self.world.networks[self.next]);
-            self.next = if self.next + 1 == NETWORKS { 0 } else { self.next + 1 };
+        if let Some(offset) = self.subnet_offset {
+            self.buf[offset..offset + 3].copy_from_slice(&self.fixture.networks[self.next_network]);
+            self.next_network =
+                if self.next_network + 1 == NETWORK_COUNT { 0 } else { self.next_network + 1 };
         }
     }
 
-    /// Answers the query.
+    /// Answers the query in the buffer.
     #[inline]
-    pub fn answer(&mut self) -> ReplyAction {
+    pub fn answer_query(&mut self) -> ReplyAction {
         let len = self.query.len();
-        let now = QueryTime { instant: self.world.now, unix_secs: UNIX_S };
+        let now = QueryTime { instant: self.fixture.now, unix_secs: UNIX_TIME_SECS };
         respond(self.snapshot, &mut self.worker, now, &mut self.buf[..], len, PEER, Transport::Udp)
     }
 }

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|octets: &[u8]| steerdns_fuzz::database(octets));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| steerdns_fuzz::fuzz_geoip_database(data));

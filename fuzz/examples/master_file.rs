@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|octets: &[u8]| steerdns_fuzz::master_file(octets));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| steerdns_fuzz::fuzz_master_file(data));

@@ -1,101 +1,102 @@
-//! Clusters and nodes that fail again and again, each time for a moment.
+//! Tests alerts for clusters and nodes that fail briefly and repeatedly.
 
 use std::time::Duration;
 
-use crate::alert_standing::{CLUSTERS, NOW, files, standing};
-use crate::support::world::World;
+use crate::alert_conditions::{CLUSTERS, NOW, active_conditions, config_files};
+use crate::support::sim_server::SimServer;
 use steerdns::insight::alert::condition::{AlertCondition, AlertKind};
 use steerdns::insight::alert::flapping::FlapMonitor;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A world whose conditions are looked at every second.
-struct Watch {
-    world: World,
-    flapping: FlapMonitor,
+/// A simulation whose flap conditions are evaluated every second.
+struct FlapFixture {
+    sim: SimServer,
+    monitor: FlapMonitor,
 }
 
-impl Watch {
-    fn new() -> Watch {
-        let mut world = World::start(&files(CLUSTERS)).unwrap();
-        world.all_up();
-        let mut watch = Watch { world, flapping: FlapMonitor::default() };
-        watch.look();
-        watch
+impl FlapFixture {
+    fn new() -> FlapFixture {
+        let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
+        sim.bring_all_up();
+        let mut fixture = FlapFixture { sim, monitor: FlapMonitor::default() };
+        fixture.evaluate_conditions();
+        fixture
     }
 
-    fn look(&mut self) -> Vec<AlertCondition> {
-        let unix = NOW + self.world.age();
-        self.flapping.update(&self.world.snapshot, &standing(&self.world), self.world.now, unix)
+    /// Feeds the current state to the flap monitor and returns its conditions.
+    fn evaluate_conditions(&mut self) -> Vec<AlertCondition> {
+        let unix_time = NOW + self.sim.uptime();
+        self.monitor.update(&self.sim.snapshot, &active_conditions(&self.sim), self.sim.now, unix_time)
     }
 
-    /// Lets seconds pass; returns in how many of them a cluster was said to keep failing.
-    fn told(&mut self, seconds: u32) -> u32 {
-        let told = (0..seconds).filter(|_| {
-            self.world.after(SECOND);
-            !self.look().is_empty()
+    /// Advances by `seconds`, and returns for how many of them a cluster was reported as flapping.
+    fn count_flapping_secs(&mut self, seconds: u32) -> u32 {
+        let flagged_secs = (0..seconds).filter(|_| {
+            self.sim.advance(SECOND);
+            !self.evaluate_conditions().is_empty()
         });
-        told.count() as u32
+        flagged_secs.count() as u32
     }
 
-    /// Singapore is down for 5 s and up for 9 s. Returns for how many seconds it was said to keep failing.
-    fn fall(&mut self) -> u32 {
-        for target in self.world.targets("sin", None) {
-            self.world.down(&target);
+    /// Takes Singapore down for 5 s and up for 9 s. Returns for how many seconds it was reported as flapping.
+    fn run_flap_cycle(&mut self) -> u32 {
+        for target in self.sim.select_targets("sin", None) {
+            self.sim.bring_down(&target);
         }
-        let told = self.told(5);
-        for target in self.world.targets("sin", None) {
-            self.world.up(&target);
+        let flagged_secs = self.count_flapping_secs(5);
+        for target in self.sim.select_targets("sin", None) {
+            self.sim.bring_up(&target);
         }
-        told + self.told(9)
+        flagged_secs + self.count_flapping_secs(9)
     }
 }
 
 #[test]
-fn a_cluster_that_dies_for_5_s_in_every_14_is_told_from_its_third_fall_on_without_gaps() {
-    let mut watch = Watch::new();
-    assert_eq!([(); 4].map(|()| watch.fall()), [0, 0, 14, 14]);
-    let told = watch.look().remove(0);
-    assert_eq!(told.identity.kind, AlertKind::ClusterFlapping);
+fn flapping_cluster_is_reported_continuously_from_its_third_failure() {
+    let mut fixture = FlapFixture::new();
+    assert_eq!([(); 4].map(|()| fixture.run_flap_cycle()), [0, 0, 14, 14]);
+    let condition = fixture.evaluate_conditions().remove(0);
+    assert_eq!(condition.identity.kind, AlertKind::ClusterFlapping);
     assert_eq!(
-        told.summary,
+        condition.summary,
         "sin keeps failing: it went down 4 times within half an hour, and its viewers change over each time"
     );
-    // A reload forgets nothing.
-    let mut renamed = files(CLUSTERS);
-    renamed.append("zones/clusters.toml", "fra-2 = [\"192.0.2.22\"]\n");
-    watch.world.reload(&renamed).unwrap();
-    assert_eq!(watch.told(60), 60);
-    // It ends once the cluster has stayed up for half an hour.
-    assert_eq!(watch.told(1800), 1799 - 60 - 9);
+    // The flap history survives a reload.
+    let mut edited_config = config_files(CLUSTERS);
+    edited_config.append("zones/clusters.toml", "fra-2 = [\"192.0.2.22\"]\n");
+    fixture.sim.reload(&edited_config).unwrap();
+    assert_eq!(fixture.count_flapping_secs(60), 60);
+    // The condition clears once the cluster has stayed up for half an hour.
+    assert_eq!(fixture.count_flapping_secs(1800), 1799 - 60 - 9);
 }
 
 #[test]
-fn a_cluster_that_an_operator_has_taken_out_no_longer_flaps() {
-    let mut watch = Watch::new();
-    assert_eq!([(); 3].map(|()| watch.fall()), [0, 0, 14]);
-    watch.world.order("hold-down", "sin", None).unwrap();
-    assert_eq!(watch.told(5), 0);
-    watch.world.order("clear", "sin", None).unwrap();
-    assert_eq!((watch.told(5), watch.fall()), (0, 0), "it begins afresh");
+fn cluster_that_is_forced_down_is_not_reported_as_flapping() {
+    let mut fixture = FlapFixture::new();
+    assert_eq!([(); 3].map(|()| fixture.run_flap_cycle()), [0, 0, 14]);
+    fixture.sim.apply_override("hold-down", "sin", None).unwrap();
+    assert_eq!(fixture.count_flapping_secs(5), 0);
+    fixture.sim.apply_override("clear", "sin", None).unwrap();
+    assert_eq!((fixture.count_flapping_secs(5), fixture.run_flap_cycle()), (0, 0), "it begins afresh");
 }
 
 #[test]
-fn a_node_that_dies_for_5_s_in_every_14_is_told_from_its_second_fall_on_without_gaps() {
-    let mut watch = Watch::new();
-    let told = [(); 3].map(|()| {
-        let node = watch.world.targets("sin/sin-1/192.0.2.11", None).remove(0);
-        let mut told = 0;
+fn flapping_node_is_reported_continuously_from_its_second_failure() {
+    let mut fixture = FlapFixture::new();
+    let flagged_secs = [(); 3].map(|()| {
+        let node = fixture.sim.select_targets("sin/sin-1/192.0.2.11", None).remove(0);
+        let mut flagged_secs = 0;
         for second in 0..14 {
             match second {
-                0 => watch.world.down(&node),
-                5 => watch.world.up(&node),
+                0 => fixture.sim.bring_down(&node),
+                5 => fixture.sim.bring_up(&node),
                 _ => {}
             }
-            watch.world.after(SECOND);
-            told += standing(&watch.world).len();
+            fixture.sim.advance(SECOND);
+            flagged_secs += active_conditions(&fixture.sim).len();
         }
-        told
+        flagged_secs
     });
-    assert_eq!(told, [5, 14, 14], "it is held down then");
+    assert_eq!(flagged_secs, [5, 14, 14], "it is held down then");
 }

@@ -1,33 +1,33 @@
-//! Answers allocate no memory, as a counting allocator shows.
+//! Uses a counting allocator to verify that answering a query does not allocate.
 #![allow(unsafe_code, reason = "an allocator that counts is an allocator")]
 
 #[path = "../../benches/support/mod.rs"]
 mod world;
 
-use crate::support::desk;
+use crate::support::packet_server;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::time::Instant;
 
-use crate::support::ask::{Question, at};
-use crate::support::questions::{QUESTIONS, snapshot};
+use crate::support::dns_client::{TestQuery, test_now};
+use crate::support::sample_queries::{SAMPLE_QUERIES, sample_snapshot};
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
-use world::{Asker, KINDS, World};
+use world::{BenchFixture, QUERY_CASES, QueryRunner};
 
 thread_local! {
-    /// Allocations of this thread: other tests have their own.
+    /// The allocation count of this thread. It is per thread so that other tests do not affect it.
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The system's allocator, and a count.
-struct Counting;
+/// Wraps the system allocator and counts allocations.
+struct CountingAllocator;
 
-// SAFETY: everything is the system allocator's doing; the count neither allocates nor unwinds.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every call is forwarded to the system allocator, and counting neither allocates nor unwinds.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller keeps the contract of `GlobalAlloc::alloc`, which is that of `System`.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is also that of `System`.
         unsafe { System.alloc(layout) }
     }
 
@@ -44,19 +44,20 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// The number of allocations for the answer to each query.
-fn allocations(queries: &[Vec<u8>]) -> Vec<u64> {
-    let snapshot = snapshot();
+/// Answers each query and returns the number of allocations that it caused.
+fn count_allocations(queries: &[Vec<u8>]) -> Vec<u64> {
+    let snapshot = sample_snapshot();
     let mut worker = Worker::default();
     let now = Instant::now();
-    let peer = Question::new(".", "A").peer;
+    let peer = TestQuery::new(".", "A").peer;
     let mut buf = vec![0; 4096];
     let count = |query: &Vec<u8>| {
         buf[..query.len()].copy_from_slice(query);
         let before = ALLOCATIONS.get();
-        let reply = respond(&snapshot, &mut worker, at(now), &mut buf, query.len(), peer, Transport::Udp);
+        let reply =
+            respond(&snapshot, &mut worker, test_now(now), &mut buf, query.len(), peer, Transport::Udp);
         let after = ALLOCATIONS.get();
         assert!(matches!(reply, ReplyAction::Send(..) | ReplyAction::Drop));
         after - before
@@ -66,96 +67,112 @@ fn allocations(queries: &[Vec<u8>]) -> Vec<u64> {
 
 #[test]
 fn answers_from_templates_allocate_nothing() {
-    for (what, name, qtype, edns) in QUESTIONS {
-        let question = Question { edns: edns.then_some(1232), ..Question::new(name, qtype) };
-        assert_eq!(allocations(&[question.octets()]), [0], "{what}");
+    for (description, name, qtype, edns) in SAMPLE_QUERIES {
+        let question = TestQuery { edns: edns.then_some(1232), ..TestQuery::new(name, qtype) };
+        assert_eq!(count_allocations(&[question.to_bytes()]), [0], "{description}");
         assert_eq!(
-            allocations(&[question.subnet("203.0.113.0/24").octets()]),
+            count_allocations(&[question.with_subnet("203.0.113.0/24").to_bytes()]),
             [0],
-            "{what}, with a client subnet"
+            "{description}, with a client subnet"
         );
     }
 }
 
 #[test]
-fn answers_of_a_world_steered_ones_among_them_allocate_nothing() {
-    let world = World::new();
-    for kind in KINDS {
-        let mut asker = Asker::new(&world, kind);
+fn benchmark_answers_including_steered_ones_allocate_nothing() {
+    let fixture = BenchFixture::new();
+    for kind in QUERY_CASES {
+        let mut client = QueryRunner::new(&fixture, kind);
         let before = ALLOCATIONS.get();
         let mut answers = 0;
         for _ in 0..1000 {
-            asker.prepare();
-            answers += u32::from(matches!(asker.answer(), ReplyAction::Send(..)));
+            client.prepare_query();
+            answers += u32::from(matches!(client.answer_query(), ReplyAction::Send(..)));
         }
         assert_eq!((ALLOCATIONS.get() - before, answers), (0, 1000), "{}", kind.label);
     }
 }
 
-/// Rare questions and options: HTTPS, SRV, DNAME, cookies and others, and a rate limit that is reached.
+/// Covers uncommon queries and options: HTTPS, SRV, DNAME, cookies and others, and an exceeded rate limit.
 #[test]
-fn answers_to_rare_questions_allocate_nothing() {
-    let mut files = desk::files();
+fn answers_to_uncommon_queries_allocate_nothing() {
+    let mut files = packet_server::default_config();
     files.append("steerdns.toml", "[rrl]\nrate = 1000\nslip = 2\nallow = []\n");
     let path = std::path::Path::new("zones/live.example.com.toml");
     let text =
         files.0[path].replacen("ttl = \"20s\"\n", "ttl = \"20s\"\nhttps = true\nsrv = [\"_rtmp._tcp\"]\n", 1);
-    files.put("zones/live.example.com.toml", &format!("expose = \"nodes\"\n{text}"));
-    let world = desk::Desk::of(&files).world;
-    let all: Vec<(u16, &[u8])> = vec![(3, &[]), (8, &[0, 1, 24, 0, 11, 0, 7]), (10, &[7; 8]), (19, &[])];
+    files.insert("zones/live.example.com.toml", &format!("expose = \"nodes\"\n{text}"));
+    let fixture = packet_server::PacketServer::from_config(&files).sim;
+    let options: Vec<(u16, &[u8])> = vec![(3, &[]), (8, &[0, 1, 24, 0, 11, 0, 7]), (10, &[7; 8]), (19, &[])];
     let packets = [
-        desk::query("play.live.example.com.", "HTTPS"),
-        desk::query("_rtmp._tcp.play.live.example.com.", "SRV"),
-        desk::query("x.old.live.example.com.", "A"),
-        desk::query("play.live.example.com.", "ANY"),
-        desk::query("sin-1.sin.live.example.com.", "A"),
-        desk::edns("play.live.example.com.", "A", &desk::opt(1232, 0, 0x8000, &all)),
-        desk::edns("play.live.example.com.", "A", &desk::opt(1232, 7, 0, &all)),
-        desk::edns("example.org.", "A", &desk::opt(1232, 0, 0, &all)),
-        desk::edns("live.example.com.", "TYPE250", &desk::opt(1232, 0, 0, &[])),
+        packet_server::encode_query("play.live.example.com.", "HTTPS"),
+        packet_server::encode_query("_rtmp._tcp.play.live.example.com.", "SRV"),
+        packet_server::encode_query("x.old.live.example.com.", "A"),
+        packet_server::encode_query("play.live.example.com.", "ANY"),
+        packet_server::encode_query("sin-1.sin.live.example.com.", "A"),
+        packet_server::encode_edns_query(
+            "play.live.example.com.",
+            "A",
+            &packet_server::encode_opt(1232, 0, 0x8000, &options),
+        ),
+        packet_server::encode_edns_query(
+            "play.live.example.com.",
+            "A",
+            &packet_server::encode_opt(1232, 7, 0, &options),
+        ),
+        packet_server::encode_edns_query(
+            "example.org.",
+            "A",
+            &packet_server::encode_opt(1232, 0, 0, &options),
+        ),
+        packet_server::encode_edns_query(
+            "live.example.com.",
+            "TYPE250",
+            &packet_server::encode_opt(1232, 0, 0, &[]),
+        ),
     ];
     let mut worker = Worker::new(1, 7);
     let mut buf = vec![0; 4096];
-    let peer = Question::new(".", "A").peer;
-    for (packet, number) in packets.iter().zip(0..) {
+    let peer = TestQuery::new(".", "A").peer;
+    for (packet, index) in packets.iter().zip(0..) {
         let before = ALLOCATIONS.get();
-        // Beyond the limit, too.
+        // Send enough queries to exceed the rate limit.
         for _ in 0..1500 {
             buf[..packet.len()].copy_from_slice(packet);
             let reply = respond(
-                &world.snapshot,
+                &fixture.snapshot,
                 &mut worker,
-                at(world.now),
+                test_now(fixture.now),
                 &mut buf,
                 packet.len(),
                 peer,
                 Transport::Udp,
             );
-            assert!(matches!(reply, ReplyAction::Send(..) | ReplyAction::RateLimited), "{number}: {reply:?}");
+            assert!(matches!(reply, ReplyAction::Send(..) | ReplyAction::RateLimited), "{index}: {reply:?}");
         }
-        assert_eq!(ALLOCATIONS.get() - before, 0, "{number}");
+        assert_eq!(ALLOCATIONS.get() - before, 0, "{index}");
     }
 }
 
 #[test]
-fn refusals_of_what_cannot_be_read_allocate_nothing() {
-    let whole = Question::new("web.live.example.com.", "A").subnet("203.0.113.0/24").octets();
-    let cut: Vec<_> = (0..whole.len()).map(|len| whole[..len].to_vec()).collect();
-    assert!(allocations(&cut).iter().all(|count| *count == 0));
-    let bent: Vec<_> = (0..whole.len())
-        .map(|at| {
-            let mut bent = whole.clone();
-            bent[at] ^= 0xff;
-            bent
+fn rejecting_malformed_queries_allocates_nothing() {
+    let valid = TestQuery::new("web.live.example.com.", "A").with_subnet("203.0.113.0/24").to_bytes();
+    let truncated: Vec<_> = (0..valid.len()).map(|len| valid[..len].to_vec()).collect();
+    assert!(count_allocations(&truncated).iter().all(|count| *count == 0));
+    let corrupted: Vec<_> = (0..valid.len())
+        .map(|index| {
+            let mut corrupted = valid.clone();
+            corrupted[index] ^= 0xff;
+            corrupted
         })
         .collect();
-    assert!(allocations(&bent).iter().all(|count| *count == 0));
+    assert!(count_allocations(&corrupted).iter().all(|count| *count == 0));
 }
 
-/// The allocator does count: a test that cannot fail is a defect.
+/// Verifies that the allocator counts at all; otherwise the other tests could never fail.
 #[test]
 fn an_allocation_is_counted() {
     let before = ALLOCATIONS.get();
-    let held = std::hint::black_box(vec![1]);
-    assert_eq!(ALLOCATIONS.get() - before, held.len() as u64);
+    let vector = std::hint::black_box(vec![1]);
+    assert_eq!(ALLOCATIONS.get() - before, vector.len() as u64);
 }

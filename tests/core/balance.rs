@@ -1,29 +1,31 @@
-//! The balance of load: against the exact optimum, its laws, and days of a world's life. `STEERDNS_LONG=1`: more worlds, more days.
+//! Tests load balancing against the exact optimum, with property tests, and over simulated days.
+//! `STEERDNS_LONG=1` runs more topologies and more days.
 #![allow(unreachable_pub, dead_code, reason = "a bench and other tests use the same parts")]
 
-mod life;
+mod fixtures;
 mod optimum;
-mod worlds;
+mod simulation;
 
 use std::time::Duration;
 
-use crate::support::dice::Dice;
-use life::Life;
+use crate::support::seeded_rng::SeededRng;
+use fixtures::{TestCluster, TestList, TestTopology, random_fraction};
 use proptest::prelude::*;
+use simulation::BalanceSimulation;
 use steerdns::places::cluster::ClusterId;
 use steerdns::steering::balance::balancer::LoadBalancer;
 use steerdns::steering::balance::input::UtilizationReport;
 use steerdns::steering::balance::settings::{BalanceConfig, LoadWatermarks};
-use worlds::{Made, MadeCluster, MadeList, unit};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn is_long() -> bool {
+fn is_long_run() -> bool {
     std::env::var_os("STEERDNS_LONG").is_some()
 }
 
-/// Settings that leave the division alone to be tested: clusters may fill up completely, clients follow at once, and reports are exact.
-fn bare(assumed: f64) -> BalanceConfig {
+/// Returns settings that isolate the assignment logic: clusters may fill up completely, clients follow
+/// immediately, and reports are exact. `assumed` is the assumed utilization.
+fn ideal_settings(assumed: f64) -> BalanceConfig {
     BalanceConfig {
         watermarks: LoadWatermarks::new(1.0, 1.0).unwrap(),
         assumed_utilization: assumed,
@@ -34,284 +36,306 @@ fn bare(assumed: f64) -> BalanceConfig {
     }
 }
 
-/// Steps with true reports until nothing moves; `false` if it never settles.
-fn settle(made: &mut Made, balance: &mut LoadBalancer, per_slot: &[f64]) -> bool {
+/// Steps the balancer with accurate load reports until no slot moves. Returns `false` if it does not
+/// converge.
+fn run_until_stable(topology: &mut TestTopology, balancer: &mut LoadBalancer, slot_demand: &[f64]) -> bool {
     for _ in 0..200 {
-        let loads = made.loads(balance.table(), |list| per_slot[list]);
-        made.report(&loads);
-        if made.step(balance, SECOND).moved_slots == 0 && made.step(balance, SECOND).moved_slots == 0 {
+        let loads = topology.cluster_loads(balancer.table(), |list| slot_demand[list]);
+        topology.report_loads(&loads);
+        if topology.step_balancer(balancer, SECOND).moved_slots == 0
+            && topology.step_balancer(balancer, SECOND).moved_slots == 0
+        {
             return true;
         }
     }
     false
 }
 
-/// The average cost per client, in ms, of the balance, and of each client's first open cluster.
-fn costs(made: &Made, balance: &LoadBalancer, per_slot: &[f64]) -> (f64, f64) {
+/// Returns two average costs per client, in ms: with the balancer's assignment, and with each client at its
+/// first open cluster.
+fn average_costs_ms(topology: &TestTopology, balancer: &LoadBalancer, slot_demand: &[f64]) -> (f64, f64) {
     let (mut cost, mut nearest) = (0.0, 0.0);
-    for (list, per_slot) in per_slot.iter().enumerate() {
+    for (list, slot_demand) in slot_demand.iter().enumerate() {
         for slot in 0..64 {
-            let rank = made.chosen(balance.table(), list, slot).unwrap();
-            let first = (0..).find(|&rank| made.is_open(list, rank, slot)).unwrap();
-            cost += per_slot * f64::from(made.lists[list].costs_ms[rank]);
-            nearest += per_slot * f64::from(made.lists[list].costs_ms[first]);
+            let rank = topology.chosen_rank(balancer.table(), list, slot).unwrap();
+            let first = (0..).find(|&rank| topology.is_open(list, rank, slot)).unwrap();
+            cost += slot_demand * f64::from(topology.lists[list].costs_ms[rank]);
+            nearest += slot_demand * f64::from(topology.lists[list].costs_ms[first]);
         }
     }
-    let demand: f64 = per_slot.iter().sum::<f64>() * 64.0;
+    let demand: f64 = slot_demand.iter().sum::<f64>() * 64.0;
     (cost / demand, nearest / demand)
 }
 
 #[test]
-fn added_cost_is_near_the_least_possible_and_nobody_is_overloaded() {
-    let worlds = if is_long() { 20_000 } else { 1_000 };
-    let (mut gaps, mut added, mut kept, mut unsettled) = (Vec::new(), Vec::new(), 0, 0);
-    for seed in 0..worlds {
-        let mut dice = Dice::new(seed);
-        let (lists, clusters) = (4 + dice.below(12), 3 + dice.below(4));
-        let mut made = Made::random(&mut dice, lists, clusters, 10);
-        let used = 0.3 + 0.6 * unit(&mut dice);
-        let per_weight = used * made.capacity() / made.weight();
-        let per_slot: Vec<f64> = made.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
-        let mut balance = LoadBalancer::new(bare(used));
-        let mut settles = settle(&mut made, &mut balance, &per_slot);
-        for dead in 0..1 + dice.below(2) {
-            made.set_up(dead, false);
-            settles &= settle(&mut made, &mut balance, &per_slot);
+fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
+    let topology_count = if is_long_run() { 20_000 } else { 1_000 };
+    let (mut gaps, mut added, mut over_by_retention, mut unsettled) = (Vec::new(), Vec::new(), 0, 0);
+    for seed in 0..topology_count {
+        let mut rng = SeededRng::new(seed);
+        let (lists, clusters) = (4 + rng.next_below(12), 3 + rng.next_below(4));
+        let mut topology = TestTopology::random(&mut rng, lists, clusters, 10);
+        let used = 0.3 + 0.6 * random_fraction(&mut rng);
+        let per_weight = used * topology.total_capacity() / topology.total_weight();
+        let slot_demand: Vec<f64> =
+            topology.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
+        let mut balancer = LoadBalancer::new(ideal_settings(used));
+        let mut settles = run_until_stable(&mut topology, &mut balancer, &slot_demand);
+        for failed in 0..1 + rng.next_below(2) {
+            topology.set_cluster_up(failed, false);
+            settles &= run_until_stable(&mut topology, &mut balancer, &slot_demand);
         }
         if !settles {
             unsettled += 1;
             continue;
         }
-        let carries = |cluster: &MadeCluster| if cluster.open[0] == 0 { 0.0 } else { cluster.capacity };
-        let capacities: Vec<f64> = made.clusters.iter().map(carries).collect();
-        let demands: Vec<f64> = per_slot.iter().map(|per_slot| per_slot * 64.0).collect();
-        let Some(least) = optimum::least(&made, &demands, &capacities) else { continue };
-        let least = least / demands.iter().sum::<f64>();
-        let (cost, nearest) = costs(&made, &balance, &per_slot);
-        let loads = made.loads(balance.table(), |list| per_slot[list]);
-        let largest = per_slot.iter().copied().fold(0.0, f64::max);
+        let usable_capacity =
+            |cluster: &TestCluster| if cluster.open_slots[0] == 0 { 0.0 } else { cluster.capacity };
+        let capacities: Vec<f64> = topology.clusters.iter().map(usable_capacity).collect();
+        let demands: Vec<f64> = slot_demand.iter().map(|slot_demand| slot_demand * 64.0).collect();
+        let Some(optimal) = optimum::min_total_cost(&topology, &demands, &capacities) else { continue };
+        let optimal = optimal / demands.iter().sum::<f64>();
+        let (cost, nearest) = average_costs_ms(&topology, &balancer, &slot_demand);
+        let loads = topology.cluster_loads(balancer.table(), |list| slot_demand[list]);
+        let largest = slot_demand.iter().copied().fold(0.0, f64::max);
         for (load, capacity) in loads.iter().zip(&capacities) {
-            // In an almost full world, clusters may exceed their capacity by 1 % and two slots.
+            // When the topology is almost full, a cluster may exceed its capacity by 2% plus two slots.
             let over = load - capacity;
-            let near = 2.0 * largest + 0.02 * capacity;
-            // Each cluster keeps a quarter of its own clients, even if others have nowhere else to go.
-            let keeps = 0.25 * demands.iter().sum::<f64>();
-            assert!(over <= near + keeps, "world {seed}: {load} of {capacity}");
-            kept += u64::from(over > near);
+            let tolerance = 2.0 * largest + 0.02 * capacity;
+            // Each cluster retains a quarter of its own clients, even if other clients have nowhere else to
+            // go.
+            let retained = 0.25 * demands.iter().sum::<f64>();
+            assert!(over <= tolerance + retained, "world {seed}: {load} of {capacity}");
+            over_by_retention += u64::from(over > tolerance);
         }
-        if least - nearest > 0.01 {
-            gaps.push(cost - least);
-            added.push(least - nearest);
+        if optimal - nearest > 0.01 {
+            gaps.push(cost - optimal);
+            added.push(optimal - nearest);
         }
     }
     assert!(
-        gaps.len() as u64 > worlds / 4,
+        gaps.len() as u64 > topology_count / 4,
         "{} worlds whose clients do not fit where they are nearest",
         gaps.len()
     );
-    let mean = |of: &[f64]| of.iter().sum::<f64>() / of.len() as f64;
+    let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
     let (mean_gap, mean_added) = (mean(&gaps), mean(&added));
     gaps.sort_by(f64::total_cmp);
-    let part = |part: f64| gaps[((gaps.len() - 1) as f64 * part) as usize];
-    let (median, most_of, most) = (part(0.5), part(0.95), part(1.0));
+    let quantile = |fraction: f64| gaps[((gaps.len() - 1) as f64 * fraction) as usize];
+    let (median, p95, max) = (quantile(0.5), quantile(0.95), quantile(1.0));
     println!(
         "{} worlds must send clients farther, by {mean_added:.2} ms a client at the least; beyond that: mean {mean_gap:.2}, \
-         median {median:.2}, 95 % {most_of:.2}, most {most:.2}",
+         median {median:.2}, 95 % {p95:.2}, most {max:.2}",
         gaps.len()
     );
-    // In a world that is full to the last slot, some slots may keep moving, once in each hold.
-    assert!(unsettled * 1000 <= worlds, "{unsettled} worlds do not settle");
-    assert!(kept * 200 < worlds, "{kept} clusters are over because of what they keep");
-    assert!(median < 0.5 && most_of < 8.0 && mean_gap < 0.2 * mean_added, "{median} {most_of} {mean_gap}");
+    // When the topology is full to the last slot, some slots may keep moving, once per hold period.
+    assert!(unsettled * 1000 <= topology_count, "{unsettled} worlds do not settle");
+    assert!(
+        over_by_retention * 200 < topology_count,
+        "{over_by_retention} clusters are over because of what they keep"
+    );
+    assert!(median < 0.5 && p95 < 8.0 && mean_gap < 0.2 * mean_added, "{median} {p95} {mean_gap}");
 }
 
-/// Statistics of a stretch of time.
+/// Load statistics for a period of simulated time.
 #[derive(Debug, Default)]
-struct TimedOutcome {
+struct LoadStats {
     /// The number of steps in which a cluster exceeded its capacity, summed over clusters.
-    over: usize,
-    /// As `over`, if all clients had followed the table at once.
-    over_by_table: usize,
-    /// The highest load of any cluster.
-    fullest: f64,
-    /// The largest shortage of capacity.
-    short: f64,
+    overloads: usize,
+    /// Like `overloads`, but as if all clients had followed the table immediately.
+    table_overloads: usize,
+    /// The highest utilization of any cluster.
+    peak_utilization: f64,
+    /// The largest capacity shortage.
+    peak_shortage: f64,
 }
 
-/// Continues for so many seconds.
-fn live(life: &mut Life, seconds: u64) -> TimedOutcome {
-    let mut seen = TimedOutcome::default();
-    let end_s = life.now_s + seconds;
-    while life.now_s < end_s {
-        life.step();
-        let (loads, by_table) = (life.loads(), life.by_table());
-        for (cluster, of) in life.made.clusters.iter().enumerate() {
-            seen.fullest = seen.fullest.max(loads[cluster] / of.capacity);
-            seen.over += usize::from(loads[cluster] > of.capacity);
-            seen.over_by_table += usize::from(by_table[cluster] > of.capacity);
+/// Advances the simulation by `seconds` and returns the statistics for that period.
+fn run_for(sim: &mut BalanceSimulation, seconds: u64) -> LoadStats {
+    let mut stats = LoadStats::default();
+    let end_secs = sim.now_secs + seconds;
+    while sim.now_secs < end_secs {
+        sim.step();
+        let (loads, table_loads) = (sim.actual_loads(), sim.table_loads());
+        for (index, cluster) in sim.topology.clusters.iter().enumerate() {
+            stats.peak_utilization = stats.peak_utilization.max(loads[index] / cluster.capacity);
+            stats.overloads += usize::from(loads[index] > cluster.capacity);
+            stats.table_overloads += usize::from(table_loads[index] > cluster.capacity);
         }
-        seen.short = seen.short.max(life.last.shortage);
+        stats.peak_shortage = stats.peak_shortage.max(sim.last_summary.shortage);
     }
-    seen
+    stats
 }
 
-/// Six clusters and forty lists, after some minutes.
-fn a_life(seed: u64, used: f64, night: f64) -> Life {
-    let made = Made::random(&mut Dice::new(seed), 40, 6, 0);
-    let mut life = Life::new(made, BalanceConfig::default(), used, night, 20.0);
-    live(&mut life, 900);
-    life
+/// Returns a simulation of six clusters and forty ranked lists that has already run for 15 minutes.
+fn warmed_up_sim(seed: u64, used: f64, night_ratio: f64) -> BalanceSimulation {
+    let topology = TestTopology::random(&mut SeededRng::new(seed), 40, 6, 0);
+    let mut sim = BalanceSimulation::new(topology, BalanceConfig::default(), used, night_ratio, 20.0);
+    run_for(&mut sim, 900);
+    sim
 }
 
 #[test]
-fn days_of_sun_and_night_fill_nobody_and_nobody_moves_twice_within_the_hold() {
-    let (worlds, days) = if is_long() { (4, 2) } else { (1, 1) };
-    let mut by_choice = 0;
-    for seed in 0..worlds {
-        let mut life = a_life(seed, 0.85, 0.3);
-        life.step_s = if is_long() { 1 } else { 10 };
-        let seen = live(&mut life, days * 86_400);
-        println!("world {seed}: {seen:?}, {} moves by choice", life.by_choice);
-        assert_eq!((life.restless, seen.over, seen.over_by_table), (0, 0, 0), "world {seed}: {seen:?}");
-        by_choice += life.by_choice;
+fn daily_cycle_overloads_no_cluster_and_respects_the_hold() {
+    let (topology_count, days) = if is_long_run() { (4, 2) } else { (1, 1) };
+    let mut voluntary_moves = 0;
+    for seed in 0..topology_count {
+        let mut sim = warmed_up_sim(seed, 0.85, 0.3);
+        sim.step_secs = if is_long_run() { 1 } else { 10 };
+        let stats = run_for(&mut sim, days * 86_400);
+        println!("world {seed}: {stats:?}, {} moves by choice", sim.voluntary_moves);
+        assert_eq!(
+            (sim.hold_violations, stats.overloads, stats.table_overloads),
+            (0, 0, 0),
+            "world {seed}: {stats:?}"
+        );
+        voluntary_moves += sim.voluntary_moves;
     }
-    assert!(by_choice > 0, "the sun moves somebody");
+    assert!(voluntary_moves > 0, "the sun moves somebody");
 }
 
 #[test]
-fn a_cut_cable_fills_nobody_while_there_is_room_and_all_come_home_when_it_is_mended() {
+fn cable_cut_causes_no_overload_within_capacity_and_clients_return_after_repair() {
     let mut fitting = 0;
-    for seed in 0..if is_long() { 40 } else { 5 } {
-        let mut life = a_life(seed, 0.55, 0.9);
-        life.made.set_up(0, false);
-        life.made.set_up(1, false);
-        let (cut, then) = (live(&mut life, 300), live(&mut life, 600));
-        let room: f64 = life.made.clusters[2..].iter().map(|cluster| cluster.capacity).sum();
-        let used = life.loads().iter().sum::<f64>() / room;
-        println!("world {seed}: {used:.2} of what is left; {cut:?}, then {then:?}");
-        assert_eq!(life.restless, 0, "world {seed}");
+    for seed in 0..if is_long_run() { 40 } else { 5 } {
+        let mut sim = warmed_up_sim(seed, 0.55, 0.9);
+        sim.topology.set_cluster_up(0, false);
+        sim.topology.set_cluster_up(1, false);
+        let (cut, later) = (run_for(&mut sim, 300), run_for(&mut sim, 600));
+        let capacity: f64 = sim.topology.clusters[2..].iter().map(|cluster| cluster.capacity).sum();
+        let used = sim.actual_loads().iter().sum::<f64>() / capacity;
+        println!("world {seed}: {used:.2} of what is left; {cut:?}, then {later:?}");
+        assert_eq!(sim.hold_violations, 0, "world {seed}");
         if used < 0.93 {
             fitting += 1;
-            assert_eq!(then.over, 0, "world {seed}: {then:?}");
+            assert_eq!(later.overloads, 0, "world {seed}: {later:?}");
         }
-        (0..2).for_each(|cluster| life.made.set_up(cluster, true));
-        live(&mut life, 900);
-        let away: u32 = life.last.clusters[..2].iter().map(|share| share.shed_slots).sum();
-        let full = life.last.clusters[..2].iter().any(|share| share.assigned > 0.75 * share.capacity);
-        assert!(away == 0 || full, "world {seed}: {away} slots are still away");
+        (0..2).for_each(|cluster| sim.topology.set_cluster_up(cluster, true));
+        run_for(&mut sim, 900);
+        let shed_slots: u32 = sim.last_summary.clusters[..2].iter().map(|share| share.shed_slots).sum();
+        let full = sim.last_summary.clusters[..2].iter().any(|share| share.assigned > 0.75 * share.capacity);
+        assert!(shed_slots == 0 || full, "world {seed}: {shed_slots} slots are still away");
     }
     assert!(fitting > 2, "{fitting}");
 }
 
 #[test]
-fn a_flapping_cluster_moves_a_slot_by_choice_no_more_than_once_a_hold() {
-    let mut life = a_life(5, 0.6, 0.9);
+fn flapping_cluster_causes_at_most_one_voluntary_move_per_slot_and_hold() {
+    let mut sim = warmed_up_sim(5, 0.6, 0.9);
     for round in 0..60 {
-        life.made.set_up(round % 2, round % 4 < 2);
-        live(&mut life, 25);
+        sim.topology.set_cluster_up(round % 2, round % 4 < 2);
+        run_for(&mut sim, 25);
     }
-    assert_eq!(life.restless, 0);
-    assert!(life.by_choice > 0, "they come home between deaths");
+    assert_eq!(sim.hold_violations, 0);
+    assert!(sim.voluntary_moves > 0, "they come home between deaths");
 }
 
 #[test]
-fn a_liar_empties_no_region_and_overloads_no_other() {
-    for (lie, keeps) in [(10.0, 0.15), (3.0, 0.15), (0.0, 0.99)] {
-        let mut life = a_life(3, 0.5, 0.9);
-        let honest = life.by_table()[2];
-        life.lies[2] = Some(lie);
-        let first = live(&mut life, 10);
-        let at_once = life.by_table()[2] / honest;
-        let seen = live(&mut life, 1800);
-        let at_last = life.by_table()[2] / honest;
+fn false_load_reports_neither_empty_a_region_nor_overload_another() {
+    for (false_load, retained) in [(10.0, 0.15), (3.0, 0.15), (0.0, 0.99)] {
+        let mut sim = warmed_up_sim(3, 0.5, 0.9);
+        let baseline = sim.table_loads()[2];
+        sim.false_loads[2] = Some(false_load);
+        let first = run_for(&mut sim, 10);
+        let initial_share = sim.table_loads()[2] / baseline;
+        let stats = run_for(&mut sim, 1800);
+        let final_share = sim.table_loads()[2] / baseline;
         println!(
-            "says {lie}: {at_once:.2} of its load is left at first, {at_last:.2} at last; {first:?} {seen:?}"
+            "says {false_load}: {initial_share:.2} of its load is left at first, {final_share:.2} at last; {first:?} {stats:?}"
         );
-        assert!(at_once > 0.8 && at_last > keeps, "{lie}: {at_once} {at_last}");
-        assert_eq!((first.over, seen.over, life.restless), (0, 0, 0), "{lie}: {seen:?}");
+        assert!(initial_share > 0.8 && final_share > retained, "{false_load}: {initial_share} {final_share}");
+        assert_eq!(
+            (first.overloads, stats.overloads, sim.hold_violations),
+            (0, 0, 0),
+            "{false_load}: {stats:?}"
+        );
     }
 }
 
 #[test]
-fn a_lie_of_half_an_hour_is_forgotten_soon_after() {
-    for lie in [10.0, 3.0, 0.0] {
-        let mut life = a_life(3, 0.5, 0.9);
-        let honest = life.by_table()[2];
-        life.lies[2] = Some(lie);
-        live(&mut life, 1800);
-        life.lies[2] = None;
-        let soon = live(&mut life, 600);
-        let then = live(&mut life, 600);
-        let at_last = life.by_table()[2] / honest;
-        println!("says {lie} for half an hour: then {soon:?}, {then:?}, {at_last:.2} of its load");
-        assert_eq!((soon.over, then.over, life.restless), (0, 0, 0), "{lie}");
-        assert_eq!(then.short, 0.0, "{lie}: nobody is short of anything");
-        assert!(at_last > 0.97, "{lie}: {at_last}");
+fn balancer_recovers_soon_after_half_an_hour_of_false_reports() {
+    for false_load in [10.0, 3.0, 0.0] {
+        let mut sim = warmed_up_sim(3, 0.5, 0.9);
+        let baseline = sim.table_loads()[2];
+        sim.false_loads[2] = Some(false_load);
+        run_for(&mut sim, 1800);
+        sim.false_loads[2] = None;
+        let soon = run_for(&mut sim, 600);
+        let later = run_for(&mut sim, 600);
+        let final_share = sim.table_loads()[2] / baseline;
+        println!(
+            "says {false_load} for half an hour: then {soon:?}, {later:?}, {final_share:.2} of its load"
+        );
+        assert_eq!((soon.overloads, later.overloads, sim.hold_violations), (0, 0, 0), "{false_load}");
+        assert_eq!(later.peak_shortage, 0.0, "{false_load}: nobody is short of anything");
+        assert!(final_share > 0.97, "{false_load}: {final_share}");
     }
 }
 
 #[test]
-fn a_flapping_node_moves_a_slot_by_choice_no_more_than_once_a_hold_and_fills_nobody() {
-    let mut life = a_life(7, 0.6, 0.9);
+fn flapping_node_causes_at_most_one_voluntary_move_per_slot_and_hold() {
+    let mut sim = warmed_up_sim(7, 0.6, 0.9);
     let mut over = 0;
     for round in 0..80 {
-        // Half of a cluster is up, or all of it.
-        life.made.clusters[1].share = if round % 2 == 0 { 0.5 } else { 1.0 };
-        let seen = live(&mut life, if round % 8 == 0 { 200 } else { 25 });
-        over += seen.over_by_table;
+        // Alternate between half of the cluster and all of it being up.
+        sim.topology.clusters[1].up_fraction = if round % 2 == 0 { 0.5 } else { 1.0 };
+        let stats = run_for(&mut sim, if round % 8 == 0 { 200 } else { 25 });
+        over += stats.table_overloads;
     }
-    life.made.clusters[1].share = 1.0;
-    live(&mut life, 900);
-    println!("{} moves by choice, {over} seconds over capacity", life.by_choice);
-    assert_eq!(life.restless, 0);
-    let away: u32 = life.last.clusters.iter().map(|share| share.shed_slots).sum();
+    sim.topology.clusters[1].up_fraction = 1.0;
+    run_for(&mut sim, 900);
+    println!("{} moves by choice, {over} seconds over capacity", sim.voluntary_moves);
+    assert_eq!(sim.hold_violations, 0);
+    let shed_slots: u32 = sim.last_summary.clusters.iter().map(|share| share.shed_slots).sum();
     assert!(
-        away == 0 || life.last.clusters.iter().any(|share| share.assigned > 0.75 * share.capacity),
-        "{away}"
+        shed_slots == 0
+            || sim.last_summary.clusters.iter().any(|share| share.assigned > 0.75 * share.capacity),
+        "{shed_slots}"
     );
 }
 
 #[test]
-fn one_wild_report_moves_few_and_they_come_back() {
-    let mut life = a_life(4, 0.6, 0.9);
-    let honest = life.by_table();
-    life.lies[1] = Some(9.9);
-    live(&mut life, 10);
-    life.lies[1] = None;
-    let wild = life.by_table()[1];
-    live(&mut life, 900);
-    let after = life.by_table()[1];
-    println!("{wild} of {} after one report; {after} in the end", honest[1]);
-    assert!(wild > 0.75 * honest[1], "{wild} of {}", honest[1]);
-    assert!(after > 0.97 * honest[1], "{after} of {}", honest[1]);
+fn single_outlier_report_moves_few_clients_and_they_return() {
+    let mut sim = warmed_up_sim(4, 0.6, 0.9);
+    let baseline = sim.table_loads();
+    sim.false_loads[1] = Some(9.9);
+    run_for(&mut sim, 10);
+    sim.false_loads[1] = None;
+    let after_outlier = sim.table_loads()[1];
+    run_for(&mut sim, 900);
+    let after = sim.table_loads()[1];
+    println!("{after_outlier} of {} after one report; {after} in the end", baseline[1]);
+    assert!(after_outlier > 0.75 * baseline[1], "{after_outlier} of {}", baseline[1]);
+    assert!(after > 0.97 * baseline[1], "{after} of {}", baseline[1]);
 }
 
 #[test]
-fn clients_that_follow_slowly_make_it_err_but_not_swing() {
+fn slow_clients_cause_inaccuracy_but_no_oscillation() {
     // Clients stay connected ten times as long as the settings assume.
-    let made = Made::random(&mut Dice::new(6), 40, 6, 0);
-    let mut life = Life::new(made, BalanceConfig::default(), 0.8, 0.9, 300.0);
-    live(&mut life, 3600);
-    let before = life.by_choice;
-    life.peaks.iter_mut().zip(&life.made.lists).for_each(|(peak, list)| {
+    let topology = TestTopology::random(&mut SeededRng::new(6), 40, 6, 0);
+    let mut sim = BalanceSimulation::new(topology, BalanceConfig::default(), 0.8, 0.9, 300.0);
+    run_for(&mut sim, 3600);
+    let before = sim.voluntary_moves;
+    sim.peaks.iter_mut().zip(&sim.topology.lists).for_each(|(peak, list)| {
         *peak *= if list.clusters[0].0 == 1 { 1.6 } else { 1.0 };
     });
-    live(&mut life, 3600);
-    let settled = life.by_choice;
-    let seen = live(&mut life, 3600);
+    run_for(&mut sim, 3600);
+    let settled = sim.voluntary_moves;
+    let stats = run_for(&mut sim, 3600);
     println!(
-        "{} moves after the surge, {} in the next hour; {seen:?}",
+        "{} moves after the surge, {} in the next hour; {stats:?}",
         settled - before,
-        life.by_choice - settled
+        sim.voluntary_moves - settled
     );
-    assert_eq!((seen.over, life.restless), (0, 0), "{seen:?}");
-    assert!(life.by_choice - settled <= (settled - before) / 2, "it swings");
+    assert_eq!((stats.overloads, sim.hold_violations), (0, 0), "{stats:?}");
+    assert!(sim.voluntary_moves - settled <= (settled - before) / 2, "it swings");
 }
 
-/// A cluster as the balance sees it: capacity, masks, and reported load.
-type Told = (f64, u64, u8, Option<f64>);
+/// A cluster's input for one step: capacity, slot mask, a mode that selects the open pools and the report's
+/// age, and the reported load.
+type ClusterInput = (f64, u64, u8, Option<f64>);
 
-fn told() -> impl Strategy<Value = Told> {
+fn arb_cluster_input() -> impl Strategy<Value = ClusterInput> {
     (
         1.0..50.0f64,
         any::<u64>(),
@@ -320,50 +344,52 @@ fn told() -> impl Strategy<Value = Told> {
     )
 }
 
-/// A world of two kinds of pools, for one step.
-fn tell(made: &mut Made, told: &[Told]) {
-    for (cluster, &(capacity, mask, how, used)) in made.clusters.iter_mut().zip(told) {
+/// Applies one step's inputs to the clusters of a topology with two pool kinds.
+fn apply_inputs(topology: &mut TestTopology, inputs: &[ClusterInput]) {
+    for (cluster, &(capacity, mask, mode, used)) in topology.clusters.iter_mut().zip(inputs) {
         cluster.capacity = capacity;
-        cluster.open = match how {
+        cluster.open_slots = match mode {
             0 => vec![0, 0],
             1 => vec![mask, u64::MAX],
             2 => vec![u64::MAX, 0],
             _ => vec![u64::MAX, u64::MAX],
         };
         cluster.report = used
-            .map(|used| UtilizationReport { utilization: used, age: Duration::from_secs(u64::from(how)) });
+            .map(|used| UtilizationReport { utilization: used, age: Duration::from_secs(u64::from(mode)) });
     }
 }
 
-fn two_kinds(seed: u64, lists: usize, clusters: usize) -> Made {
-    let mut made = Made::random(&mut Dice::new(seed), lists, clusters, 30);
-    made.lists.iter_mut().skip(1).step_by(2).for_each(|list| list.kind = 1);
-    made
+/// Returns a random topology in which every second list uses pool kind 1.
+fn topology_with_two_pool_kinds(seed: u64, lists: usize, clusters: usize) -> TestTopology {
+    let mut topology = TestTopology::random(&mut SeededRng::new(seed), lists, clusters, 30);
+    topology.lists.iter_mut().skip(1).step_by(2).for_each(|list| list.kind = 1);
+    topology
 }
 
 proptest! {
-    #![proptest_config(crate::support::cases(64))]
+    #![proptest_config(crate::support::proptest_config(64))]
 
-    // For any input, the table names an open cluster or leaves a slot to the plain order, and two balances with the same input agree.
+    // For any input, the table either names an open cluster or leaves the slot in its default order. Two
+    // balancers with the same input agree.
     #[test]
-    fn every_slot_has_an_open_cluster_and_equals_say_the_same(
+    fn table_names_only_open_clusters_and_is_deterministic(
         seed in any::<u64>(),
         lists in 1..12usize,
-        steps in prop::collection::vec((prop::collection::vec(told(), 5), 0..100_000u64), 1..12),
+        steps in prop::collection::vec((prop::collection::vec(arb_cluster_input(), 5), 0..100_000u64), 1..12),
     ) {
-        let mut made = two_kinds(seed, lists, 5);
+        let mut topology = topology_with_two_pool_kinds(seed, lists, 5);
         let (mut one, mut other) = (LoadBalancer::new(BalanceConfig::default()), LoadBalancer::new(BalanceConfig::default()));
-        for (told, elapsed_ms) in steps {
-            tell(&mut made, &told);
+        for (inputs, elapsed_ms) in steps {
+            apply_inputs(&mut topology, &inputs);
             let elapsed = Duration::from_millis(elapsed_ms);
-            let summary = made.step(&mut one, elapsed);
-            prop_assert_eq!(&summary, &made.step(&mut other, elapsed));
+            let summary = topology.step_balancer(&mut one, elapsed);
+            prop_assert_eq!(&summary, &topology.step_balancer(&mut other, elapsed));
             prop_assert_eq!(one.table(), other.table());
             prop_assert!(summary.shortage.is_finite());
             for list in 0..lists {
                 for slot in 0..64 {
                     let first = usize::from(one.table().start_rank(list, slot));
-                    if let Some(chosen) = made.chosen(one.table(), list, slot).filter(|_| first != 0) {
+                    if let Some(chosen) = topology.chosen_rank(one.table(), list, slot).filter(|_| first != 0) {
                         prop_assert_eq!(chosen, first, "list {} slot {}", list, slot);
                     }
                 }
@@ -371,111 +397,131 @@ proptest! {
         }
     }
 
-    // Without reports, clients whose own cluster is open never move, whoever else dies and however full it may be.
+    // Without load reports, clients whose first cluster is open never move, no matter which other clusters
+    // fail or how full it gets.
     #[test]
-    fn without_reports_nobody_moves_who_need_not(
+    fn without_reports_only_clients_of_failed_clusters_move(
         seed in any::<u64>(),
-        deaths in prop::collection::vec(prop::collection::vec(any::<bool>(), 6), 1..6),
+        up_states in prop::collection::vec(prop::collection::vec(any::<bool>(), 6), 1..6),
     ) {
-        let mut made = Made::random(&mut Dice::new(seed), 12, 6, 20);
-        let mut balance = LoadBalancer::new(BalanceConfig::default());
-        let far = Duration::from_secs(120);
-        for up in deaths {
-            let before = balance.table().clone();
-            up.iter().enumerate().for_each(|(cluster, &is_up)| made.set_up(cluster, is_up));
-            made.step(&mut balance, far);
+        let mut topology = TestTopology::random(&mut SeededRng::new(seed), 12, 6, 20);
+        let mut balancer = LoadBalancer::new(BalanceConfig::default());
+        let interval = Duration::from_secs(120);
+        for up in up_states {
+            let before = balancer.table().clone();
+            up.iter().enumerate().for_each(|(cluster, &is_up)| topology.set_cluster_up(cluster, is_up));
+            topology.step_balancer(&mut balancer, interval);
             for list in 0..12 {
                 for slot in 0..64 {
-                    if made.is_open(list, 0, slot) && before.start_rank(list, slot) == 0 {
-                        prop_assert_eq!(balance.table().start_rank(list, slot), 0);
+                    if topology.is_open(list, 0, slot) && before.start_rank(list, slot) == 0 {
+                        prop_assert_eq!(balancer.table().start_rank(list, slot), 0);
                     }
                 }
             }
         }
-        // Once all clusters are back, so are all clients.
-        (0..6).for_each(|cluster| made.set_up(cluster, true));
-        made.step(&mut balance, far);
-        prop_assert_eq!(balance.table().count_modified_lists(), 0);
+        // Once all clusters have recovered, all clients return.
+        (0..6).for_each(|cluster| topology.set_cluster_up(cluster, true));
+        topology.step_balancer(&mut balancer, interval);
+        prop_assert_eq!(balancer.table().count_modified_lists(), 0);
     }
 
-    // The higher the demand on a cluster, the more slots leave: those that leave at a lower demand also leave at a higher one.
+    // Shedding is monotonic: slots that leave a cluster at a lower demand also leave at a higher one.
     #[test]
-    fn who_leaves_for_little_load_leaves_for_more(seed in any::<u64>(), less in 0.9..1.6f64, more in 0.0..0.5f64) {
-        let (few, many) = (away_from_hot(seed, less), away_from_hot(seed, less + more));
-        // The rest of an excess leaves in small slots: the tolerance is the largest slot.
-        let weights: Vec<f64> = Made::random(&mut Dice::new(seed), 10, 3, 0).lists.iter().map(|list| list.weight).collect();
+    fn slots_shed_at_lower_load_are_also_shed_at_higher_load(seed in any::<u64>(), less in 0.9..1.6f64, more in 0.0..0.5f64) {
+        let (few, many) = (shed_slot_masks(seed, less), shed_slot_masks(seed, less + more));
+        // The last part of the excess is shed in small slots, so the tolerance depends on the largest slot.
+        let weights: Vec<f64> = TestTopology::random(&mut SeededRng::new(seed), 10, 3, 0).lists.iter().map(|list| list.weight).collect();
         let lost = few.iter().zip(&many).map(|(few, many)| f64::from((few & !many).count_ones()));
         let lost: f64 = lost.zip(&weights).map(|(slots, weight)| slots * weight).sum();
-        let grain = weights.iter().copied().fold(0.0, f64::max);
-        prop_assert!(lost <= 2.0 * grain, "{} of {} came back: {:x?}, {:x?}", lost, grain, few, many);
+        let largest_slot = weights.iter().copied().fold(0.0, f64::max);
+        prop_assert!(lost <= 2.0 * largest_slot, "{} of {} came back: {:x?}, {:x?}", lost, largest_slot, few, many);
     }
 }
 
-/// The slots of each list that are away while one cluster has `used` times its capacity as demand, and others have room.
-fn away_from_hot(seed: u64, used: f64) -> Vec<u64> {
-    let mut made = Made::random(&mut Dice::new(seed), 10, 3, 0);
-    let hot: f64 = made.lists.iter().filter(|list| list.clusters[0].0 == 0).map(|list| list.weight).sum();
+/// Returns a mask of the shed slots for each list, when demand on cluster 0 is `used` times its capacity and
+/// the others have spare capacity.
+fn shed_slot_masks(seed: u64, used: f64) -> Vec<u64> {
+    let mut topology = TestTopology::random(&mut SeededRng::new(seed), 10, 3, 0);
+    let hot: f64 = topology.lists.iter().filter(|list| list.clusters[0].0 == 0).map(|list| list.weight).sum();
     let capacity = [hot.max(1.0) / used, 1000.0, 1000.0];
-    made.clusters.iter_mut().zip(capacity).for_each(|(cluster, capacity)| cluster.capacity = capacity);
+    topology.clusters.iter_mut().zip(capacity).for_each(|(cluster, capacity)| cluster.capacity = capacity);
     // Demand is proportional to weight.
-    let mut balance = LoadBalancer::new(bare(made.weight() / made.capacity()));
+    let mut balancer = LoadBalancer::new(ideal_settings(topology.total_weight() / topology.total_capacity()));
     for _ in 0..100 {
-        let loads = made.loads(balance.table(), |list| made.lists[list].weight / 64.0);
-        made.report(&loads);
-        made.step(&mut balance, SECOND);
+        let loads = topology.cluster_loads(balancer.table(), |list| topology.lists[list].weight / 64.0);
+        topology.report_loads(&loads);
+        topology.step_balancer(&mut balancer, SECOND);
     }
-    let is_away = |list: usize, slot: u8| balance.table().start_rank(list, slot) != 0;
-    let away = |list| (0..64).filter(|&slot| is_away(list, slot)).fold(0, |all, slot| all | 1 << slot);
-    (0..10).map(away).collect()
+    let is_shed = |list: usize, slot: u8| balancer.table().start_rank(list, slot) != 0;
+    let shed_slots = |list| (0..64).filter(|&slot| is_shed(list, slot)).fold(0, |all, slot| all | 1 << slot);
+    (0..10).map(shed_slots).collect()
 }
 
-/// A random world in which nearly any true load may hide behind the assumed one; whether each cluster reports, with this chance in percent,
-/// but never the first, which will die; and the demand of one slot of each list.
-fn half_told(seed: u64, reporting: usize) -> (Made, Vec<bool>, Vec<f64>) {
-    let mut dice = Dice::new(seed);
-    let (lists, clusters) = (4 + dice.below(12), 3 + dice.below(4));
-    let made = Made::random(&mut dice, lists, clusters, 10);
-    let reports = (0..clusters).map(|at| dice.chance(reporting) && at > 0).collect();
-    let busy = 0.1 + 0.8 * unit(&mut dice);
-    let per_slot =
-        made.lists.iter().map(|list| busy * (0.2 + unit(&mut dice)) * list.weight / 64.0).collect();
-    (made, reports, per_slot)
+/// Returns a random topology whose true load may be far from the assumed load, whether each cluster reports
+/// its load, and each list's demand per slot.
+///
+/// A cluster reports with a probability of `reporting_percent`. The first cluster never does, because the
+/// test takes it down.
+fn partly_reporting_topology(seed: u64, reporting_percent: usize) -> (TestTopology, Vec<bool>, Vec<f64>) {
+    let mut rng = SeededRng::new(seed);
+    let (lists, clusters) = (4 + rng.next_below(12), 3 + rng.next_below(4));
+    let topology = TestTopology::random(&mut rng, lists, clusters, 10);
+    let reports = (0..clusters).map(|index| rng.next_bool(reporting_percent) && index > 0).collect();
+    let utilization = 0.1 + 0.8 * random_fraction(&mut rng);
+    let slot_demand = topology
+        .lists
+        .iter()
+        .map(|list| utilization * (0.2 + random_fraction(&mut rng)) * list.weight / 64.0)
+        .collect();
+    (topology, reports, slot_demand)
 }
 
-/// Lets some clusters report the load that the table gives them.
-fn tell_some(made: &mut Made, balance: &LoadBalancer, reports: &[bool], per_slot: &[f64]) {
-    let loads = made.loads(balance.table(), |list| per_slot[list]);
-    made.report(&loads);
-    made.clusters.iter_mut().zip(reports).filter(|(_, tells)| !**tells).for_each(|(of, _)| of.report = None);
+/// Makes the clusters marked in `reports` report the load that the table assigns to them. The others report
+/// nothing.
+fn report_selected_loads(
+    topology: &mut TestTopology,
+    balancer: &LoadBalancer,
+    reports: &[bool],
+    slot_demand: &[f64],
+) {
+    let loads = topology.cluster_loads(balancer.table(), |list| slot_demand[list]);
+    topology.report_loads(&loads);
+    topology
+        .clusters
+        .iter_mut()
+        .zip(reports)
+        .filter(|(_, is_reporting)| !**is_reporting)
+        .for_each(|(cluster, _)| cluster.report = None);
 }
 
 #[test]
-fn a_load_that_is_only_assumed_sends_nobody_farther_when_a_cluster_dies() {
+fn assumed_load_alone_does_not_reroute_clients_when_a_cluster_fails() {
     let (mut fitting, mut full) = (0, 0);
-    for (reporting, seeds) in [(0, 0..200), (50, 200..400)] {
+    for (reporting_percent, seeds) in [(0, 0..200), (50, 200..400)] {
         for seed in seeds {
-            let (mut made, reports, per_slot) = half_told(seed, reporting);
-            let mut balance = LoadBalancer::new(BalanceConfig::default());
-            let plain = LoadBalancer::new(BalanceConfig::default());
-            let used = |made: &Made, table: &LoadBalancer| -> Vec<f64> {
-                let loads = made.loads(table.table(), |list| per_slot[list]);
-                loads.iter().zip(&made.clusters).map(|(load, of)| load / of.capacity).collect()
+            let (mut topology, reports, slot_demand) = partly_reporting_topology(seed, reporting_percent);
+            let mut balancer = LoadBalancer::new(BalanceConfig::default());
+            let unbalanced = LoadBalancer::new(BalanceConfig::default());
+            let used = |topology: &TestTopology, table: &LoadBalancer| -> Vec<f64> {
+                let loads = topology.cluster_loads(table.table(), |list| slot_demand[list]);
+                loads.iter().zip(&topology.clusters).map(|(load, cluster)| load / cluster.capacity).collect()
             };
             let mut fits = true;
             for step in 0..120 {
                 if step == 30 {
-                    made.set_up(0, false);
+                    topology.set_cluster_up(0, false);
                 }
-                tell_some(&mut made, &balance, &reports, &per_slot);
-                made.step(&mut balance, 10 * SECOND);
-                // The plain order: a balance that never stepped has an empty table.
-                let (plain, now) = (used(&made, &plain), used(&made, &balance));
-                fits &= plain.iter().zip(&reports).all(|(used, tells)| !tells || *used <= 0.8);
-                if reporting == 0 || fits {
-                    assert_eq!(now, plain, "world {seed} after {step}0 s");
+                report_selected_loads(&mut topology, &balancer, &reports, &slot_demand);
+                topology.step_balancer(&mut balancer, 10 * SECOND);
+                // A balancer that has never stepped has an empty table, which gives the default order.
+                let (unbalanced, now) = (used(&topology, &unbalanced), used(&topology, &balancer));
+                fits &=
+                    unbalanced.iter().zip(&reports).all(|(used, is_reporting)| !is_reporting || *used <= 0.8);
+                if reporting_percent == 0 || fits {
+                    assert_eq!(now, unbalanced, "world {seed} after {step}0 s");
                 }
                 fitting += usize::from(step == 119 && fits);
-                full += usize::from(step == 119 && plain.iter().any(|used| *used > 0.95));
+                full += usize::from(step == 119 && unbalanced.iter().any(|used| *used > 0.95));
             }
         }
     }
@@ -483,9 +529,10 @@ fn a_load_that_is_only_assumed_sends_nobody_farther_when_a_cluster_dies() {
 }
 
 #[test]
-fn a_dead_region_does_not_melt_its_neighbour() {
-    // gdnsd#126: the middle one of three clusters dies, and the left one, nearest to its clients, cannot take them all.
-    let list = |order: [u16; 3], costs: [f32; 3], weight: f64| MadeList {
+fn failed_region_does_not_overload_its_neighbor() {
+    // gdnsd#126: the middle of three clusters fails. The left one is nearest to its clients, but cannot take
+    // them all.
+    let list = |order: [u16; 3], costs: [f32; 3], weight: f64| TestList {
         clusters: order.map(ClusterId).into(),
         costs_ms: costs.into(),
         weight,
@@ -497,52 +544,53 @@ fn a_dead_region_does_not_melt_its_neighbour() {
         list([1, 0, 2], [5.0, 20.0, 90.0], 20.0),
         list([2, 1, 0], [5.0, 25.0, 80.0], 60.0),
     ];
-    let cluster = MadeCluster { capacity: 120.0, share: 1.0, open: vec![u64::MAX], report: None };
-    let mut made = Made { points: Vec::new(), lists, clusters: vec![cluster; 3] };
-    let mut balance = LoadBalancer::new(BalanceConfig::default());
+    let cluster = TestCluster { capacity: 120.0, up_fraction: 1.0, open_slots: vec![u64::MAX], report: None };
+    let mut topology = TestTopology { points: Vec::new(), lists, clusters: vec![cluster; 3] };
+    let mut balancer = LoadBalancer::new(BalanceConfig::default());
     for _ in 0..300 {
-        made.report(&[60.0, 80.0, 60.0]);
-        assert_eq!(made.step(&mut balance, SECOND).moved_slots, 0);
+        topology.report_loads(&[60.0, 80.0, 60.0]);
+        assert_eq!(topology.step_balancer(&mut balancer, SECOND).moved_slots, 0);
     }
-    made.set_up(1, false);
-    let summary = made.step(&mut balance, SECOND);
+    topology.set_cluster_up(1, false);
+    let summary = topology.step_balancer(&mut balancer, SECOND);
     let assigned: Vec<f64> = summary.clusters.iter().map(|share| share.assigned).collect();
-    // Without the balance the left one would have 140 of 120.
+    // Without balancing, the left cluster would have a load of 140 and a capacity of 120.
     assert!(assigned[0] <= 0.95 * 120.0 && assigned[1] == 0.0 && assigned[2] <= 0.95 * 120.0, "{assigned:?}");
     assert_eq!(summary.shortage, 0.0);
-    let away = |list: usize, rank: u8| {
-        (0..64).filter(|&slot| balance.table().start_rank(list, slot) == rank).count()
+    let shed_slots = |list: usize, rank: u8| {
+        (0..64).filter(|&slot| balancer.table().start_rank(list, slot) == rank).count()
     };
-    assert_eq!(away(2, 1), 64, "they would lose 70 ms: those who lose 5 make room");
-    assert!(away(1, 2) > 20, "{}", away(1, 2));
+    assert_eq!(shed_slots(2, 1), 64, "they would lose 70 ms: those who lose 5 make room");
+    assert!(shed_slots(1, 2) > 20, "{}", shed_slots(1, 2));
     assert_eq!(
-        (balance.table().start_ranks(0), balance.table().start_ranks(3)),
+        (balancer.table().start_ranks(0), balancer.table().start_ranks(3)),
         (None, None),
         "nobody else moves"
     );
 }
 
 #[test]
-fn a_world_that_is_short_of_capacity_is_short_everywhere_alike() {
-    let mut made = Made::random(&mut Dice::new(11), 60, 6, 0);
-    let per_weight = 0.9 * made.capacity() / made.weight();
-    let per_slot: Vec<f64> = made.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
-    let mut balance =
+fn capacity_shortage_is_spread_evenly_across_clusters() {
+    let mut topology = TestTopology::random(&mut SeededRng::new(11), 60, 6, 0);
+    let per_weight = 0.9 * topology.total_capacity() / topology.total_weight();
+    let slot_demand: Vec<f64> = topology.lists.iter().map(|list| list.weight * per_weight / 64.0).collect();
+    let mut balancer =
         LoadBalancer::new(BalanceConfig { assumed_utilization: 0.9, ..BalanceConfig::default() });
-    (0..2).for_each(|cluster| made.set_up(cluster, false));
+    (0..2).for_each(|cluster| topology.set_cluster_up(cluster, false));
     let mut short = 0.0;
     for _ in 0..900 {
-        let loads = made.loads(balance.table(), |list| per_slot[list]);
-        made.report(&loads);
-        short = made.step(&mut balance, SECOND).shortage;
+        let loads = topology.cluster_loads(balancer.table(), |list| slot_demand[list]);
+        topology.report_loads(&loads);
+        short = topology.step_balancer(&mut balancer, SECOND).shortage;
     }
-    let loads = made.loads(balance.table(), |list| per_slot[list]);
-    let used: Vec<f64> = loads.iter().zip(&made.clusters).map(|(load, of)| load / of.capacity).collect();
-    let demand: f64 = per_slot.iter().sum::<f64>() * 64.0;
-    let room: f64 = made.clusters[2..].iter().map(|cluster| cluster.capacity).sum();
-    assert!(demand > room, "it is short");
-    let (least, most) =
+    let loads = topology.cluster_loads(balancer.table(), |list| slot_demand[list]);
+    let used: Vec<f64> =
+        loads.iter().zip(&topology.clusters).map(|(load, cluster)| load / cluster.capacity).collect();
+    let demand: f64 = slot_demand.iter().sum::<f64>() * 64.0;
+    let capacity: f64 = topology.clusters[2..].iter().map(|cluster| cluster.capacity).sum();
+    assert!(demand > capacity, "it is short");
+    let (min, max) =
         (used[2..].iter().copied().fold(9.0, f64::min), used.iter().copied().fold(0.0, f64::max));
-    assert!(most - least < 0.08 * most, "{used:?}");
-    assert!((short - (demand - room)).abs() < 0.03 * room, "{short} {demand} {room}");
+    assert!(max - min < 0.08 * max, "{used:?}");
+    assert!((short - (demand - capacity)).abs() < 0.03 * capacity, "{short} {demand} {capacity}");
 }

@@ -1,4 +1,5 @@
-//! `[geoip] builtin`: which table locates clients, how it combines with other sources, and the notes about it.
+//! Tests `[geoip] builtin`: which table geolocates clients, how it combines with other sources, and the
+//! related diagnostics.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,8 +13,8 @@ use steerdns::places::geo::embedded::BuiltinTable;
 use steerdns::server::admin::explain_request::ExplainRequest;
 use steerdns::serving::snapshot::Snapshot;
 
+use crate::support::config_dir::ConfigDir;
 use crate::support::countries;
-use crate::support::saved::Saved;
 
 const REGIONS: &str = "builtin = \"regions\"";
 const BERKELEY: &str = "128.32.0.9";
@@ -31,42 +32,48 @@ node = { sjc-1 = ["192.0.2.21"] }
 [policy.near]
 "#;
 
-/// Clusters on both US coasts. `geoip` is that table of steerdns.toml, `rules` the rest of the policy.
-fn files(geoip: &str, rules: &str) -> Saved {
-    let saved = Saved::new(&format!("[geoip]\n{geoip}\n"));
-    saved.put("zones/clusters.toml", format!("{CLUSTERS}{rules}"));
-    saved.put("zones/example.com.toml", "[service.play]\npolicy = \"near\"\ncheck = \"web\"\n");
-    saved.put("countries.mmdb", countries::database());
-    saved
+/// Writes a configuration with clusters on both US coasts. `geoip` is the body of `[geoip]`, and `rules` is
+/// appended to the policy.
+fn write_config(geoip: &str, rules: &str) -> ConfigDir {
+    let dir = ConfigDir::new(&format!("[geoip]\n{geoip}\n"));
+    dir.write_file("zones/clusters.toml", format!("{CLUSTERS}{rules}"));
+    dir.write_file("zones/example.com.toml", "[service.play]\npolicy = \"near\"\ncheck = \"web\"\n");
+    dir.write_file("countries.mmdb", countries::build_database());
+    dir
 }
 
-/// A database of MaxMind's test data, as a TOML string.
-fn test_database(kind: &str) -> String {
+/// Returns the path of a MaxMind test database, as a TOML string.
+fn test_database_path(kind: &str) -> String {
     format!("'{}/tests/data/maxmind/{kind}-Test.mmdb'", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The cluster that each client gets.
-fn clusters<const N: usize>(loaded: LoadedConfig, clients: [&str; N]) -> [String; N] {
+/// Returns the cluster that each client gets.
+fn chosen_clusters<const N: usize>(loaded: LoadedConfig, clients: [&str; N]) -> [String; N] {
     let snapshot = Snapshot::all_up(Arc::new(loaded.plan));
     clients.map(|client| {
-        let asked =
+        let request =
             ExplainRequest::from_query_string(&format!("name=play.example.com&client={client}")).unwrap();
-        asked.explain(&snapshot, |_| Err(String::new()), &[], Instant::now()).unwrap().cluster.unwrap()
+        request.explain(&snapshot, |_| Err(String::new()), &[], Instant::now()).unwrap().cluster.unwrap()
     })
 }
 
 #[test]
 fn changing_the_table_changes_answers_despite_cached_maps() {
-    let (saved, running) = (files("", ""), Arc::<MapCache>::default());
-    let config = saved.path("steerdns.toml");
-    let load = |geoip: &str, kept: &Arc<MapCache>| {
-        saved.put("steerdns.toml", format!("listen = [\"127.0.0.1:0\"]\n[geoip]\n{geoip}\n"));
-        let mut loaded = ConfigLoader { map_cache: Some(kept), ..ConfigLoader::new(&config) }.load().unwrap();
+    let (dir, live_cache) = (write_config("", ""), Arc::<MapCache>::default());
+    let config = dir.path("steerdns.toml");
+    let load = |geoip: &str, cache: &Arc<MapCache>| {
+        dir.write_file("steerdns.toml", format!("listen = [\"127.0.0.1:0\"]\n[geoip]\n{geoip}\n"));
+        let mut loaded =
+            ConfigLoader { map_cache: Some(cache), ..ConfigLoader::new(&config) }.load().unwrap();
         loaded.cache_update.take().unwrap().run().unwrap();
-        clusters(loaded, [BERKELEY, NEW_YORK])
+        chosen_clusters(loaded, [BERKELEY, NEW_YORK])
     };
-    assert_eq!(load("", &running), ["iad", "iad"], "without the key, answers are those of earlier releases");
-    assert_eq!(load(REGIONS, &running), ["sjc", "iad"], "after a reload");
+    assert_eq!(
+        load("", &live_cache),
+        ["iad", "iad"],
+        "without the key, answers are those of earlier releases"
+    );
+    assert_eq!(load(REGIONS, &live_cache), ["sjc", "iad"], "after a reload");
     assert_eq!(load("builtin = \"countries\"", &Arc::default()), ["iad", "iad"], "after a restart");
 }
 
@@ -75,44 +82,51 @@ fn rules_can_name_subdivisions_of_the_region_table() {
     let rule = |code: &str| {
         format!("[[policy.near.rule]]\nfrom = {{ subdivision = [\"{code}\"] }}\nprefer = [\"sjc\"]\n")
     };
-    let loaded = files(REGIONS, &[rule("US-NY"), rule("DE-BY")].concat()).load().unwrap();
-    let [issue] = &loaded.diagnostics[..] else { panic!("{:?}", loaded.diagnostics) };
-    assert!(issue.hint.as_ref().unwrap().contains("City database"), "the table lacks Bavaria: {issue:?}");
-    assert_eq!(clusters(loaded, [NEW_YORK]), ["sjc"]);
-    files("", &rule("US-NY")).says(Severity::Warning, REGIONS);
+    let loaded = write_config(REGIONS, &[rule("US-NY"), rule("DE-BY")].concat()).load().unwrap();
+    let [diagnostic] = &loaded.diagnostics[..] else { panic!("{:?}", loaded.diagnostics) };
+    assert!(
+        diagnostic.hint.as_ref().unwrap().contains("City database"),
+        "the table lacks Bavaria: {diagnostic:?}"
+    );
+    assert_eq!(chosen_clusters(loaded, [NEW_YORK]), ["sjc"]);
+    write_config("", &rule("US-NY")).assert_diagnostic(Severity::Warning, REGIONS);
 }
 
 #[test]
 fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest() {
-    let databases =
-        format!("databases = [{}, {}]", test_database("GeoIP2-City"), test_database("GeoLite2-ASN"));
-    let saved = files(&format!("{REGIONS}\n{databases}\ngeofeeds = [\"own.csv\"]"), "");
-    saved.put("own.csv", "128.59.0.0/24,US,US-OR,,\n");
-    let LoadedConfig { geo_data: geography, locations: places, .. } = saved.load().unwrap();
-    let (places, sources) = (places.unwrap(), ActiveGeoSources::new(geography));
-    let at = |address: &str| *places.lookup(address.parse().unwrap());
-    assert_eq!(at("81.2.69.160").subdivision.unwrap().to_string(), "GB-ENG");
-    assert_eq!(at(NEW_YORK).subdivision.unwrap().to_string(), "US-OR");
-    assert!(at("1.128.0.1").asn.is_some() && at("1.128.0.1").point.is_some());
+    let databases = format!(
+        "databases = [{}, {}]",
+        test_database_path("GeoIP2-City"),
+        test_database_path("GeoLite2-ASN")
+    );
+    let dir = write_config(&format!("{REGIONS}\n{databases}\ngeofeeds = [\"own.csv\"]"), "");
+    dir.write_file("own.csv", "128.59.0.0/24,US,US-OR,,\n");
+    let LoadedConfig { geo_data: geography, locations, .. } = dir.load().unwrap();
+    let (locations, sources) = (locations.unwrap(), ActiveGeoSources::new(geography));
+    let locate = |address: &str| *locations.lookup(address.parse().unwrap());
+    assert_eq!(locate("81.2.69.160").subdivision.unwrap().to_string(), "GB-ENG");
+    assert_eq!(locate(NEW_YORK).subdivision.unwrap().to_string(), "US-OR");
+    assert!(locate("1.128.0.1").asn.is_some() && locate("1.128.0.1").point.is_some());
 
     let address = BERKELEY.parse().unwrap();
     let vicinity = sources.lookup_vicinity(address).unwrap();
     let patch = vicinity.find_segment(address);
-    assert_eq!(patch.location, at(BERKELEY), "a running server explains what it compiled");
-    let knowing = patch.sources.iter().filter(|known| known.result.is_some());
-    assert_eq!(knowing.map(|known| &known.source).collect::<Vec<_>>(), ["built-in region table"]);
+    assert_eq!(patch.location, locate(BERKELEY), "a running server explains what it compiled");
+    let matching_sources = patch.sources.iter().filter(|known| known.result.is_some());
+    assert_eq!(matching_sources.map(|known| &known.source).collect::<Vec<_>>(), ["built-in region table"]);
 }
 
 #[test]
 fn the_country_table_is_not_used_together_with_a_database() {
-    let loaded = files(&format!("databases = [{}]", test_database("GeoLite2-ASN")), "").load().unwrap();
+    let loaded =
+        write_config(&format!("databases = [{}]", test_database_path("GeoLite2-ASN")), "").load().unwrap();
     assert_eq!(loaded.locations.unwrap().lookup(BERKELEY.parse().unwrap()).country, None);
 }
 
 #[test]
 fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
     let notes = |geoip: &str, table: BuiltinTable, age_days: [u64; 2]| {
-        let LoadedConfig { server, geo_data: geography, .. } = files(geoip, "").load().unwrap();
+        let LoadedConfig { server, geo_data: geography, .. } = write_config(geoip, "").load().unwrap();
         age_days.map(|days| {
             let now = Duration::from_secs(table.info().build_epoch + days * 86_400);
             let notes = lint_builtin_table(&server.geoip, &geography.databases, now);
@@ -124,11 +138,11 @@ fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
     assert_eq!(notes("builtin = \"countries\"", BuiltinTable::Countries, [365, 366]), [0, 1]);
     assert_eq!(notes(REGIONS, BuiltinTable::Regions, [365, 366]), [0, 1]);
     assert_eq!(notes("databases = [\"countries.mmdb\"]", BuiltinTable::Countries, [0, 999]), [0, 0]);
-    let with_city = format!("{REGIONS}\ndatabases = [{}]", test_database("GeoIP2-City"));
+    let with_city = format!("{REGIONS}\ndatabases = [{}]", test_database_path("GeoIP2-City"));
     assert_eq!(notes(&with_city, BuiltinTable::Regions, [0, 999]), [0, 0]);
 }
 
 #[test]
 fn an_unknown_table_is_an_error_that_suggests_the_right_name() {
-    files("builtin = \"region\"", "").says(Severity::Error, "`regions`");
+    write_config("builtin = \"region\"", "").assert_diagnostic(Severity::Error, "`regions`");
 }

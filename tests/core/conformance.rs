@@ -1,6 +1,7 @@
-//! Conformance to RFCs: a test for each rule, named after its section. docs/conformance.md lists them.
+//! RFC conformance tests: one for each rule, named after its section. docs/conformance.md lists them.
 //!
-//! Tests with sockets are in `server`, those with other programs in `secondaries`, `interop` and `differential`.
+//! Tests that use sockets are in `server`. Tests that use other programs are in `secondaries`, `interop` and
+//! `differential`.
 
 mod rfc1034;
 mod rfc2136;

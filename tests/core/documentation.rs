@@ -1,7 +1,7 @@
-//! Tests the pages in docs/: files and commands that they show are valid, links and named tests exist, and each alert and each known
-//! difference is documented.
+//! Tests the pages in docs/: example files and commands are valid, link targets and referenced tests exist,
+//! and every alert and known difference from other servers is documented.
 
-use crate::support::missing;
+use crate::support::report_missing;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,19 +19,19 @@ use steerdns::files::server;
 use steerdns::files::zone_config;
 use steerdns::insight::alert::condition::{AlertKind, AlertSeverity as Severe};
 
-fn read(path: &str) -> String {
+fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
 }
 
-/// All files of tests.
-fn sources() -> Vec<PathBuf> {
+/// Returns the paths of all Rust files under tests/.
+fn test_source_files() -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut open = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests")];
-    while let Some(directory) = open.pop() {
+    let mut pending = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests")];
+    while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                open.push(path);
+                pending.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 found.push(path);
             }
@@ -40,14 +40,14 @@ fn sources() -> Vec<PathBuf> {
     found
 }
 
-/// The words between backticks.
-fn quoted(text: &str) -> impl Iterator<Item = &str> {
+/// Returns the spans of `text` that are enclosed in backticks.
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// The last column of a page's tables of tests: file, and test if one is named.
-fn named(page: &str) -> Vec<(String, Option<String>)> {
-    let text = read(page);
+/// Returns the entries in the last column of a page's test tables: the file, and the test if one is named.
+fn referenced_tests(page: &str) -> Vec<(String, Option<String>)> {
+    let text = read_repo_file(page);
     let tables = text.split("\n## ").filter(|part| part.contains(" test |") || part.contains(" tests |"));
     let rows = tables.flat_map(str::lines).filter(|line| line.starts_with("| "));
     let cells = rows.filter_map(|row| row.trim_end_matches([' ', '|']).rsplit('|').next());
@@ -55,53 +55,53 @@ fn named(page: &str) -> Vec<(String, Option<String>)> {
         Some((file, test)) => (file.to_owned(), Some(test.to_owned())),
         None => (name.to_owned(), None),
     };
-    cells.flat_map(quoted).map(split).collect()
+    cells.flat_map(code_spans).map(split).collect()
 }
 
 #[test]
-fn tests_that_are_named_exist() {
-    let sources = sources();
-    for (page, least) in [("docs/conformance.md", 20), ("docs/limits.md", 20), ("docs/security.md", 9)] {
-        let named = named(page);
-        assert!(named.len() >= least, "{page}: {named:?}");
-        for (file, test) in named {
+fn referenced_tests_exist() {
+    let sources = test_source_files();
+    for (page, min_count) in [("docs/conformance.md", 20), ("docs/limits.md", 20), ("docs/security.md", 9)] {
+        let references = referenced_tests(page);
+        assert!(references.len() >= min_count, "{page}: {references:?}");
+        for (file, test) in references {
             let mut files = sources.iter().filter(|path| path.file_stem().is_some_and(|stem| *stem == *file));
-            let holds = |path: &PathBuf| {
+            let has_test = |path: &PathBuf| {
                 let text = fs::read_to_string(path).unwrap();
                 test.as_ref().is_none_or(|test| text.contains(&format!("fn {test}()")))
             };
-            assert!(files.any(holds), "{page}: there is no `{file}::{}`", test.as_deref().unwrap_or("*"));
+            assert!(files.any(has_test), "{page}: there is no `{file}::{}`", test.as_deref().unwrap_or("*"));
         }
     }
 }
 
 #[test]
-fn every_file_of_rules_is_told_of() {
-    let page = read("docs/conformance.md") + &read("docs/limits.md");
-    for path in sources().iter().filter(|path| path.parent().unwrap().ends_with("conformance")) {
+fn every_conformance_module_is_documented() {
+    let page = read_repo_file("docs/conformance.md") + &read_repo_file("docs/limits.md");
+    for path in test_source_files().iter().filter(|path| path.parent().unwrap().ends_with("conformance")) {
         let module = path.file_stem().unwrap().to_str().unwrap();
         assert!(page.contains(&format!("`{module}")), "{module}");
     }
 }
 
 #[test]
-fn every_reason_for_a_difference_is_told() {
-    let page = read("docs/conformance.md");
-    let mut told = 0;
-    for file in ["tests/peers/differential/licences.rs", "tests/peers/differential/faults.rs"] {
-        let source = read(file);
+fn every_known_difference_is_documented() {
+    let page = read_repo_file("docs/conformance.md");
+    let mut documented = 0;
+    for file in ["tests/peers/differential/allowed_differences.rs", "tests/peers/differential/peer_bugs.rs"] {
+        let source = read_repo_file(file);
         for name in
             source.lines().filter_map(|line| line.trim().strip_prefix("name: \"")?.strip_suffix("\","))
         {
             assert!(page.contains(&format!("| {name} |")), "{file}: {name}");
-            told += 1;
+            documented += 1;
         }
     }
-    assert!(told > 20, "{told}");
+    assert!(documented > 20, "{documented}");
 }
 
-/// All pages with their paths below docs/; SUMMARY.md lists them.
-fn pages() -> Vec<(String, String)> {
+/// Returns the path, relative to docs/, and text of every page.
+fn read_pages() -> Vec<(String, String)> {
     let mut names = Vec::new();
     for directory in ["", "zh/"] {
         let entries =
@@ -110,30 +110,30 @@ fn pages() -> Vec<(String, String)> {
     }
     names.retain(|name| name.ends_with(".md"));
     names.sort();
-    names.into_iter().map(|name| (name.clone(), read(&format!("docs/{name}")))).collect()
+    names.into_iter().map(|name| (name.clone(), read_repo_file(&format!("docs/{name}")))).collect()
 }
 
-/// All pages, and the READMEs.
-fn pages_and_readmes() -> Vec<(String, String)> {
-    let readmes = ["README.md", "README.zh-CN.md"].map(|name| (format!("../{name}"), read(name)));
-    pages().into_iter().chain(readmes).collect()
+/// Returns the path and text of every page and README.
+fn read_pages_and_readmes() -> Vec<(String, String)> {
+    let readmes = ["README.md", "README.zh-CN.md"].map(|name| (format!("../{name}"), read_repo_file(name)));
+    read_pages().into_iter().chain(readmes).collect()
 }
 
-/// A fenced code block: language, line and text.
-struct Block<'p> {
-    kind: &'p str,
+/// A fenced code block.
+struct CodeBlock<'p> {
+    language: &'p str,
     line: usize,
     text: String,
 }
 
-/// The code blocks of a page, and the prose between them.
-fn blocks(page: &str) -> (Vec<Block<'_>>, String) {
-    let (mut blocks, mut prose): (Vec<Block<'_>>, _) = (Vec::new(), String::new());
+/// Splits a page into its code blocks and the prose between them.
+fn split_code_blocks(page: &str) -> (Vec<CodeBlock<'_>>, String) {
+    let (mut blocks, mut prose): (Vec<CodeBlock<'_>>, _) = (Vec::new(), String::new());
     let mut is_open = false;
     for (line, text) in (1..).zip(page.lines()) {
         match (text.trim_start().strip_prefix("```"), blocks.last_mut()) {
-            (Some(kind), _) if !is_open => {
-                blocks.push(Block { kind, line, text: String::new() });
+            (Some(language), _) if !is_open => {
+                blocks.push(CodeBlock { language, line, text: String::new() });
                 is_open = true;
             }
             (Some(_), _) => is_open = false,
@@ -145,8 +145,9 @@ fn blocks(page: &str) -> (Vec<Block<'_>>, String) {
     (blocks, prose)
 }
 
-/// The files in a block of TOML: a line `# steerdns.toml` begins one; otherwise its keys show which file it is.
-fn shown_files(text: &str) -> Vec<(String, String)> {
+/// Splits a TOML code block into file names and contents. A line such as `# steerdns.toml` starts a file.
+/// Text before the first such line gets an empty name.
+fn split_toml_files(text: &str) -> Vec<(String, String)> {
     let mut files = vec![(String::new(), String::new())];
     for line in text.lines() {
         let name = line.strip_prefix("# ").filter(|name| name.ends_with(".toml") && !name.contains(' '));
@@ -159,42 +160,42 @@ fn shown_files(text: &str) -> Vec<(String, String)> {
     files
 }
 
-/// The kind of the file that has these keys at its root.
-fn kind_by_keys(text: &str) -> Option<&'static FileSchema> {
+/// Infers the kind of configuration file from the first top-level key in `text`.
+fn infer_file_kind(text: &str) -> Option<&'static FileSchema> {
     let line = text.lines().find(|line| !line.is_empty() && !line.starts_with('#'))?;
     let key = line.trim_start_matches('[').split(['.', ']', ' ', '=']).next()?;
     FILES.iter().find(|file| file.root.all_keys().any(|known| known.name == key))
 }
 
-/// Whether an error only concerns missing parts: pages show excerpts.
-fn is_missing(mistake: &str) -> bool {
-    mistake.contains(" is missing") || mistake.contains(" has no `")
+/// Returns whether an error is only about a missing part. Those are expected, because pages show excerpts.
+fn is_missing_part_error(message: &str) -> bool {
+    message.contains(" is missing") || message.contains(" has no `")
 }
 
-/// The errors of a file, from its own parser.
-fn mistakes(file: &FileSchema, text: &str) -> Vec<String> {
+/// Parses `text` as the given kind of file and returns the error messages.
+fn config_errors(file: &FileSchema, text: &str) -> Vec<String> {
     let source = Arc::new(SourceFile { path: file.name.into(), text: text.into() });
     let origin = Name::parse("live.example.com.", None).unwrap();
-    let mut issues = Vec::new();
+    let mut diagnostics = Vec::new();
     match file.name {
-        "steerdns.toml" => drop(server::parse_server_config(&source, &mut issues)),
-        "zones/clusters.toml" => drop(clusters::parse_clusters_config(&source, &mut issues)),
-        "zones/<origin>.expect.toml" => drop(expect::parse_expectations(&source, &origin, &mut issues)),
-        _ => drop(zone_config::parse_zone_config(&source, &origin, &mut issues)),
+        "steerdns.toml" => drop(server::parse_server_config(&source, &mut diagnostics)),
+        "zones/clusters.toml" => drop(clusters::parse_clusters_config(&source, &mut diagnostics)),
+        "zones/<origin>.expect.toml" => drop(expect::parse_expectations(&source, &origin, &mut diagnostics)),
+        _ => drop(zone_config::parse_zone_config(&source, &origin, &mut diagnostics)),
     }
-    let errors = issues.into_iter().filter(|issue| issue.severity == Severity::Error);
-    errors.map(|issue| issue.message).collect()
+    let errors = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
+    errors.map(|diagnostic| diagnostic.message).collect()
 }
 
-/// All files shown in pages: location, kind and text.
-fn shown() -> Vec<(String, &'static FileSchema, String)> {
+/// Returns the location, kind and text of every configuration snippet in the pages.
+fn config_snippets() -> Vec<(String, &'static FileSchema, String)> {
     let mut all = Vec::new();
-    for (name, page) in pages() {
-        for block in blocks(&page).0.iter().filter(|block| block.kind == "toml") {
-            for (file, text) in shown_files(&block.text) {
+    for (name, page) in read_pages() {
+        for block in split_code_blocks(&page).0.iter().filter(|block| block.language == "toml") {
+            for (file, text) in split_toml_files(&block.text) {
                 let base = file.rsplit('/').next().unwrap_or_default();
                 let kind = if file.is_empty() {
-                    kind_by_keys(&text)
+                    infer_file_kind(&text)
                 } else {
                     Some(schema::schema_for_file_name(base))
                 };
@@ -208,46 +209,50 @@ fn shown() -> Vec<(String, &'static FileSchema, String)> {
 }
 
 #[test]
-fn what_pages_show_of_files_is_read_without_a_mistake() {
-    let shown = shown();
-    assert!(shown.len() > 20, "{}", shown.len());
-    for (place, kind, text) in shown {
-        let mistakes = mistakes(kind, &text);
-        assert!(mistakes.iter().all(|mistake| is_missing(mistake)), "{place}: {mistakes:?}\n{text}");
+fn config_snippets_parse_without_errors() {
+    let snippets = config_snippets();
+    assert!(snippets.len() > 20, "{}", snippets.len());
+    for (location, kind, text) in snippets {
+        let errors = config_errors(kind, &text);
+        assert!(
+            errors.iter().all(|message| is_missing_part_error(message)),
+            "{location}: {errors:?}\n{text}"
+        );
     }
 }
 
 #[test]
-fn the_page_of_all_keys_is_that_of_this_program() {
+fn key_reference_page_is_up_to_date() {
     assert!(
-        schema::render_reference() == read("docs/keys.md"),
+        schema::render_reference() == read_repo_file("docs/keys.md"),
         "renew it: cargo run -- schema --words >docs/keys.md"
     );
 }
 
-/// Validates files against the schemas with taplo, as editors do; `None`: no errors.
-fn refused_by_editors(taplo: &Path, files: &[(&'static FileSchema, String)]) -> Option<String> {
-    let home = tempfile::tempdir().unwrap();
-    for (number, file) in FILES.iter().enumerate() {
-        fs::write(home.path().join(format!("{number}.json")), schema::file_json_schema(file).to_string())
+/// Validates `files` against the JSON schemas with taplo, as editors do. Returns taplo's error output, or
+/// `None` if all are valid.
+fn schema_errors(taplo: &Path, files: &[(&'static FileSchema, String)]) -> Option<String> {
+    let dir = tempfile::tempdir().unwrap();
+    for (index, file) in FILES.iter().enumerate() {
+        fs::write(dir.path().join(format!("{index}.json")), schema::file_json_schema(file).to_string())
             .unwrap();
     }
-    for (number, (file, text)) in files.iter().enumerate() {
+    for (index, (file, text)) in files.iter().enumerate() {
         let kind = FILES.iter().position(|other| other.name == file.name).unwrap();
-        let path = home.path().join(format!("shown-{number}.toml"));
+        let path = dir.path().join(format!("shown-{index}.toml"));
         fs::write(path, format!("#:schema ./{kind}.json\n{text}")).unwrap();
     }
-    let run = Command::new(taplo).args(["lint", "*.toml"]).current_dir(home.path()).output().unwrap();
-    let said = String::from_utf8_lossy(&run.stderr).into_owned();
-    assert!(said.contains(&format!("total={}", files.len())), "not all were looked at: {said}");
-    (!run.status.success()).then_some(said)
+    let run = Command::new(taplo).args(["lint", "*.toml"]).current_dir(dir.path()).output().unwrap();
+    let stderr = String::from_utf8_lossy(&run.stderr).into_owned();
+    assert!(stderr.contains(&format!("total={}", files.len())), "not all were looked at: {stderr}");
+    (!run.status.success()).then_some(stderr)
 }
 
 #[test]
-fn editors_take_by_the_schemas_what_the_program_takes() {
+fn schemas_accept_what_the_program_accepts() {
     let taplo = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/peers/python/bin/taplo");
     if !taplo.is_file() {
-        missing("taplo");
+        report_missing("taplo");
         return;
     }
     let listen = "listen = [\"127.0.0.1:53\"]\n";
@@ -257,135 +262,138 @@ fn editors_take_by_the_schemas_what_the_program_takes() {
         "zones/live.example.com.toml",
         "zones/live.example.com.expect.toml",
     ];
-    let examples = examples.iter().zip(&FILES).map(|(path, file)| (file, read(path)));
-    let shown = shown().into_iter().map(|(_, file, text)| {
+    let examples = examples.iter().zip(&FILES).map(|(path, file)| (file, read_repo_file(path)));
+    let snippets = config_snippets().into_iter().map(|(_, file, text)| {
         let lacks_listen = file.name == "steerdns.toml" && !text.contains("\nlisten = [");
         (file, if lacks_listen { format!("{listen}{text}") } else { text })
     });
-    let good: Vec<_> = examples.chain(shown).filter(|(file, text)| mistakes(file, text).is_empty()).collect();
-    assert!(good.len() > 20, "{}", good.len());
-    assert_eq!(refused_by_editors(&taplo, &good), None);
+    let valid: Vec<_> =
+        examples.chain(snippets).filter(|(file, text)| config_errors(file, text).is_empty()).collect();
+    assert!(valid.len() > 20, "{}", valid.len());
+    assert_eq!(schema_errors(&taplo, &valid), None);
     let [server, clusters, zone, _] = &FILES;
-    let bad = [
+    let invalid = [
         (server, format!("{listen}lisen = 1"), "'lisen' was unexpected"),
         (server, format!("{listen}udp = {{ threads = 2000 }}"), "2000 is greater than the maximum of 1024"),
         (clusters, "[check.a]\nkind = \"rtmp\"\npath = \"/of-http\"".into(), "\"rtmp\" is not one of"),
         (zone, "[service.play]\nttl = 20".into(), "20 is not of type \"string\""),
     ];
-    for (file, text, why) in bad {
-        let said = refused_by_editors(&taplo, &[(file, text)]).unwrap_or_default();
-        assert!(said.contains(why), "{why}: {said}");
+    for (file, text, expected) in invalid {
+        let stderr = schema_errors(&taplo, &[(file, text)]).unwrap_or_default();
+        assert!(stderr.contains(expected), "{expected}: {stderr}");
     }
 }
 
-/// Splits a command like a shell, up to a comment, pipe or redirection; `None` for other programs.
-fn words(line: &str) -> Option<Vec<String>> {
+/// Splits a `steerdns` command line as a shell would, up to a comment, pipe or redirection. Returns `None`
+/// for other programs.
+fn split_command_line(line: &str) -> Option<Vec<String>> {
     let line = line.trim().trim_start_matches("$ ").trim_start_matches("sudo ");
     let rest = line.strip_prefix("steerdns ")?;
-    let mut words = vec!["steerdns".to_owned()];
+    let mut args = vec!["steerdns".to_owned()];
     let mut quote = None;
-    let mut word: Option<String> = None;
+    let mut arg: Option<String> = None;
     for c in rest.chars() {
         match (c, quote) {
-            (c, Some(open)) if c == open => quote = None,
-            (c, Some(_)) => word.get_or_insert_default().push(c),
+            (c, Some(pending)) if c == pending => quote = None,
+            (c, Some(_)) => arg.get_or_insert_default().push(c),
             ('"' | '\'', None) => {
                 quote = Some(c);
-                word.get_or_insert_default();
+                arg.get_or_insert_default();
             }
             ('#' | '>' | '|' | '&' | ';' | '<', None) => break,
-            (' ', None) => words.extend(word.take()),
-            (c, None) => word.get_or_insert_default().push(c),
+            (' ', None) => args.extend(arg.take()),
+            (c, None) => arg.get_or_insert_default().push(c),
         }
     }
-    // `2>serve.log`
-    words.extend(word.filter(|word| word != "2"));
-    Some(words)
+    // Drop the `2` of a redirection such as `2>serve.log`.
+    args.extend(arg.filter(|arg| arg != "2"));
+    Some(args)
 }
 
 #[test]
-fn commands_that_pages_show_are_understood() {
-    let mut understood = 0;
-    let mut wrong = Vec::new();
-    for (name, page) in pages_and_readmes() {
+fn documented_commands_parse() {
+    let mut parsed_count = 0;
+    let mut failures = Vec::new();
+    for (name, page) in read_pages_and_readmes() {
         let page = page.replace(" \\\n", " ");
-        let (blocks, prose) = blocks(&page);
-        let shells = blocks.iter().filter(|block| ["sh", "console", ""].contains(&block.kind));
-        let whole = shells.flat_map(|block| block.text.lines()).map(|line| (line.to_owned(), true));
+        let (blocks, prose) = split_code_blocks(&page);
+        let shells = blocks.iter().filter(|block| ["sh", "console", ""].contains(&block.language));
+        let full_commands = shells.flat_map(|block| block.text.lines()).map(|line| (line.to_owned(), true));
         // Prose may name a command without its arguments.
-        let named = prose.replace('\n', " ");
-        let named =
-            quoted(&named).map(|command| (command.replace(['[', ']'], ""), false)).collect::<Vec<_>>();
-        for (line, is_whole) in whole.chain(named) {
-            let Some(words) = words(&line) else { continue };
-            match cli::CommandLine::try_parse_from(&words).map_err(|error| error.kind()) {
-                Err(ErrorKind::MissingRequiredArgument | ErrorKind::MissingSubcommand) if !is_whole => {}
+        let inline_commands = prose.replace('\n', " ");
+        let inline_commands = code_spans(&inline_commands)
+            .map(|command| (command.replace(['[', ']'], ""), false))
+            .collect::<Vec<_>>();
+        for (line, is_complete) in full_commands.chain(inline_commands) {
+            let Some(args) = split_command_line(&line) else { continue };
+            match cli::CommandLine::try_parse_from(&args).map_err(|error| error.kind()) {
+                Err(ErrorKind::MissingRequiredArgument | ErrorKind::MissingSubcommand) if !is_complete => {}
                 Err(ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) => {}
-                Err(kind) => wrong.push(format!("docs/{name}: `{line}`: {kind}")),
-                Ok(_) => understood += 1,
+                Err(kind) => failures.push(format!("docs/{name}: `{line}`: {kind}")),
+                Ok(_) => parsed_count += 1,
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(understood > 50, "{understood}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(parsed_count > 50, "{parsed_count}");
 }
 
-/// The anchors of a page's headings, as GitHub and mdBook generate them.
-fn anchors(page: &str) -> Vec<String> {
-    let prose = blocks(page).1;
+/// Returns the anchors of a page's headings, as GitHub and mdBook generate them.
+fn heading_anchors(page: &str) -> Vec<String> {
+    let prose = split_code_blocks(page).1;
     let headings =
         prose.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
     let anchor = |heading: &str| {
-        let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
-        kept.collect::<String>().to_lowercase().replace(' ', "-")
+        let chars = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        chars.collect::<String>().to_lowercase().replace(' ', "-")
     };
     headings.map(anchor).collect()
 }
 
 #[test]
-fn links_between_pages_lead_somewhere() {
-    let mut wrong = Vec::new();
-    for (name, page) in &pages_and_readmes() {
+fn links_between_pages_resolve() {
+    let mut failures = Vec::new();
+    for (name, page) in &read_pages_and_readmes() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name);
-        let prose = blocks(page).1;
+        let prose = split_code_blocks(page).1;
         for link in prose.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             if file.contains("://") {
                 continue;
             }
             let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
-            let has_anchor = |page: String| anchors(&page).iter().any(|known| known == anchor);
-            let is_there = if anchor.is_empty() {
+            let has_anchor = |page: String| heading_anchors(&page).iter().any(|known| known == anchor);
+            let exists = if anchor.is_empty() {
                 target.exists()
             } else {
                 fs::read_to_string(target).is_ok_and(has_anchor)
             };
-            if !is_there {
-                wrong.push(format!("docs/{name}: {link}"));
+            if !exists {
+                failures.push(format!("docs/{name}: {link}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
-fn the_book_has_every_page_once() {
-    let summary = read("docs/SUMMARY.md");
-    for (name, _) in pages().iter().filter(|(name, _)| name != "SUMMARY.md") {
+fn summary_lists_every_page_once() {
+    let summary = read_repo_file("docs/SUMMARY.md");
+    for (name, _) in read_pages().iter().filter(|(name, _)| name != "SUMMARY.md") {
         assert_eq!(summary.matches(&format!("({name})")).count(), 1, "docs/SUMMARY.md: {name}");
     }
 }
 
 #[test]
-fn every_alert_has_its_page_in_the_runbook() {
+fn every_alert_has_a_runbook_section() {
     let parts = ["- **It means** ", "- **See** ", "- **Do**", "- **It ends** "];
-    has_every_alert("docs", |name| format!("`{name}`"), parts, "| all others |");
+    assert_alerts_documented("docs", |name| format!("`{name}`"), parts, "| all others |");
 }
 
 #[test]
-fn every_alert_has_its_page_in_the_chinese_runbook() {
+fn every_alert_has_a_chinese_runbook_section() {
     let cell = |name: &str| format!("[`{name}`](runbook.md#{})", name.to_lowercase());
-    has_every_alert(
+    assert_alerts_documented(
         "docs/zh",
         cell,
         ["- **含义**", "- **排查**", "- **处理**", "- **恢复**"],
@@ -393,25 +401,27 @@ fn every_alert_has_its_page_in_the_chinese_runbook() {
     );
 }
 
-/// Tests alerts.md and runbook.md of a directory. `cell` is an alert's first cell in the former; in the latter, each alert has all `parts`,
-/// and the row of those that wake people ends with `others`.
-fn has_every_alert(directory: &str, cell: fn(&str) -> String, parts: [&str; 4], others: &str) {
-    let runbook = read(&format!("{directory}/runbook.md"));
-    let alerts = read(&format!("{directory}/alerts.md"));
+/// Asserts that alerts.md and runbook.md in `directory` cover every alert.
+///
+/// `cell` formats an alert's first table cell in alerts.md. Each runbook section must have all `parts`. The
+/// runbook's table row that lists the paging alerts ends with `row_suffix`.
+fn assert_alerts_documented(directory: &str, cell: fn(&str) -> String, parts: [&str; 4], row_suffix: &str) {
+    let runbook = read_repo_file(&format!("{directory}/runbook.md"));
+    let alerts = read_repo_file(&format!("{directory}/alerts.md"));
     for kind in AlertKind::ALL {
         let name = kind.name();
         let row = format!("| {} | {} |", cell(name), kind.severity().name());
         assert!(alerts.contains(&row), "{directory}/alerts.md: {name}");
-        let told = runbook.split("\n### ").find_map(|part| part.strip_prefix(&format!("{name}\n")));
-        let told =
-            told.unwrap_or_else(|| panic!("{directory}/runbook.md does not say what to do about {name}"));
+        let section = runbook.split("\n### ").find_map(|part| part.strip_prefix(&format!("{name}\n")));
+        let section =
+            section.unwrap_or_else(|| panic!("{directory}/runbook.md does not say what to do about {name}"));
         for part in parts {
-            assert_eq!(told.matches(part).count(), 1, "{directory}/runbook.md, {name}: {part}");
+            assert_eq!(section.matches(part).count(), 1, "{directory}/runbook.md, {name}: {part}");
         }
-        let rings = runbook.lines().find(|line| line.ends_with(others)).unwrap();
+        let paging_row = runbook.lines().find(|line| line.ends_with(row_suffix)).unwrap();
         let is_critical = kind.severity() == Severe::Critical;
         assert_eq!(
-            rings.contains(&format!("[{name}]")),
+            paging_row.contains(&format!("[{name}]")),
             is_critical,
             "{directory}/runbook.md: who rings for {name}?"
         );

@@ -1,13 +1,13 @@
-//! Drills on paper: numbers computed by hand, laws, and comparisons with real answers.
+//! Tests simulated drills against hand-computed numbers, invariants, and real answers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::support::ask::Question;
-use crate::support::dice::Dice;
-use crate::support::world::{Files, World};
+use crate::support::dns_client::TestQuery;
+use crate::support::seeded_rng::SeededRng;
+use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns::health::overrides::NodeSelector;
 use steerdns::health::quality::ReportedLoad;
 use steerdns::health::target::ProbeTarget;
@@ -37,87 +37,96 @@ const CLUSTERS: &str = "[check.edge]\nkind = \"tcp\"\nport = 1\n[policy.everywhe
 
 const SERVICES: &str = "[service.play]\npolicy = \"everywhere\"\ncheck = \"edge\"\nipv6 = \"off\"\n";
 
-fn small(clusters: &str, services: &str) -> Arc<Plan> {
-    let mut files = Files::default();
-    files.put(
+/// Compiles a plan from the given cluster and service TOML, with [`FEED`] as its geofeed.
+fn small_plan(clusters: &str, services: &str) -> Arc<Plan> {
+    let mut files = MemoryFiles::default();
+    files.insert(
         "steerdns.toml",
         "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ngeofeeds = [\"own.csv\"]\n",
     );
-    files.put("own.csv", FEED);
-    files.put("small/clusters.toml", clusters);
-    files.put("small/live.example.com.toml", services);
-    files.put(
+    files.insert("own.csv", FEED);
+    files.insert("small/clusters.toml", clusters);
+    files.insert("small/live.example.com.toml", services);
+    files.insert(
         "small/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
     Arc::new(files.load().unwrap().plan)
 }
 
-/// Places from the geofeed alone.
-fn places() -> LocationTable {
+/// Returns a location table that covers only the geofeed's address space.
+fn geofeed_locations() -> LocationTable {
     let v4 = [(0, 0), (11 << 24, 1), (11 << 24 | 64 << 16, 0)]
-        .map(|(start, place)| LocationRange { start, location_id: place });
+        .map(|(start, location)| LocationRange { start, location_id: location });
     let v6 = [(0, 0), (0x2a00 << 48, 1), (0x2a01 << 48, 0)]
-        .map(|(start, place)| LocationRange { start, location_id: place });
+        .map(|(start, location)| LocationRange { start, location_id: location });
     LocationTable { locations: vec![Default::default(); 2], v4: v4.to_vec().into(), v6: v6.to_vec().into() }
 }
 
-fn selectors(words: &[&str]) -> Vec<NodeSelector> {
-    words.iter().map(|word| NodeSelector::parse(word).unwrap()).collect()
+fn parse_selectors(patterns: &[&str]) -> Vec<NodeSelector> {
+    patterns.iter().map(|pattern| NodeSelector::parse(pattern).unwrap()).collect()
 }
 
-/// The impact if `kill` fails while `down` is already down.
-fn impact(plan: &Arc<Plan>, kill: &[&str], down: &[&str]) -> ImpactReport {
-    let (now, kill, down) = (Instant::now(), selectors(kill), selectors(down));
-    let means = |of: &[NodeSelector], target: &ProbeTarget| {
-        of.iter().any(|of| of.matches_target(&plan.inventory, target))
+/// Returns the impact of `kill` failing while `down` is already down.
+fn predict_impact(plan: &Arc<Plan>, kill: &[&str], down: &[&str]) -> ImpactReport {
+    let (now, kill, down) = (Instant::now(), parse_selectors(kill), parse_selectors(down));
+    let matches_any = |selectors: &[NodeSelector], target: &ProbeTarget| {
+        selectors.iter().any(|selector| selector.matches_target(&plan.inventory, target))
     };
-    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |target| means(&down, target), now);
+    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |target| matches_any(&down, target), now);
     let before = publisher.publish(now).0.unwrap();
-    let after = publisher.simulate_failure(|target| means(&kill, target), now);
-    ImpactBaseline::new(&before, &places(), &DemandModel::AddressSpace, 0.6).compute_impact(&after, None)
+    let after = publisher.simulate_failure(|target| matches_any(&kill, target), now);
+    ImpactBaseline::new(&before, &geofeed_locations(), &DemandModel::AddressSpace, 0.6)
+        .compute_impact(&after, None)
 }
 
-/// The world with all nodes up, and the same without the failed ones.
-fn worlds(plan: &Arc<Plan>, kill: &[&str]) -> (Snapshot, Snapshot) {
-    let (now, kill) = (Instant::now(), selectors(kill));
+/// Returns two snapshots: one with all nodes up, and one with the nodes in `kill` down.
+fn snapshots_before_and_after(plan: &Arc<Plan>, kill: &[&str]) -> (Snapshot, Snapshot) {
+    let (now, kill) = (Instant::now(), parse_selectors(kill));
     let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap();
-    let dead = |target: &ProbeTarget| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
-    let after = publisher.simulate_failure(dead, now);
+    let is_killed =
+        |target: &ProbeTarget| kill.iter().any(|selector| selector.matches_target(&plan.inventory, target));
+    let after = publisher.simulate_failure(is_killed, now);
     (before, after)
 }
 
-fn near(a: f64, b: f64) {
+fn assert_near(a: f64, b: f64) {
     assert!((a - b).abs() < 1e-6, "{a} is not {b}");
 }
 
-fn full_after(impact: &ImpactReport, cluster: &str) -> f64 {
-    impact.clusters.iter().find(|of| of.cluster == cluster).unwrap().full_after.unwrap()
+fn utilization_after(impact: &ImpactReport, cluster: &str) -> f64 {
+    impact.clusters.iter().find(|entry| entry.cluster == cluster).unwrap().full_after.unwrap()
 }
 
-fn only(impact: &ImpactReport) -> &ServiceImpact {
+/// Returns the only group of affected services, and asserts that there is exactly one.
+fn single_service(impact: &ImpactReport) -> &ServiceImpact {
     assert_eq!(impact.services.len(), 1, "{impact:#?}");
     &impact.services[0]
 }
 
 #[test]
-fn a_dead_cluster_s_quarter_of_the_world_goes_to_the_next_one() {
-    let impact = impact(&small(CLUSTERS, SERVICES), &["sin"], &[]);
-    let play = only(&impact);
-    let [of] = &play.moves[..] else { panic!("{play:#?}") };
-    assert_eq!((of.from.as_deref(), of.to.as_deref(), of.outcome), (Some("sin"), Some("fra"), "answered"));
-    for share in [of.part.share, of.part.ipv4, of.part.ipv6, play.moved.share, impact.moved] {
-        near(share, 0.25);
+fn clients_of_a_failed_cluster_move_to_the_next_one() {
+    let impact = predict_impact(&small_plan(CLUSTERS, SERVICES), &["sin"], &[]);
+    let play = single_service(&impact);
+    let [movement] = &play.moves[..] else { panic!("{play:#?}") };
+    assert_eq!(
+        (movement.from.as_deref(), movement.to.as_deref(), movement.outcome),
+        (Some("sin"), Some("fra"), "answered")
+    );
+    for share in [movement.part.share, movement.part.ipv4, movement.part.ipv6, play.moved.share, impact.moved]
+    {
+        assert_near(share, 0.25);
     }
-    near(impact.unanswered, 0.0);
-    // Frankfurt had three quarters of the demand and was assumed to be 60 % full: with all of it, it is 80 % full.
-    near(full_after(&impact, "fra"), 0.8);
-    near(full_after(&impact, "sin"), 0.0);
+    assert_near(impact.unanswered, 0.0);
+    // Frankfurt had three quarters of the demand and was assumed to be 60% full. With all of the demand, it
+    // is 80% full.
+    assert_near(utilization_after(&impact, "fra"), 0.8);
+    assert_near(utilization_after(&impact, "sin"), 0.0);
     assert_eq!(impact.overloaded_clusters().count(), 0);
-    // Singapore's clients are up to 10,000 km farther from Frankfurt (costs are averages over all clients of a list): 21 ms for each 1000
-    // km.
-    let (ms, km) = (of.added_ms.unwrap(), of.added_km.unwrap());
+    // Singapore's clients are up to 10,000 km farther from Frankfurt (costs are averages over all clients of
+    // a list). Each 1,000 km adds 21 ms.
+    let (ms, km) = (movement.added_ms.unwrap(), movement.added_km.unwrap());
     assert!((5_000.0..11_000.0).contains(&km.median), "{km:?}");
     assert!(
         (ms.median - km.median * 0.021).abs() < 0.01 && (impact.added_ms - ms.median / 4.0).abs() < 0.5,
@@ -126,143 +135,151 @@ fn a_dead_cluster_s_quarter_of_the_world_goes_to_the_next_one() {
 }
 
 #[test]
-fn who_takes_over_with_half_the_capacity_is_twice_as_full() {
-    let impact = impact(&small(CLUSTERS, SERVICES), &["fra"], &[]);
-    assert_eq!(only(&impact).moves[0].to.as_deref(), Some("ams"));
-    near(impact.moved, 0.75);
-    near(full_after(&impact, "ams"), 1.2);
-    assert_eq!(impact.overloaded_clusters().map(|of| of.cluster.as_str()).collect::<Vec<_>>(), ["ams"]);
+fn failover_cluster_with_half_the_capacity_is_twice_as_full() {
+    let impact = predict_impact(&small_plan(CLUSTERS, SERVICES), &["fra"], &[]);
+    assert_eq!(single_service(&impact).moves[0].to.as_deref(), Some("ams"));
+    assert_near(impact.moved, 0.75);
+    assert_near(utilization_after(&impact, "ams"), 1.2);
+    assert_eq!(impact.overloaded_clusters().map(|entry| entry.cluster.as_str()).collect::<Vec<_>>(), ["ams"]);
 }
 
 #[test]
-fn a_node_less_moves_nobody_unless_its_cluster_needs_it() {
-    let lost = impact(&small(CLUSTERS, SERVICES), &["sin/sin-1"], &[]);
-    let [thinned] = &only(&lost).thinned[..] else { panic!("{lost:#?}") };
+fn node_failure_moves_no_clients_unless_the_cluster_falls_below_min_nodes() {
+    let lost = predict_impact(&small_plan(CLUSTERS, SERVICES), &["sin/sin-1"], &[]);
+    let [thinned] = &single_service(&lost).thinned[..] else { panic!("{lost:#?}") };
     assert_eq!((lost.moved, thinned.lost), (0.0, 1.0));
     let nodes: Vec<_> =
         thinned.nodes.iter().map(|node| (node.node.as_str(), node.before, node.after)).collect();
-    near(nodes[0].1, 0.125);
-    near(nodes[1].1, 0.125);
-    near(nodes[0].2, 0.0);
-    near(nodes[1].2, 0.25);
-    near(thinned.largest_node_increase().unwrap().1, 2.0);
+    assert_near(nodes[0].1, 0.125);
+    assert_near(nodes[1].1, 0.125);
+    assert_near(nodes[0].2, 0.0);
+    assert_near(nodes[1].2, 0.25);
+    assert_near(thinned.largest_node_increase().unwrap().1, 2.0);
 
-    let needy = small(&CLUSTERS.replace("[cluster.sin.node]", "min_nodes = 2\n[cluster.sin.node]"), SERVICES);
-    let short = impact(&needy, &["sin/sin-1"], &[]);
-    assert_eq!(only(&short).short, ["sin"]);
-    near(short.moved, 0.25);
+    let min_two =
+        small_plan(&CLUSTERS.replace("[cluster.sin.node]", "min_nodes = 2\n[cluster.sin.node]"), SERVICES);
+    let short = predict_impact(&min_two, &["sin/sin-1"], &[]);
+    assert_eq!(single_service(&short).short, ["sin"]);
+    assert_near(short.moved, 0.25);
 }
 
 #[test]
-fn when_all_is_down_it_is_told_what_is_said_then() {
+fn total_outage_reports_the_all_down_behavior() {
     let all = ["region:*"];
-    for (line, gets, said) in
+    for (line, gets, expected) in
         [("", "dead nodes", "serve-all"), ("all_down = \"servfail\"\n", "servfail", "servfail")]
     {
-        let impact = impact(&small(CLUSTERS, &(SERVICES.to_owned() + line)), &all, &[]);
-        let play = only(&impact);
-        assert!(play.moves.iter().all(|of| of.outcome == gets), "{play:#?}");
-        assert_eq!(play.all_down, said);
-        near(play.unanswered.share, 1.0);
-        near(impact.unanswered, 1.0);
-        // No client moves to another cluster: none gets an answer.
+        let impact = predict_impact(&small_plan(CLUSTERS, &(SERVICES.to_owned() + line)), &all, &[]);
+        let play = single_service(&impact);
+        assert!(play.moves.iter().all(|entry| entry.outcome == gets), "{play:#?}");
+        assert_eq!(play.all_down, expected);
+        assert_near(play.unanswered.share, 1.0);
+        assert_near(impact.unanswered, 1.0);
+        // No client moves to another cluster, because none gets a working answer.
         assert_eq!((play.moved.share, impact.moved), (0.0, 0.0));
         assert!(impact.summary().contains("nobody changes the cluster; 100.0 % of a service's clients"));
     }
 }
 
 #[test]
-fn on_top_of_what_is_down_only_what_is_new_counts() {
-    let plan = small(CLUSTERS, SERVICES);
-    let on_top = impact(&plan, &["fra"], &["ams"]);
-    near(on_top.moved, 0.75);
-    assert_eq!(only(&on_top).moves[0].to.as_deref(), Some("sin"));
-    assert!(impact(&plan, &["ams"], &["ams"]).is_empty(), "it was down already");
-    let nothing = impact(&plan, &["ams"], &[]);
-    assert!(nothing.services.iter().all(|of| of.moves.is_empty()), "nobody was there");
+fn impact_excludes_nodes_that_are_already_down() {
+    let plan = small_plan(CLUSTERS, SERVICES);
+    let on_top = predict_impact(&plan, &["fra"], &["ams"]);
+    assert_near(on_top.moved, 0.75);
+    assert_eq!(single_service(&on_top).moves[0].to.as_deref(), Some("sin"));
+    assert!(predict_impact(&plan, &["ams"], &["ams"]).is_empty(), "it was down already");
+    let nothing = predict_impact(&plan, &["ams"], &[]);
+    assert!(nothing.services.iter().all(|entry| entry.moves.is_empty()), "nobody was there");
 }
 
 #[test]
-fn services_that_are_answered_alike_stand_together_and_count_each() {
-    let of = |name: &str, policy: &str| SERVICES.replace("play", name).replace("everywhere", policy);
-    let services = SERVICES.to_owned() + &of("ingest", "everywhere") + &of("own", "own");
+fn services_with_identical_answers_are_grouped_but_counted_individually() {
+    let service_toml =
+        |name: &str, policy: &str| SERVICES.replace("play", name).replace("everywhere", policy);
+    let services = SERVICES.to_owned() + &service_toml("ingest", "everywhere") + &service_toml("own", "own");
     let clusters = CLUSTERS.to_owned() + "[policy.own]\nclusters = [\"ams\"]\n";
-    let impact = impact(&small(&clusters, &services), &["sin"], &[]);
-    assert_eq!(only(&impact).services, ["play.live.example.com.", "ingest.live.example.com."]);
-    // Two of three services lose a quarter.
-    near(impact.moved, 0.25 * 2.0 / 3.0);
+    let impact = predict_impact(&small_plan(&clusters, &services), &["sin"], &[]);
+    assert_eq!(single_service(&impact).services, ["play.live.example.com.", "ingest.live.example.com."]);
+    // A quarter of the clients move for two of the three services.
+    assert_near(impact.moved, 0.25 * 2.0 / 3.0);
 }
 
 #[test]
-fn clusters_carry_services_by_their_demand() {
+fn cluster_load_is_weighted_by_service_demand() {
     let own = SERVICES.replace("play", "own").replace("everywhere", "own") + "demand = 3\n";
     let clusters = CLUSTERS.to_owned() + "[policy.own]\nclusters = [\"ams\"]\n";
-    let impact = impact(&small(&clusters, &(SERVICES.to_owned() + &own)), &["sin"], &[]);
-    let of = |key: &str| impact.clusters.iter().find(|of| of.cluster == key).unwrap();
-    // Amsterdam has three times the demand of Singapore and Frankfurt together, with half the capacity: it is the fullest, at 60 %.
-    near(of("ams").full_before.unwrap(), 0.6);
-    near(of("fra").full_before.unwrap(), 0.6 * 0.75 / 6.0);
-    near(full_after(&impact, "fra"), 0.6 / 6.0);
-    near(of("fra").share_after, 0.25);
-    // Still, an eighth of all clients moves.
-    near(impact.moved, 0.125);
+    let impact = predict_impact(&small_plan(&clusters, &(SERVICES.to_owned() + &own)), &["sin"], &[]);
+    let find_cluster = |key: &str| impact.clusters.iter().find(|entry| entry.cluster == key).unwrap();
+    // Amsterdam has three times the demand of Singapore and Frankfurt together, and half the capacity. It is
+    // the fullest, at 60%.
+    assert_near(find_cluster("ams").full_before.unwrap(), 0.6);
+    assert_near(find_cluster("fra").full_before.unwrap(), 0.6 * 0.75 / 6.0);
+    assert_near(utilization_after(&impact, "fra"), 0.6 / 6.0);
+    assert_near(find_cluster("fra").share_after, 0.25);
+    // An eighth of all clients still move.
+    assert_near(impact.moved, 0.125);
 }
 
 #[test]
-fn with_the_counts_of_a_server_queries_are_weighed_beside_addresses() {
-    let plan = small(CLUSTERS, SERVICES);
-    let (before, after) = worlds(&plan, &["sin"]);
+fn query_counts_add_a_query_weighted_impact() {
+    let plan = small_plan(CLUSTERS, SERVICES);
+    let (before, after) = snapshots_before_and_after(&plan, &["sin"]);
     let counts = BTreeMap::from([("sin".into(), 300), ("fra".into(), 100)]);
-    let impact = ImpactBaseline::new(&before, &places(), &DemandModel::AnswerCounts(counts), 0.6)
+    let impact = ImpactBaseline::new(&before, &geofeed_locations(), &DemandModel::AnswerCounts(counts), 0.6)
         .compute_impact(&after, None);
-    let (play, queries) = (only(&impact), impact.queries.unwrap());
-    near(impact.moved, 0.25);
+    let (play, queries) = (single_service(&impact), impact.queries.unwrap());
+    assert_near(impact.moved, 0.25);
     for share in [queries.moved, play.moved.queries.unwrap(), play.moves[0].part.queries.unwrap()] {
-        near(share, 0.75);
+        assert_near(share, 0.75);
     }
-    near(queries.added_ms, 3.0 * impact.added_ms);
+    assert_near(queries.added_ms, 3.0 * impact.added_ms);
     assert!(
         impact.format_text().contains("25.0 % of all clients (75.0 % of the queries) change the cluster")
     );
     assert!(impact.format_text().contains("25.0 % (IPv4 25.0 %, IPv6 25.0 %; of the queries 75.0 %)"));
     assert!(impact.format_markdown().contains("| 25.0 % | 75.0 % |"), "{}", impact.format_markdown());
-    let (_, after) = worlds(&plan, &["region:*"]);
-    let impact =
-        ImpactBaseline::new(&before, &places(), &DemandModel::AnswerCounts([("sin".into(), 1)].into()), 0.6);
+    let (_, after) = snapshots_before_and_after(&plan, &["region:*"]);
+    let impact = ImpactBaseline::new(
+        &before,
+        &geofeed_locations(),
+        &DemandModel::AnswerCounts([("sin".into(), 1)].into()),
+        0.6,
+    );
     let queries = impact.compute_impact(&after, None).queries.unwrap();
     assert_eq!((queries.moved, queries.unanswered), (0.0, 1.0));
 }
 
-/// The loads that a drill predicts are those that the balance of a running server reaches, with and without reported loads.
+/// A drill predicts the loads that a running server's load balancer converges to, with and without load
+/// reports.
 #[test]
-fn capacity_after_is_what_the_balance_comes_to() {
-    let telling = CLUSTERS.replace("kind = \"tcp\"", "kind = \"agent\"");
-    for (clusters, tells) in [(CLUSTERS, false), (&*telling, true)] {
-        let plan = small(clusters, SERVICES);
-        let (before, after) = worlds(&plan, &["fra"]);
-        let places = places();
-        let stage = ImpactBaseline::new(&before, &places, &DemandModel::AddressSpace, 0.6);
+fn predicted_load_matches_the_converged_load_balancer() {
+    let agent_clusters = CLUSTERS.replace("kind = \"tcp\"", "kind = \"agent\"");
+    for (clusters, reports_load) in [(CLUSTERS, false), (&*agent_clusters, true)] {
+        let plan = small_plan(clusters, SERVICES);
+        let (before, after) = snapshots_before_and_after(&plan, &["fra"]);
+        let locations = geofeed_locations();
+        let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.6);
         let mut now = Instant::now();
-        let rest = simulate_rebalance(&stage, &before, &after, now).unwrap();
-        let impact = stage.compute_impact(&after, Some(&rest));
-        let ams = impact.clusters.iter().find(|of| of.cluster == "ams").unwrap();
-        near(ams.full_at_once.unwrap(), 1.2);
-        // Without reports, nobody knows that Amsterdam is too full.
-        assert_eq!(ams.full_after.unwrap() < 0.97, tells, "{ams:?}");
-        assert_eq!(impact.overloaded_clusters().count(), usize::from(!tells));
-        assert!(describe_load_reporting(&plan).unwrap().ends_with(if tells {
+        let steady_state = simulate_rebalance(&baseline, &before, &after, now).unwrap();
+        let impact = baseline.compute_impact(&after, Some(&steady_state));
+        let ams = impact.clusters.iter().find(|entry| entry.cluster == "ams").unwrap();
+        assert_near(ams.full_at_once.unwrap(), 1.2);
+        // Without load reports, the server cannot detect that Amsterdam is overloaded.
+        assert_eq!(ams.full_after.unwrap() < 0.97, reports_load, "{ams:?}");
+        assert_eq!(impact.overloaded_clusters().count(), usize::from(!reports_load));
+        assert!(describe_load_reporting(&plan).unwrap().ends_with(if reports_load {
             "3 of 3 clusters tell theirs"
         } else {
             "nobody moves because of it"
         }));
 
-        let mut bending = Reranker::default();
+        let mut reranker = Reranker::default();
         let mut carried = Vec::new();
-        for world in [&before, &after] {
-            let mut snapshot = world.clone();
+        for initial in [&before, &after] {
+            let mut snapshot = initial.clone();
             for _ in 0..1200 {
-                carried = stage.cluster_loads(&snapshot);
-                let nodes = plan.inventory.clusters.iter().zip(&carried).filter(|_| tells);
+                carried = baseline.cluster_loads(&snapshot);
+                let nodes = plan.inventory.clusters.iter().zip(&carried).filter(|_| reports_load);
                 let loads = nodes.flat_map(|(cluster, carried)| {
                     let used = carried / cluster.capacity.unwrap() as f64;
                     let load = |node: &Node| ReportedLoad {
@@ -273,21 +290,21 @@ fn capacity_after_is_what_the_balance_comes_to() {
                     };
                     cluster.nodes.iter().map(load).collect::<Vec<_>>()
                 });
-                let measured = RerankMeasurements {
+                let measurements = RerankMeasurements {
                     regional_paths: Vec::new(),
                     paths: vec![[None; 2]; 3],
                     loads: loads.collect(),
                 };
-                snapshot.rank_adjustments = Arc::new(bending.rerank_lists(&snapshot, &measured, now));
+                snapshot.rank_adjustments = Arc::new(reranker.rerank_lists(&snapshot, &measurements, now));
                 now += Duration::from_secs(1);
             }
         }
         for (cluster, carried) in plan.inventory.clusters.iter().zip(&carried) {
-            let (said, seen) =
-                (full_after(&impact, &cluster.key), carried / cluster.capacity.unwrap() as f64);
+            let (predicted, observed) =
+                (utilization_after(&impact, &cluster.key), carried / cluster.capacity.unwrap() as f64);
             assert!(
-                (said - seen).abs() < 0.05,
-                "{}: {said}, and it comes to {seen} (tells: {tells})",
+                (predicted - observed).abs() < 0.05,
+                "{}: {predicted}, and it comes to {observed} (tells: {reports_load})",
                 cluster.key
             );
         }
@@ -295,9 +312,9 @@ fn capacity_after_is_what_the_balance_comes_to() {
 }
 
 #[test]
-fn all_services_are_named_of_which_clients_would_be_left() {
+fn all_services_with_stranded_clients_are_listed() {
     let services = SERVICES.to_owned() + &SERVICES.replace("play", "ingest");
-    let (before, after) = worlds(&small(CLUSTERS, &services), &["region:*"]);
+    let (before, after) = snapshots_before_and_after(&small_plan(CLUSTERS, &services), &["region:*"]);
     let owners = find_routes_losing_answers(&before, &after)
         .into_iter()
         .map(|route| &before.plan.services[route.service.0 as usize].owner);
@@ -307,18 +324,24 @@ fn all_services_are_named_of_which_clients_would_be_left() {
 
 #[test]
 fn clients_of_both_families_are_watched() {
-    let (before, _) = worlds(&small(CLUSTERS, SERVICES), &[]);
+    let (before, _) = snapshots_before_and_after(&small_plan(CLUSTERS, SERVICES), &[]);
     let watched =
         select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
     let clients: Vec<(IpAddr, u8)> = watched.iter().filter_map(|watched| watched.client).collect();
-    assert!(clients.iter().any(|(address, bits)| address.is_ipv4() && *bits == 24), "{clients:?}");
-    assert!(clients.iter().any(|(address, bits)| address.is_ipv6() && *bits == 56), "{clients:?}");
+    assert!(
+        clients.iter().any(|(address, prefix_len)| address.is_ipv4() && *prefix_len == 24),
+        "{clients:?}"
+    );
+    assert!(
+        clients.iter().any(|(address, prefix_len)| address.is_ipv6() && *prefix_len == 56),
+        "{clients:?}"
+    );
 }
 
 #[test]
-fn a_real_drill_does_not_fail_for_the_own_name_of_the_cluster_that_it_kills() {
+fn live_drill_does_not_watch_the_dns_name_of_the_killed_cluster() {
     let services = format!("expose = {{ names = \"clusters\", check = \"edge\" }}\n{SERVICES}");
-    let (before, _) = worlds(&small(CLUSTERS, &services), &[]);
+    let (before, _) = snapshots_before_and_after(&small_plan(CLUSTERS, &services), &[]);
     let watched =
         select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
     let is_exposed = |route: &steerdns::serving::plan::ServiceRoute| {
@@ -328,110 +351,121 @@ fn a_real_drill_does_not_fail_for_the_own_name_of_the_cluster_that_it_kills() {
     assert!(!watched.is_empty() && !watched.iter().any(|watched| is_exposed(watched.route)));
 }
 
-/// The cluster of the first address in an answer.
-fn cluster_of(plan: &Plan, addresses: &[IpAddr]) -> Option<String> {
+/// Returns the key of the cluster that has the first of `addresses`.
+fn find_owning_cluster(plan: &Plan, addresses: &[IpAddr]) -> Option<String> {
     let has = |ip: &IpAddr| {
         let clusters = plan.inventory.clusters.iter();
-        let mut of = clusters.filter(|cluster| {
+        let mut owners = clusters.filter(|cluster| {
             cluster.nodes.iter().any(|node| node.addresses.iter().any(|address| address.ip == *ip))
         });
-        of.next().map(|cluster| cluster.key.to_string())
+        owners.next().map(|cluster| cluster.key.to_string())
     };
     addresses.first().and_then(has)
 }
 
-/// A drill predicts the answers that many clients get after the same nodes really fail.
+/// A drill predicts the answers that a large sample of clients gets after the same nodes actually fail.
 #[test]
-fn what_a_drill_says_is_what_clients_then_get() {
+fn drill_prediction_matches_actual_answers() {
     const CLIENTS: usize = 1000;
-    let files = Files::default();
+    let files = MemoryFiles::default();
     let loaded = files.load().unwrap();
-    let places = loaded.geo_data.build_location_table();
+    let locations = loaded.geo_data.build_location_table();
     let plan = Arc::new(loaded.plan);
     let now = Instant::now();
     let mut publisher = Publisher::new_simulated(Arc::clone(&plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap();
-    let stage = ImpactBaseline::new(&before, &places, &DemandModel::AddressSpace, 0.7);
-    let mut dice = Dice::new(7);
+    let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.7);
+    let mut rng = SeededRng::new(7);
     let clusters: Vec<&str> = plan.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
     for round in 0..5 {
-        let mut kill: Vec<String> = (0..=dice.below(4)).map(|_| (*dice.pick(&clusters)).to_owned()).collect();
+        let mut kill: Vec<String> =
+            (0..=rng.next_below(4)).map(|_| (*rng.choose(&clusters)).to_owned()).collect();
         if round % 2 == 0 {
             let cluster = plan.inventory.cluster(plan.inventory.find_id(&kill[0]).unwrap());
             kill[0] = format!("{}/{}", cluster.key, cluster.nodes[0].key);
         }
         let kill: Vec<NodeSelector> = kill.iter().map(|key| NodeSelector::parse(key).unwrap()).collect();
-        let dead = |target: &ProbeTarget| kill.iter().any(|of| of.matches_target(&plan.inventory, target));
-        let impact = stage.compute_impact(&publisher.simulate_failure(dead, now), None);
-        sums(&impact);
+        let is_killed = |target: &ProbeTarget| {
+            kill.iter().any(|selector| selector.matches_target(&plan.inventory, target))
+        };
+        let impact = baseline.compute_impact(&publisher.simulate_failure(is_killed, now), None);
+        assert_totals_add_up(&impact);
 
-        let mut world = World::of(Arc::clone(&plan));
-        world.all_up();
-        for target in plan.targets.iter().filter(|target| dead(target)) {
-            world.down(target);
+        let mut sim = SimServer::from_plan(Arc::clone(&plan));
+        sim.bring_all_up();
+        for target in plan.targets.iter().filter(|target| is_killed(target)) {
+            sim.bring_down(target);
         }
         let route =
             plan.routes.iter().find(|route| !plan.services[route.service.0 as usize].is_exposed).unwrap();
         let name = plan.services[route.service.0 as usize].owner.to_string();
-        let affected = impact.services.iter().find(|of| of.services.contains(&name) && of.family == "A");
+        let affected =
+            impact.services.iter().find(|entry| entry.services.contains(&name) && entry.family == "A");
         let mut worker = Worker::default();
-        let mut ask = |snapshot: &Snapshot, network: Ipv4Addr| {
-            let mut question = Question::new(&name, "A").subnet(&format!("{network}/24"));
+        let mut resolve = |snapshot: &Snapshot, network: Ipv4Addr| {
+            let mut question = TestQuery::new(&name, "A").with_subnet(&format!("{network}/24"));
             question.transport = Transport::Tcp;
-            question.ask(snapshot, &mut worker, world.now).addresses()
+            question.resolve(snapshot, &mut worker, sim.now).addresses()
         };
-        let mut seen = BTreeMap::<(Option<String>, Option<String>), usize>::new();
-        let mut asked = 0;
-        while asked < CLIENTS {
-            let network = Ipv4Addr::from((dice.next() as u32) & 0xffff_ff00);
+        let mut observed = BTreeMap::<(Option<String>, Option<String>), usize>::new();
+        let mut sampled = 0;
+        while sampled < CLIENTS {
+            let network = Ipv4Addr::from((rng.next_u64() as u32) & 0xffff_ff00);
             let is_public = steerdns::steering::client::unroutable_prefix_len(network.into()).is_none();
-            if !is_public || *places.lookup(network.into()) == Default::default() {
+            if !is_public || *locations.lookup(network.into()) == Default::default() {
                 continue;
             }
-            asked += 1;
-            let [from, to] = [&before, &world.snapshot].map(|of| cluster_of(&plan, &ask(of, network)));
-            let lives = |key: &Option<String>| {
+            sampled += 1;
+            let [from, to] = [&before, &sim.snapshot]
+                .map(|snapshot| find_owning_cluster(&plan, &resolve(snapshot, network)));
+            let survives = |key: &Option<String>| {
                 key.as_ref().is_some_and(|key| {
-                    !kill.iter().any(|of| {
-                        of.matches_cluster(plan.inventory.cluster(plan.inventory.find_id(key).unwrap()))
+                    !kill.iter().any(|selector| {
+                        selector.matches_cluster(plan.inventory.cluster(plan.inventory.find_id(key).unwrap()))
                     })
                 })
             };
             assert!(
-                from == to || !lives(&from),
+                from == to || !survives(&from),
                 "{network} moves from {from:?} to {to:?}, and nothing of that fell"
             );
             if from != to {
-                *seen.entry((from, to)).or_default() += 1;
+                *observed.entry((from, to)).or_default() += 1;
             }
         }
-        let moves = affected.map(|of| of.moves.clone()).unwrap_or_default();
-        for ((from, to), count) in &seen {
-            let foreseen = moves.iter().any(|of| of.from == *from && of.to == *to);
-            assert!(foreseen, "{count} clients go from {from:?} to {to:?}: not in {moves:#?}");
+        let moves = affected.map(|entry| entry.moves.clone()).unwrap_or_default();
+        for ((from, to), count) in &observed {
+            let is_predicted = moves.iter().any(|entry| entry.from == *from && entry.to == *to);
+            assert!(is_predicted, "{count} clients go from {from:?} to {to:?}: not in {moves:#?}");
         }
-        for of in &moves {
-            let count = seen.get(&(of.from.clone(), of.to.clone())).copied().unwrap_or(0) as f64;
-            let (n, p) = (CLIENTS as f64, of.part.ipv4);
-            let off = (count - n * p).abs() / (n * p * (1.0 - p)).sqrt().max(1.0);
-            assert!(off < 4.5, "{:?} -> {:?}: {count} of {n} clients, foreseen {p}", of.from, of.to);
+        for entry in &moves {
+            let count = observed.get(&(entry.from.clone(), entry.to.clone())).copied().unwrap_or(0) as f64;
+            let (n, p) = (CLIENTS as f64, entry.part.ipv4);
+            let z_score = (count - n * p).abs() / (n * p * (1.0 - p)).sqrt().max(1.0);
+            assert!(
+                z_score < 4.5,
+                "{:?} -> {:?}: {count} of {n} clients, foreseen {p}",
+                entry.from,
+                entry.to
+            );
         }
     }
 }
 
-/// Checks the sums: single moves add up to all moves, and clusters to all answered clients.
-fn sums(impact: &ImpactReport) {
-    for of in &impact.services {
+/// Asserts that the individual moves add up to the totals, and that the cluster shares add up to all answered
+/// clients.
+fn assert_totals_add_up(impact: &ImpactReport) {
+    for entry in &impact.services {
         let sum = |answered: bool, part: fn(&steerdns::serving::impact::report::ShareBreakdown) -> f64| {
-            let moves = of.moves.iter().filter(|of| (of.outcome == "answered") == answered);
-            moves.map(|of| part(&of.part)).sum::<f64>()
+            let moves = entry.moves.iter().filter(|entry| (entry.outcome == "answered") == answered);
+            moves.map(|entry| part(&entry.part)).sum::<f64>()
         };
-        near(sum(true, |part| part.share), of.moved.share);
-        near(sum(true, |part| part.ipv4), of.moved.ipv4);
-        near(sum(false, |part| part.share), of.unanswered.share);
-        assert!(of.moved.share + of.unanswered.share <= 1.0 + 1e-9);
+        assert_near(sum(true, |part| part.share), entry.moved.share);
+        assert_near(sum(true, |part| part.ipv4), entry.moved.ipv4);
+        assert_near(sum(false, |part| part.share), entry.unanswered.share);
+        assert!(entry.moved.share + entry.unanswered.share <= 1.0 + 1e-9);
     }
-    near(impact.clusters.iter().map(|of| of.share_before).sum(), 1.0);
-    let after: f64 = impact.clusters.iter().map(|of| of.share_after).sum();
+    assert_near(impact.clusters.iter().map(|entry| entry.share_before).sum(), 1.0);
+    let after: f64 = impact.clusters.iter().map(|entry| entry.share_after).sum();
     assert!(after <= 1.0 + 1e-9 && (impact.unanswered > 0.0 || after > 1.0 - 1e-9), "{after}");
 }

@@ -1,5 +1,5 @@
-//! One address family is down: when the fault may be this server's own, and what operators see. The answers
-//! themselves are in `tests/scenarios/family_down.txt`.
+//! Tests the outage of one address family: when the fault may be in this server's own network, and what
+//! operators see. The responses themselves are tested in `tests/scenarios/family_down.txt`.
 
 use std::time::Duration;
 
@@ -13,154 +13,155 @@ use steerdns::insight::alert::viewer_impact::ViewerImpact;
 use steerdns::insight::explain::{ExplainContext, explain_route};
 use steerdns::places::cluster::IpFamily;
 
-use crate::support::ask::Question;
-use crate::support::scenario::answer;
-use crate::support::signed::files;
-use crate::support::world::World;
+use crate::support::dns_client::TestQuery;
+use crate::support::scenario::response_lines;
+use crate::support::signed_zone::config_files;
+use crate::support::sim_server::SimServer;
 
 const PLAY: &str = "play.live.example.com.";
 const IPV4_CANARY: &str = "[health]\ncanaries = [\"192.0.2.200:53\"]\n";
 const BOTH_CANARIES: &str = "[health]\ncanaries = [\"192.0.2.200:53\", \"[2001:db8:f::1]:53\"]\n";
 
-/// Two dual-stack clusters, whose IPv4 addresses and canaries are up.
-fn world_with_ipv4(health: &str) -> World {
-    let mut files = files("");
+/// Starts a server with two dual-stack clusters whose IPv4 addresses and canaries are up. `health` is
+/// appended to `steerdns.toml`.
+fn server_with_ipv4_up(health: &str) -> SimServer {
+    let mut files = config_files("");
     files.append("steerdns.toml", health);
-    let mut world = World::start(&files).unwrap();
-    for target in nodes_and_canaries(&world, IpFamily::V4) {
-        world.up(&target);
+    let mut sim = SimServer::start(&files).unwrap();
+    for target in node_and_canary_targets(&sim, IpFamily::V4) {
+        sim.bring_up(&target);
     }
-    world
+    sim
 }
 
-fn healthy_world(health: &str) -> World {
-    let mut world = world_with_ipv4(health);
-    for target in nodes_and_canaries(&world, IpFamily::V6) {
-        world.up(&target);
+fn healthy_server(health: &str) -> SimServer {
+    let mut sim = server_with_ipv4_up(health);
+    for target in node_and_canary_targets(&sim, IpFamily::V6) {
+        sim.bring_up(&target);
     }
-    world.after(Duration::from_secs(1));
-    world
+    sim.advance(Duration::from_secs(1));
+    sim
 }
 
-fn nodes(world: &World, family: IpFamily) -> Vec<ProbeTarget> {
-    world.targets("all", None).into_iter().filter(|target| target.family() == family).collect()
+fn node_targets(sim: &SimServer, family: IpFamily) -> Vec<ProbeTarget> {
+    sim.select_targets("all", None).into_iter().filter(|target| target.family() == family).collect()
 }
 
-fn nodes_and_canaries(world: &World, family: IpFamily) -> Vec<ProbeTarget> {
-    let canaries = world.snapshot.plan.isolation.canary_targets().into_iter();
-    canaries.filter(|canary| canary.family() == family).chain(nodes(world, family)).collect()
+fn node_and_canary_targets(sim: &SimServer, family: IpFamily) -> Vec<ProbeTarget> {
+    let canaries = sim.snapshot.plan.isolation.canary_targets().into_iter();
+    canaries.filter(|canary| canary.family() == family).chain(node_targets(sim, family)).collect()
 }
 
-fn fail_with(world: &mut World, targets: &[ProbeTarget], what: &str) {
+fn fail_targets(sim: &mut SimServer, targets: &[ProbeTarget], reason: &str) {
     for _ in 0..targets.iter().map(|target| target.spec.check.fall).max().unwrap() {
-        world.observe_all(
+        sim.record_result_for_all(
             targets,
-            &ProbeResult::Failed(FailureCause { layer: "connect", message: what.into() }),
+            &ProbeResult::Failed(FailureCause { layer: "connect", message: reason.into() }),
         );
-        world.after(Duration::from_secs(1));
+        sim.advance(Duration::from_secs(1));
     }
 }
 
-fn time_out(world: &mut World, targets: &[ProbeTarget]) {
-    fail_with(world, targets, "no answer within 1000 ms");
+fn time_out_targets(sim: &mut SimServer, targets: &[ProbeTarget]) {
+    fail_targets(sim, targets, "no answer within 1000 ms");
 }
 
-/// Whether AAAA has addresses, and whether the server reports that its own network may be at fault.
-fn aaaa_and_alert(world: &World) -> (bool, bool) {
-    let lines = answer(world, &Question::new(PLAY, "AAAA"), 0);
+/// Returns whether the AAAA response has addresses, and whether the server reports that its own network may
+/// be at fault.
+fn has_aaaa_and_isolation_alert(sim: &SimServer) -> (bool, bool) {
+    let lines = response_lines(sim, &TestQuery::new(PLAY, "AAAA"), 0);
     assert_eq!(lines[0], "NOERROR aa");
-    let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
+    let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
     let has_alert = conditions.iter().any(|condition| condition.identity.kind == AlertKind::VantageInDoubt);
     (lines.iter().any(|line| line.contains(" AAAA ")), has_alert)
 }
 
 #[test]
 fn ipv6_stays_in_dns_while_its_canaries_fail_too() {
-    let mut world = healthy_world(BOTH_CANARIES);
-    let all = nodes_and_canaries(&world, IpFamily::V6);
-    time_out(&mut world, &all);
-    assert_eq!(aaaa_and_alert(&world), (true, true));
+    let mut sim = healthy_server(BOTH_CANARIES);
+    let targets = node_and_canary_targets(&sim, IpFamily::V6);
+    time_out_targets(&mut sim, &targets);
+    assert_eq!(has_aaaa_and_isolation_alert(&sim), (true, true));
 }
 
 #[test]
 fn ipv6_stays_in_dns_if_the_server_starts_without_ipv6_connectivity() {
     for health in ["", IPV4_CANARY, BOTH_CANARIES] {
-        let mut world = world_with_ipv4(health);
-        let all = nodes_and_canaries(&world, IpFamily::V6);
-        time_out(&mut world, &all);
-        world.after(Duration::from_secs(60));
-        assert_eq!(aaaa_and_alert(&world), (true, true), "{health}");
+        let mut sim = server_with_ipv4_up(health);
+        let targets = node_and_canary_targets(&sim, IpFamily::V6);
+        time_out_targets(&mut sim, &targets);
+        sim.advance(Duration::from_secs(60));
+        assert_eq!(has_aaaa_and_isolation_alert(&sim), (true, true), "{health}");
     }
 }
 
 #[test]
 fn ipv6_stays_in_dns_if_all_clusters_go_silent_and_there_is_no_ipv6_canary() {
     for health in ["", IPV4_CANARY] {
-        let mut world = healthy_world(health);
-        let all = nodes(&world, IpFamily::V6);
-        time_out(&mut world, &all);
-        assert_eq!(aaaa_and_alert(&world), (true, true), "{health}");
+        let mut sim = healthy_server(health);
+        let targets = node_targets(&sim, IpFamily::V6);
+        time_out_targets(&mut sim, &targets);
+        assert_eq!(has_aaaa_and_isolation_alert(&sim), (true, true), "{health}");
         // A refused connection proves that the network works.
-        fail_with(&mut world, &all[..1], "refused");
-        assert_eq!(aaaa_and_alert(&world), (false, false), "{health}");
+        fail_targets(&mut sim, &targets[..1], "refused");
+        assert_eq!(has_aaaa_and_isolation_alert(&sim), (false, false), "{health}");
     }
 }
 
 #[test]
 fn ipv6_leaves_dns_if_its_canary_answers() {
-    let mut world = healthy_world(BOTH_CANARIES);
-    let all = nodes(&world, IpFamily::V6);
-    time_out(&mut world, &all);
-    assert_eq!(aaaa_and_alert(&world), (false, false));
+    let mut sim = healthy_server(BOTH_CANARIES);
+    let targets = node_targets(&sim, IpFamily::V6);
+    time_out_targets(&mut sim, &targets);
+    assert_eq!(has_aaaa_and_isolation_alert(&sim), (false, false));
 }
 
 #[test]
 fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
-    let mut world = healthy_world(BOTH_CANARIES);
-    let (ipv6, ipv4) = (nodes_and_canaries(&world, IpFamily::V6), nodes(&world, IpFamily::V4));
-    time_out(&mut world, &ipv6);
-    fail_with(&mut world, &ipv4, "refused");
-    assert!(answer(&world, &Question::new(PLAY, "A"), 0)[1].contains(" A "));
+    let mut sim = healthy_server(BOTH_CANARIES);
+    let (ipv6, ipv4) = (node_and_canary_targets(&sim, IpFamily::V6), node_targets(&sim, IpFamily::V4));
+    time_out_targets(&mut sim, &ipv6);
+    fail_targets(&mut sim, &ipv4, "refused");
+    assert!(response_lines(&sim, &TestQuery::new(PLAY, "A"), 0)[1].contains(" A "));
 }
 
 #[test]
-fn status_and_explain_say_that_only_one_family_works() {
-    for (family, viewers) in [(IpFamily::V6, ViewerImpact::Ipv4Only), (IpFamily::V4, ViewerImpact::Ipv6Only)]
-    {
-        let mut world = healthy_world("");
-        let all = nodes(&world, family);
-        fail_with(&mut world, &all, "refused");
-        let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
-        let account = ProblemSummary::new(&world.snapshot, &conditions, &Default::default());
-        let first = &account.problems[0];
-        assert_eq!((&*first.alert, first.viewers, account.are_viewers_served()), ("AllDown", viewers, false));
+fn status_and_explain_report_that_only_one_family_works() {
+    for (family, impact) in [(IpFamily::V6, ViewerImpact::Ipv4Only), (IpFamily::V4, ViewerImpact::Ipv6Only)] {
+        let mut sim = healthy_server("");
+        let targets = node_targets(&sim, family);
+        fail_targets(&mut sim, &targets, "refused");
+        let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
+        let summary = ProblemSummary::new(&sim.snapshot, &conditions, &Default::default());
+        let first = &summary.problems[0];
+        assert_eq!((&*first.alert, first.viewers, summary.are_viewers_served()), ("AllDown", impact, false));
         let name = Name::parse(PLAY, None).unwrap();
-        let route = world.snapshot.plan.find_route(&name, family).unwrap();
-        let explained = explain_route(
-            &world.snapshot,
+        let route = sim.snapshot.plan.find_route(&name, family).unwrap();
+        let explanation = explain_route(
+            &sim.snapshot,
             route,
             None,
             [192, 0, 2, 1].into(),
-            world.now,
+            sim.now,
             &ExplainContext::default(),
         );
-        assert_eq!((explained.cluster, explained.reason, explained.ttl_s), (None, "nodata", 5));
+        assert_eq!((explanation.cluster, explanation.reason, explanation.ttl_s), (None, "nodata", 5));
     }
 }
 
 #[test]
 fn srv_answers_leave_out_the_addresses_of_a_family_that_is_down() {
-    let mut world = healthy_world("");
-    let types = |world: &World| {
-        let lines = answer(
-            world,
-            &Question { edns: Some(1232), ..Question::new(&format!("_rtmp._tcp.{PLAY}"), "SRV") },
+    let mut sim = healthy_server("");
+    let has_types = |sim: &SimServer| {
+        let lines = response_lines(
+            sim,
+            &TestQuery { edns: Some(1232), ..TestQuery::new(&format!("_rtmp._tcp.{PLAY}"), "SRV") },
             0,
         );
         [" A ", " AAAA "].map(|rtype| lines.iter().any(|line| line.contains(rtype)))
     };
-    assert_eq!(types(&world), [true, true]);
-    let all = nodes(&world, IpFamily::V6);
-    fail_with(&mut world, &all, "refused");
-    assert_eq!(types(&world), [true, false]);
+    assert_eq!(has_types(&sim), [true, true]);
+    let targets = node_targets(&sim, IpFamily::V6);
+    fail_targets(&mut sim, &targets, "refused");
+    assert_eq!(has_types(&sim), [true, false]);
 }

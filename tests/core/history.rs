@@ -1,4 +1,5 @@
-//! The history and its report, in virtual time: what is recorded of Snapshots, what the files keep, and what a story makes of logs.
+//! Tests the history and incident reports in virtual time: what is recorded from snapshots, what the history
+//! files retain, and how logs are merged into a report.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -19,115 +20,124 @@ use steerdns::io::admin::dashboard::render_report_html;
 use steerdns::io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
 use steerdns::serving::impact::displaced::DisplacementReason;
 
-use crate::support::world::{Files, World};
+use crate::support::sim_server::{MemoryFiles, SimServer};
 
-/// 2027-01-15 08:00 UTC, in ms since 1970.
-const BEGUN: u64 = 1_800_000_000_000;
-const ALWAYS: ReportPeriod = ReportPeriod { since_ms: 0, until_ms: u64::MAX };
+/// 2027-01-15 08:00 UTC, as Unix time in milliseconds.
+const START_MS: u64 = 1_800_000_000_000;
+const ALL_TIME: ReportPeriod = ReportPeriod { since_ms: 0, until_ms: u64::MAX };
 
-fn s(seconds: u64) -> Duration {
+fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// The period between so many seconds after [`BEGUN`].
-fn period(since_s: u64, until_s: u64) -> ReportPeriod {
-    ReportPeriod { since_ms: BEGUN + since_s * 1000, until_ms: BEGUN + until_s * 1000 }
+/// Returns the period between two offsets, in seconds, from [`START_MS`].
+fn period(since_secs: u64, until_secs: u64) -> ReportPeriod {
+    ReportPeriod { since_ms: START_MS + since_secs * 1000, until_ms: START_MS + until_secs * 1000 }
 }
 
-/// The files of a world in which all clients prefer `sin`, then `fra`, then `gru`; `sin` has these further keys.
-fn files(sin: &str) -> Files {
-    let mut files = Files::default();
+/// Returns a configuration in which all clients prefer `sin`, then `fra`, then `gru`. `sin_keys` is added to
+/// the `sin` table.
+fn config_files(sin_keys: &str) -> MemoryFiles {
+    let mut files = MemoryFiles::default();
     let geoip = "[geoip]\ndatabases = [\"tests/data/maxmind/GeoLite2-ASN-Test.mmdb\"]\n";
-    files.put("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
+    files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
     let cluster = |key: &str, nodes: &str| {
         format!("[cluster.{key}]\nplace = [1, 1]\ncheck = \"edge\"\nnode = {{ {nodes} }}\n")
     };
     let clusters = [
         "[check.edge]\nkind = \"tcp\"\nport = 80\nfall = 2\nrise = 2\n[policy.in-order]\n",
         &cluster("sin", "sin-1 = [\"192.0.2.11\"], sin-2 = [\"192.0.2.12\"]"),
-        sin,
+        sin_keys,
         &cluster("fra", "fra-1 = [\"198.51.100.21\"]"),
         &cluster("gru", "gru-1 = [\"203.0.113.41\"]"),
     ];
-    files.put("zones/clusters.toml", &clusters.concat());
-    files.put("zones/live.example.com.toml", "[service.play]\npolicy = \"in-order\"\nttl = \"20s\"\n");
-    files.put(
+    files.insert("zones/clusters.toml", &clusters.concat());
+    files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"in-order\"\nttl = \"20s\"\n");
+    files.insert(
         "zones/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 h 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
     files
 }
 
-/// A world whose Snapshots are recorded.
-struct Recorded {
-    world: World,
+/// A simulated server whose snapshots are recorded as history entries.
+struct RecordedServer {
+    sim: SimServer,
     outages: OutageTracker,
     moves: TrafficShiftTracker,
     entries: Vec<HistoryEntry>,
 }
 
-impl Recorded {
-    fn new(files: &Files) -> Recorded {
-        let mut world = World::start(files).unwrap();
-        world.all_up();
+impl RecordedServer {
+    fn new(files: &MemoryFiles) -> RecordedServer {
+        let mut sim = SimServer::start(files).unwrap();
+        sim.bring_all_up();
         let (outages, moves, entries) = Default::default();
-        let mut own = Recorded { world, outages, moves, entries };
-        own.record();
-        own
+        let mut recorded = RecordedServer { sim, outages, moves, entries };
+        recorded.record_snapshot();
+        recorded
     }
 
-    fn record(&mut self) {
-        let at =
-            ClockReading { instant: self.world.now, unix_ms: BEGUN + self.world.age().as_millis() as u64 };
-        let turned = self.world.news.drain(..).flat_map(|news| news.verdicts);
+    fn record_snapshot(&mut self) {
+        let now =
+            ClockReading { instant: self.sim.now, unix_ms: START_MS + self.sim.uptime().as_millis() as u64 };
+        let transitions = self.sim.changes.drain(..).flat_map(|changes| changes.verdicts);
         self.outages.record_failures(
-            turned.filter_map(|turned| Some((turned.spec, turned.failure?))).collect(),
-            at.instant,
+            transitions.filter_map(|transition| Some((transition.spec, transition.failure?))).collect(),
+            now.instant,
         );
-        let snapshot = Arc::new(self.world.snapshot.clone());
-        self.moves.observe_snapshot(&snapshot, at);
-        let outages = self.outages.observe_snapshot(&snapshot, self.moves.fail_open_pools(), at).into_iter();
+        let snapshot = Arc::new(self.sim.snapshot.clone());
+        self.moves.observe_snapshot(&snapshot, now);
+        let outages = self.outages.observe_snapshot(&snapshot, self.moves.fail_open_pools(), now).into_iter();
         let moves =
-            self.moves.poll_changes(at).into_iter().map(|change| HistoryEvent::Move(change.state.into()));
-        let all = outages
+            self.moves.poll_changes(now).into_iter().map(|change| HistoryEvent::Move(change.state.into()));
+        let events = outages
             .map(|outage| HistoryEvent::Outage(outage.into()))
             .chain(moves)
             .chain([HistoryEvent::Alive]);
-        self.entries.extend(all.map(|what| HistoryEntry { ms: at.unix_ms, what }));
+        self.entries.extend(events.map(|event| HistoryEntry { ms: now.unix_ms, what: event }));
     }
 
-    /// Lets so many seconds pass, one by one.
-    fn wait(&mut self, seconds: u64) {
+    /// Advances time by `seconds`, and records a snapshot every second.
+    fn advance_secs(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.record();
-            self.world.after(s(1));
+            self.record_snapshot();
+            self.sim.advance(secs(1));
         }
-        self.record();
+        self.record_snapshot();
     }
 
-    fn turn(&mut self, whose: &str, turn: fn(&mut World, &steerdns::health::target::ProbeTarget)) {
-        self.world.targets(whose, None).iter().for_each(|target| turn(&mut self.world, target));
-        self.record();
+    fn apply_to_targets(
+        &mut self,
+        selector: &str,
+        action: fn(&mut SimServer, &steerdns::health::target::ProbeTarget),
+    ) {
+        self.sim.select_targets(selector, None).iter().for_each(|target| action(&mut self.sim, target));
+        self.record_snapshot();
     }
 
-    /// The story so far, by way of the lines of the log.
-    fn story(&self) -> IncidentReport {
+    /// Builds the report so far, from the serialized log lines.
+    fn build_report(&self) -> IncidentReport {
         let lines = ServerLog { name: "ns1".into(), entries: self.entries.clone() }.to_json_lines();
-        IncidentReport::from_logs(&ServerLog::parse_all(&lines), &[], period(0, self.world.age().as_secs()))
+        IncidentReport::from_logs(&ServerLog::parse_all(&lines), &[], period(0, self.sim.uptime().as_secs()))
     }
 
-    /// Each move: from, to, why, the idle cluster, and its seconds.
-    fn moved(&self) -> Vec<String> {
-        let moves = self.story().moves.into_iter().map(|of| {
-            let [since, until] = [of.since, of.until].map(|at| (at.0 - BEGUN) / 1000);
-            let idle =
-                of.key.idle.map(|idle| format!(" past {} {:?}", idle.cluster, idle.why)).unwrap_or_default();
+    /// Formats each traffic move: time range in seconds, source, reason, destination and skipped cluster.
+    fn format_moves(&self) -> Vec<String> {
+        let moves = self.build_report().moves.into_iter().map(|traffic_move| {
+            let [since, until] =
+                [traffic_move.since, traffic_move.until].map(|time| (time.0 - START_MS) / 1000);
+            let idle = traffic_move
+                .key
+                .idle
+                .map(|idle| format!(" past {} {:?}", idle.cluster, idle.why))
+                .unwrap_or_default();
             format!(
                 "{since}-{until} {} {:?} -> {} {}{idle}",
-                of.key.from,
-                of.key.why,
-                of.key.to.unwrap(),
-                of.key.gets
+                traffic_move.key.from,
+                traffic_move.key.why,
+                traffic_move.key.to.unwrap(),
+                traffic_move.key.gets
             )
         });
         moves.collect()
@@ -135,41 +145,41 @@ impl Recorded {
 }
 
 #[test]
-fn a_death_is_timed_from_the_last_good_probe_and_the_first_failed_one() {
-    let mut own = Recorded::new(&files(""));
-    own.wait(1);
-    own.turn("sin/sin-1", World::fail);
-    own.wait(2);
-    own.turn("sin/sin-1", World::fail);
-    own.wait(7);
-    own.turn("sin/sin-1", World::up);
-    // The second node is found out too late.
-    own.wait(15);
-    own.turn("sin/sin-2", World::down);
-    let story = own.story();
-    let [first, second] = &story.failures[..] else { panic!("{story:#?}") };
-    assert_eq!((&*first.node, &*first.cause, first.since.0 - BEGUN), ("sin-1", "connect: refused", 990));
+fn failure_is_timed_from_the_last_good_and_the_first_failed_probe() {
+    let mut recorded = RecordedServer::new(&config_files(""));
+    recorded.advance_secs(1);
+    recorded.apply_to_targets("sin/sin-1", SimServer::record_failure);
+    recorded.advance_secs(2);
+    recorded.apply_to_targets("sin/sin-1", SimServer::record_failure);
+    recorded.advance_secs(7);
+    recorded.apply_to_targets("sin/sin-1", SimServer::bring_up);
+    // The failure of the second node is detected too late.
+    recorded.advance_secs(15);
+    recorded.apply_to_targets("sin/sin-2", SimServer::bring_down);
+    let report = recorded.build_report();
+    let [first, second] = &report.failures[..] else { panic!("{report:#?}") };
+    assert_eq!((&*first.node, &*first.cause, first.since.0 - START_MS), ("sin-1", "connect: refused", 990));
     assert_eq!((first.removal_s, first.unseen_s, first.promise_s), (Some(2.01), Some(3.0), Some(20.0)));
-    assert_eq!((first.late, first.ended, first.until.0 - BEGUN), (false, true, 10_000));
+    assert_eq!((first.late, first.ended, first.until.0 - START_MS), (false, true, 10_000));
     assert_eq!((second.unseen_s, second.late, second.ended), (Some(25.0), true, false));
-    assert!(story.moves.is_empty() && story.gaps.is_empty(), "{story:#?}");
-    assert!(build_report_document(&story, 0).to_markdown().contains("| 20 s: BROKEN |"));
+    assert!(report.moves.is_empty() && report.gaps.is_empty(), "{report:#?}");
+    assert!(build_report_document(&report, 0).to_markdown().contains("| 20 s: BROKEN |"));
 }
 
 #[test]
-fn viewers_are_far_away_without_need_while_a_working_cluster_waits_or_is_drained() {
-    let mut own = Recorded::new(&files("failback = \"manual\"\nramp = \"10s\"\n"));
-    own.wait(1);
-    own.turn("sin", World::down);
-    own.wait(9);
-    own.world.order("drain", "fra", None).unwrap();
-    own.wait(5);
-    own.world.order("clear", "fra", None).unwrap();
-    own.wait(5);
-    own.turn("sin", World::up);
-    own.wait(10);
-    own.world.order("clear", "sin", None).unwrap();
-    own.wait(20);
+fn rerouting_past_a_held_back_or_drained_cluster_is_reported_as_avoidable() {
+    let mut recorded = RecordedServer::new(&config_files("failback = \"manual\"\nramp = \"10s\"\n"));
+    recorded.advance_secs(1);
+    recorded.apply_to_targets("sin", SimServer::bring_down);
+    recorded.advance_secs(9);
+    recorded.sim.apply_override("drain", "fra", None).unwrap();
+    recorded.advance_secs(5);
+    recorded.sim.apply_override("clear", "fra", None).unwrap();
+    recorded.advance_secs(5);
+    recorded.apply_to_targets("sin", SimServer::bring_up);
+    recorded.advance_secs(10);
+    recorded.sim.apply_override("clear", "sin", None).unwrap();
+    recorded.advance_secs(20);
     let expected = [
         "1-10 sin Down -> fra answered",
         "10-15 sin Down -> gru answered past fra Override",
@@ -177,17 +187,22 @@ fn viewers_are_far_away_without_need_while_a_working_cluster_waits_or_is_drained
         "20-30 sin HeldBack -> fra answered past sin HeldBack",
         "30-40 sin SlowStart -> fra answered past sin SlowStart",
     ];
-    assert_eq!(own.moved(), expected);
-    let shares: Vec<f64> = own.story().moves.iter().map(|of| (of.share * 64.0).round()).collect();
+    assert_eq!(recorded.format_moves(), expected);
+    let shares: Vec<f64> = recorded
+        .build_report()
+        .moves
+        .iter()
+        .map(|traffic_move| (traffic_move.share * 64.0).round())
+        .collect();
     assert_eq!(shares, [64.0, 64.0, 64.0, 64.0, 57.0], "a slow start begins with 7 of 64 slots");
-    // A later period knows nothing of the shares before it.
-    let log = ServerLog { name: "ns1".into(), entries: own.entries.clone() };
+    // A report on a later period ignores the earlier shares.
+    let log = ServerLog { name: "ns1".into(), entries: recorded.entries.clone() };
     let late = IncidentReport::from_logs(&[log], &[], period(37, 50)).moves;
     assert!(
         late.len() == 1 && late[0].share < 0.35 && late[0].key.why == DisplacementReason::SlowStart,
         "{late:#?}"
     );
-    let markdown = build_report_document(&own.story(), 0).to_markdown();
+    let markdown = build_report_document(&recorded.build_report(), 0).to_markdown();
     assert!(
         markdown.contains("were far away although a nearer cluster worked, for 25.0 s in all"),
         "{markdown}"
@@ -195,57 +210,65 @@ fn viewers_are_far_away_without_need_while_a_working_cluster_waits_or_is_drained
 }
 
 #[test]
-fn a_node_that_is_answered_while_down_is_not_said_to_have_left() {
-    let mut own = Recorded::new(&files(""));
-    own.world.order("hold-up", "gru", None).unwrap();
-    own.world.order("drain", "sin/sin-2", None).unwrap();
-    own.wait(1);
-    own.turn("gru", World::down);
-    own.world.order("hold-down", "gru", None).unwrap();
-    own.world.order("hold-down", "fra", None).unwrap();
-    own.wait(1);
-    own.turn("sin/sin-2", World::down);
-    own.turn("sin/sin-1", World::down);
-    own.wait(3);
-    let story = own.story();
-    let of = |node: &str| story.failures.iter().find(|of| of.node == node).unwrap();
-    let notes = |node: &str| of(node).notes.iter().cloned().collect::<Vec<_>>().join("; ");
-    assert!(notes("gru-1").contains("an override held it up") && of("gru-1").out.is_some(), "{story:#?}");
-    assert!(of("sin-1").stayed && notes("sin-1").contains("no other cluster"), "{story:#?}");
-    assert_eq!((of("sin-2").stayed, of("sin-2").removal_s), (false, None), "a drained node was in no answer");
-    assert_eq!(own.moved(), ["2-5 sin Down -> sin dead nodes past fra Override"]);
+fn down_node_that_stays_in_rotation_is_not_reported_as_removed() {
+    let mut recorded = RecordedServer::new(&config_files(""));
+    recorded.sim.apply_override("hold-up", "gru", None).unwrap();
+    recorded.sim.apply_override("drain", "sin/sin-2", None).unwrap();
+    recorded.advance_secs(1);
+    recorded.apply_to_targets("gru", SimServer::bring_down);
+    recorded.sim.apply_override("hold-down", "gru", None).unwrap();
+    recorded.sim.apply_override("hold-down", "fra", None).unwrap();
+    recorded.advance_secs(1);
+    recorded.apply_to_targets("sin/sin-2", SimServer::bring_down);
+    recorded.apply_to_targets("sin/sin-1", SimServer::bring_down);
+    recorded.advance_secs(3);
+    let report = recorded.build_report();
+    let failure_for =
+        |node: &str| report.failures.iter().find(|failure_for| failure_for.node == node).unwrap();
+    let notes = |node: &str| failure_for(node).notes.iter().cloned().collect::<Vec<_>>().join("; ");
+    assert!(
+        notes("gru-1").contains("an override held it up") && failure_for("gru-1").out.is_some(),
+        "{report:#?}"
+    );
+    assert!(failure_for("sin-1").stayed && notes("sin-1").contains("no other cluster"), "{report:#?}");
+    assert_eq!(
+        (failure_for("sin-2").stayed, failure_for("sin-2").removal_s),
+        (false, None),
+        "a drained node was in no answer"
+    );
+    assert_eq!(recorded.format_moves(), ["2-5 sin Down -> sin dead nodes past fra Override"]);
 
-    let mut own = Recorded::new(&files(""));
+    let mut recorded = RecordedServer::new(&config_files(""));
     for cluster in ["sin", "fra", "gru"] {
-        own.wait(1);
-        own.turn(cluster, World::down);
+        recorded.advance_secs(1);
+        recorded.apply_to_targets(cluster, SimServer::bring_down);
     }
-    let first = &own.story().failures[0];
-    let again = "was answered again, since its clients had no other cluster";
-    assert!(first.out.is_some() && first.notes.contains(again), "{first:#?}");
+    let first = &recorded.build_report().failures[0];
+    let fail_open_note = "was answered again, since its clients had no other cluster";
+    assert!(first.out.is_some() && first.notes.contains(fail_open_note), "{first:#?}");
 }
 
 #[test]
-fn an_outage_goes_on_when_a_reload_renames_the_node_and_ends_when_one_removes_it() {
-    let mut files = files("");
-    let mut own = Recorded::new(&files);
-    own.wait(1);
-    own.turn("sin/sin-1", World::down);
+fn outage_continues_when_a_reload_renames_the_node_and_ends_when_it_is_removed() {
+    let mut files = config_files("");
+    let mut recorded = RecordedServer::new(&files);
+    recorded.advance_secs(1);
+    recorded.apply_to_targets("sin/sin-1", SimServer::bring_down);
     let clusters = files.0[Path::new("zones/clusters.toml")].clone();
     for text in [clusters.replace("sin-1", "sin-9"), clusters.replace("sin-1 = [\"192.0.2.11\"], ", "")] {
-        own.wait(4);
-        files.put("zones/clusters.toml", &text);
-        own.world.reload(&files).unwrap();
+        recorded.advance_secs(4);
+        files.insert("zones/clusters.toml", &text);
+        recorded.sim.reload(&files).unwrap();
     }
-    own.wait(1);
-    let story = own.story();
-    let [only] = &story.failures[..] else { panic!("{story:#?}") };
-    assert_eq!((&*only.node, only.until.0 - BEGUN, only.ended), ("sin-1", 9000, true));
+    recorded.advance_secs(1);
+    let report = recorded.build_report();
+    let [only] = &report.failures[..] else { panic!("{report:#?}") };
+    assert_eq!((&*only.node, only.until.0 - START_MS, only.ended), ("sin-1", 9000, true));
 }
 
 #[test]
-fn ten_thousand_dead_nodes_take_a_tenth_of_the_history_and_a_page_of_the_report() {
-    let mut files = files("");
+fn ten_thousand_failed_nodes_fit_in_a_tenth_of_the_history_and_a_short_report() {
+    let mut files = config_files("");
     let mut clusters = String::new();
     for cluster in 0..100 {
         writeln!(
@@ -256,49 +279,50 @@ fn ten_thousand_dead_nodes_take_a_tenth_of_the_history_and_a_page_of_the_report(
         (0..100).for_each(|node| writeln!(clusters, "n{node} = [\"11.0.{cluster}.{node}\"]").unwrap());
     }
     files.append("zones/clusters.toml", &clusters);
-    let mut world = World::start(&files).unwrap();
-    let targets = world.targets("all", None);
-    // One report to the publisher for all targets, as the prober makes them in an outage.
-    let all = |world: &mut World, outcome: ProbeResult| {
-        world.observe_all(&targets, &outcome);
-        world.observe_all(&targets, &outcome);
+    let mut sim = SimServer::start(&files).unwrap();
+    let targets = sim.select_targets("all", None);
+    // Report all targets to the publisher in one batch, as the prober does during an outage.
+    let report_all = |sim: &mut SimServer, result: ProbeResult| {
+        sim.record_result_for_all(&targets, &result);
+        sim.record_result_for_all(&targets, &result);
     };
-    all(&mut world, ProbeResult::Succeeded(s(0)));
+    report_all(&mut sim, ProbeResult::Succeeded(secs(0)));
     let (outages, moves, entries) = Default::default();
-    let mut own = Recorded { world, outages, moves, entries };
-    own.wait(1);
-    all(
-        &mut own.world,
+    let mut recorded = RecordedServer { sim, outages, moves, entries };
+    recorded.advance_secs(1);
+    report_all(
+        &mut recorded.sim,
         ProbeResult::Failed(FailureCause { layer: "connect", message: "no answer within 750 ms".into() }),
     );
-    own.wait(20);
-    all(&mut own.world, ProbeResult::Succeeded(s(0)));
-    own.wait(1);
-    let octets: usize = own.entries.iter().map(|entry| entry.to_json_line().len()).sum();
-    assert!((octets as u64) < MAX_HISTORY_BYTES / 10, "{octets}");
-    let story = own.story();
-    assert_eq!(story.failures.iter().filter(|of| of.ended).count(), 10_004);
-    let markdown = build_report_document(&story, 0).to_markdown();
+    recorded.advance_secs(20);
+    report_all(&mut recorded.sim, ProbeResult::Succeeded(secs(0)));
+    recorded.advance_secs(1);
+    let total_bytes: usize = recorded.entries.iter().map(|entry| entry.to_json_line().len()).sum();
+    assert!((total_bytes as u64) < MAX_HISTORY_BYTES / 10, "{total_bytes}");
+    let report = recorded.build_report();
+    assert_eq!(report.failures.iter().filter(|failure| failure.ended).count(), 10_004);
+    let markdown = build_report_document(&report, 0).to_markdown();
     assert!(markdown.len() < 40_000 && markdown.contains("Down: 10004 nodes in 103 clusters."), "{markdown}");
 }
 
-/// A log of entries as JSON, each at so many seconds after [`BEGUN`].
-fn log(name: &str, entries: &[(u64, Value)]) -> ServerLog {
-    let entries = entries.iter().map(|(at_s, what)| HistoryEntry {
-        ms: BEGUN + at_s * 1000,
-        what: serde_json::from_value(what.clone()).unwrap(),
+/// Builds a server log from JSON entries, each with its offset in seconds from [`START_MS`].
+fn server_log(name: &str, entries: &[(u64, Value)]) -> ServerLog {
+    let entries = entries.iter().map(|(offset_secs, event)| HistoryEntry {
+        ms: START_MS + offset_secs * 1000,
+        what: serde_json::from_value(event.clone()).unwrap(),
     });
     ServerLog { name: name.into(), entries: entries.collect() }
 }
 
-fn kind(kind: &str) -> Value {
+fn event_json(kind: &str) -> Value {
     json!({ "kind": kind })
 }
 
-/// An outage whose first probe failed at this second, and which left the answers so many seconds later.
-fn outage(failed_s: u64, took_s: u64, up_s: Option<u64>) -> Value {
-    let at = |seconds: u64| BEGUN + seconds * 1000;
-    let (failed_ms, down_ms) = (Some(at(failed_s)), at(failed_s + took_s));
+/// Returns an outage whose first probe failed at `failed_secs`, and whose node was removed from rotation
+/// `removal_secs` later.
+fn outage_json(failed_secs: u64, removal_secs: u64, up_secs: Option<u64>) -> Value {
+    let to_unix_ms = |seconds: u64| START_MS + seconds * 1000;
+    let (failed_ms, down_ms) = (Some(to_unix_ms(failed_secs)), to_unix_ms(failed_secs + removal_secs));
     let (cluster, node) = ("sin".into(), "sin-1".into());
     let outage = TargetOutage {
         cluster,
@@ -306,34 +330,34 @@ fn outage(failed_s: u64, took_s: u64, up_s: Option<u64>) -> Value {
         failed_ms,
         down_ms,
         out_ms: Some(down_ms),
-        up_ms: up_s.map(at),
+        up_ms: up_secs.map(to_unix_ms),
         ..TargetOutage::default()
     };
     json!(HistoryEvent::Outage(outage.into()))
 }
 
 #[test]
-fn each_time_of_which_the_log_tells_nothing_is_a_gap_with_its_cause() {
-    let log = log(
+fn every_gap_in_the_log_is_reported_with_its_cause() {
+    let log = server_log(
         "ns1",
         &[
-            (10, kind("start")),
-            (20, kind("stop")),
-            (25, kind("start")),
-            (32, outage(30, 2, None)),
-            (40, kind("alive")),
-            (100, kind("start")),
-            (104, outage(102, 2, None)),
-            (110, kind("of-a-later-release")),
-            (200, json!({ "kind": "dropped", "since_ms": BEGUN + 111_000, "count": 7 })),
-            (200, kind("restating")),
-            (300, kind("alive")),
-            (290, kind("alive")),
+            (10, event_json("start")),
+            (20, event_json("stop")),
+            (25, event_json("start")),
+            (32, outage_json(30, 2, None)),
+            (40, event_json("alive")),
+            (100, event_json("start")),
+            (104, outage_json(102, 2, None)),
+            (110, event_json("of-a-later-release")),
+            (200, json!({ "kind": "dropped", "since_ms": START_MS + 111_000, "count": 7 })),
+            (200, event_json("restating")),
+            (300, event_json("alive")),
+            (290, event_json("alive")),
         ],
     );
-    let story = IncidentReport::from_logs(&[log], &[("ns2".into(), "away".into())], period(0, 400));
-    let gaps = story.gaps.iter().map(|gap| {
-        let [since, until] = [gap.since, gap.until].map(|at| (at.0 - BEGUN) / 1000);
+    let report = IncidentReport::from_logs(&[log], &[("ns2".into(), "away".into())], period(0, 400));
+    let gaps = report.gaps.iter().map(|gap| {
+        let [since, until] = [gap.since, gap.until].map(|time| (time.0 - START_MS) / 1000);
         format!("{} {since}-{until} {}", gap.server, gap.why.split([':', ',']).next().unwrap())
     });
     let expected = [
@@ -347,44 +371,50 @@ fn each_time_of_which_the_log_tells_nothing_is_a_gap_with_its_cause() {
         "ns1 290-400 the server ended without notice",
     ];
     assert_eq!(gaps.collect::<Vec<_>>(), expected);
-    let ends: Vec<_> = story.failures.iter().map(|of| ((of.until.0 - BEGUN) / 1000, of.ended)).collect();
+    let ends: Vec<_> =
+        report.failures.iter().map(|failure| ((failure.until.0 - START_MS) / 1000, failure.ended)).collect();
     assert_eq!(ends, [(40, false), (111, false)], "an outage is not said to go on through a gap");
 }
 
 #[test]
-fn servers_whose_clocks_differ_tell_one_outage_and_one_change() {
+fn events_from_servers_with_skewed_clocks_are_merged() {
     let change = |from: &str| json!({ "kind": "change", "who": "ana", "from": from, "what": "override", "asked": "", "done": true, "outcome": "" });
     let alert = json!({ "kind": "alert", "alert": "NodeDown", "event": "fired", "summary": "sin-1 is down" });
-    let ns1 = log(
+    let ns1 = server_log(
         "ns1",
-        &[(0, kind("start")), (13, alert.clone()), (15, change("uid 0")), (30, outage(10, 2, Some(30)))],
-    );
-    let ns2 = log(
-        "ns2",
         &[
-            (0, kind("start")),
-            (18, alert),
-            (20, change("server ns1")),
-            (30, kind("alive")),
-            (35, outage(15, 3, Some(35))),
+            (0, event_json("start")),
+            (13, alert.clone()),
+            (15, change("uid 0")),
+            (30, outage_json(10, 2, Some(30))),
         ],
     );
-    let story = IncidentReport::from_logs(&[ns1, ns2.clone()], &[], period(0, 35));
-    let [failure] = &story.failures[..] else { panic!("{story:#?}") };
+    let ns2 = server_log(
+        "ns2",
+        &[
+            (0, event_json("start")),
+            (18, alert),
+            (20, change("server ns1")),
+            (30, event_json("alive")),
+            (35, outage_json(15, 3, Some(35))),
+        ],
+    );
+    let report = IncidentReport::from_logs(&[ns1, ns2.clone()], &[], period(0, 35));
+    let [failure] = &report.failures[..] else { panic!("{report:#?}") };
     assert_eq!(
         (failure.removal_s, failure.servers.len()),
         (Some(3.0), 2),
         "not 8 s, from the first clock to the last"
     );
-    assert_eq!((story.alerts.len(), story.alerts[0].servers.len(), story.changes.len()), (1, 2, 1));
-    assert_eq!(story.changes[0].content.from, "uid 0");
+    assert_eq!((report.alerts.len(), report.alerts[0].servers.len(), report.changes.len()), (1, 2, 1));
+    assert_eq!(report.changes[0].content.from, "uid 0");
     assert_eq!(IncidentReport::from_logs(&[ns2], &[], period(0, 35)).changes[0].content.from, "server ns1");
 }
 
 #[test]
-fn what_nodes_and_operators_wrote_stays_text() {
-    let evil = "<script>x</script> | [a](b) \u{1b}[2J\n# c";
-    let log = log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": evil }))]);
+fn text_from_nodes_and_operators_is_escaped() {
+    let hostile = "<script>x</script> | [a](b) \u{1b}[2J\n# c";
+    let log = server_log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": hostile }))]);
     let document = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 1)), 7 * 3600);
     let markdown = document.to_markdown();
     assert!(markdown.starts_with("# Report of 2027-01-15 15:00:00 to 15:00:01 UTC+07:00\n"), "{markdown}");
@@ -396,74 +426,78 @@ fn what_nodes_and_operators_wrote_stays_text() {
     assert!(page.contains("&lt;script&gt;x") && !page.contains("<script"), "{page}");
 }
 
-fn entry(ms: u64, what: &str) -> Vec<u8> {
-    HistoryEntry { ms, what: HistoryEvent::Event { event_kind: "drill".into(), what: what.into() } }
+fn entry_line(ms: u64, message: &str) -> Vec<u8> {
+    HistoryEntry { ms, what: HistoryEvent::Event { event_kind: "drill".into(), what: message.into() } }
         .to_json_line()
 }
 
-/// Appends lines to a history, so many days from now.
-fn add(directory: &Path, mut lines: Vec<u8>, days: u64) {
+/// Appends `lines` to the history in `directory`, as if `days` days from now.
+fn append_lines(directory: &Path, mut lines: Vec<u8>, days: u64) {
     let header = HistoryEntry { ms: 0, what: HistoryEvent::Server { name: "ns1".into() } }.to_json_line();
-    let now = UNIX_EPOCH.elapsed().unwrap() + s(days * 86_400);
+    let now = UNIX_EPOCH.elapsed().unwrap() + secs(days * 86_400);
     append_history(directory, &header, &mut lines, now).unwrap();
     assert!(lines.is_empty());
     let newest = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
     File::options().write(true).open(newest).unwrap().set_modified(UNIX_EPOCH + now).unwrap();
 }
 
-fn times(lines: &str) -> Vec<u64> {
+fn parse_timestamps(lines: &str) -> Vec<u64> {
     ServerLog::parse("ns1", lines.as_bytes()).entries.iter().map(|entry| entry.ms).collect()
 }
 
 #[test]
-fn the_history_keeps_seven_days() {
+fn history_retains_seven_days() {
     let directory = tempfile::tempdir().unwrap();
-    (0..12).for_each(|day| add(directory.path(), entry(day, ""), day));
-    let kept = times(&read_history_page(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines);
-    assert!(kept == [4, 5, 6, 7, 8, 9, 10, 11] || kept == [5, 6, 7, 8, 9, 10, 11], "{kept:?}");
+    (0..12).for_each(|day| append_lines(directory.path(), entry_line(day, ""), day));
+    let timestamps =
+        parse_timestamps(&read_history_page(directory.path(), ALL_TIME, 0, usize::MAX).unwrap().lines);
+    assert!(
+        timestamps == [4, 5, 6, 7, 8, 9, 10, 11] || timestamps == [5, 6, 7, 8, 9, 10, 11],
+        "{timestamps:?}"
+    );
 }
 
 #[test]
-fn the_history_never_takes_more_than_64_mib() {
+fn history_never_exceeds_64_mib() {
     let directory = tempfile::tempdir().unwrap();
-    let (lines, mut greatest) = (entry(1, &"x".repeat(1000)).repeat(5000), 0);
+    let (lines, mut max_size) = (entry_line(1, &"x".repeat(1000)).repeat(5000), 0);
     for _ in 0..16 {
-        add(directory.path(), lines.clone(), 0);
+        append_lines(directory.path(), lines.clone(), 0);
         let sizes =
             fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len());
-        greatest = greatest.max(sizes.sum());
+        max_size = max_size.max(sizes.sum());
     }
-    assert!((MAX_HISTORY_BYTES * 9 / 10..=64 << 20).contains(&greatest), "{greatest}");
+    assert!((MAX_HISTORY_BYTES * 9 / 10..=64 << 20).contains(&max_size), "{max_size}");
     assert!(!directory.path().join("00000001.jsonl").exists(), "the oldest gives way");
 }
 
 #[test]
-fn a_line_that_was_torn_at_any_octet_costs_no_other() {
-    let (first, torn) = (entry(BEGUN, "a"), entry(BEGUN + 1, "ä"));
-    for cut in 1..torn.len() - 1 {
+fn line_torn_at_any_byte_does_not_damage_other_lines() {
+    let (first, torn) = (entry_line(START_MS, "a"), entry_line(START_MS + 1, "ä"));
+    for len in 1..torn.len() - 1 {
         let directory = tempfile::tempdir().unwrap();
-        add(directory.path(), [&first, &torn[..cut]].concat(), 0);
-        let read = || read_history_page(directory.path(), ALWAYS, 0, usize::MAX).unwrap().lines;
-        assert_eq!(times(&read()), [BEGUN]);
-        add(directory.path(), entry(BEGUN + 2, "c"), 0);
+        append_lines(directory.path(), [&first, &torn[..len]].concat(), 0);
+        let read = || read_history_page(directory.path(), ALL_TIME, 0, usize::MAX).unwrap().lines;
+        assert_eq!(parse_timestamps(&read()), [START_MS]);
+        append_lines(directory.path(), entry_line(START_MS + 2, "c"), 0);
         let log = ServerLog::parse("ns1", read().as_bytes());
-        let kept: Vec<_> = log
+        let timestamps: Vec<_> = log
             .entries
             .iter()
             .filter(|entry| entry.what != HistoryEvent::Damaged)
             .map(|entry| entry.ms)
             .collect();
-        assert_eq!(kept, [BEGUN, BEGUN + 2], "{cut}");
+        assert_eq!(timestamps, [START_MS, START_MS + 2], "{len}");
     }
 }
 
 #[test]
-fn pages_have_each_line_that_a_period_needs_once() {
+fn pagination_returns_each_line_of_a_period_once() {
     let directory = tempfile::tempdir().unwrap();
     for day in 0..3 {
-        add(
+        append_lines(
             directory.path(),
-            (0..100).flat_map(|minute| entry(BEGUN + (100 * day + minute) * 60_000, "")).collect(),
+            (0..100).flat_map(|minute| entry_line(START_MS + (100 * day + minute) * 60_000, "")).collect(),
             day,
         );
     }
@@ -473,6 +507,6 @@ fn pages_have_each_line_that_a_period_needs_once() {
         assert!(page.lines.len() <= 1000);
         (lines, next, pages) = (lines + &page.lines, page.next, pages + 1);
     }
-    let expected: Vec<u64> = (48..=252).map(|minute| BEGUN + minute * 60_000).collect();
-    assert!(times(&lines) == expected && pages > 10, "{pages}: {lines}");
+    let expected: Vec<u64> = (48..=252).map(|minute| START_MS + minute * 60_000).collect();
+    assert!(parse_timestamps(&lines) == expected && pages > 10, "{pages}: {lines}");
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The rooms, bottom first, each with the floors of its modules. A module may import those of lower rooms, and of lower floors of its own room.
-/// A room's own name stands for all else in its folder.
+/// The rooms, bottom first, each with the floors of its modules. A module may import those of lower rooms,
+/// and of lower floors of its own room. A room's own name stands for all else in its folder.
 const ROOMS: &[(&str, &[&[&str]])] = &[
     (
         "base",
@@ -104,7 +104,8 @@ const DOORS: &[(&str, &[&str])] = &[
     ("tracing::", &["fleet", "server", "cli", "net", "probe", "courier", "dnstap", "logs"]),
 ];
 
-/// Names that several public types have. New types get names of their own, and whoever renames one of these removes it here.
+/// Names that several public types have. New types get names of their own, and whoever renames one of these
+/// removes it here.
 const SHARED: &[&str] = &[
     "About",
     "Account",
@@ -299,8 +300,8 @@ fn files() -> Vec<(String, PathBuf, String)> {
     files.collect()
 }
 
-/// Of two locks in one statement, the first is held until the second is taken, and longer. Where others take them in the other order, a server
-/// hangs one day.
+/// Of two locks in one statement, the first is held until the second is taken, and longer. Where others take
+/// them in the other order, a server hangs one day.
 #[test]
 fn no_line_takes_two_locks() {
     let mut wrong = Vec::new();

@@ -1,4 +1,5 @@
-//! Tests what `steerdns learn` makes of samples: which cluster viewers get who never sent one.
+//! Tests the RTT table that `steerdns learn` builds from samples, by checking which cluster serves clients
+//! that sent no samples.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,45 +15,45 @@ use steerdns::steering::rank::rank_clusters;
 use steerdns::steering::ranker::estimate_rtt_ms;
 use steerdns::steering::rules::{Policy, RttSource, SpreadPrefixLen};
 
-use crate::support::dice::Dice;
+use crate::support::seeded_rng::SeededRng;
 
-/// Clusters, each with its place; the first one is the nearest to all viewers of these tests.
+/// Key, latitude and longitude of each cluster. The first is the nearest to all clients in these tests.
 const CLUSTERS: [(&str, f64, f64); 3] = [("sin", 1.35, 103.8), ("bkk", 13.8, 100.5), ("fra", 50.1, 8.7)];
 const SIN: usize = 0;
-/// Countries in which viewers are, with a town of each.
-const TOWNS: [(&str, f64, f64); 3] = [("MY", 3.1, 101.7), ("ID", 0.5, 101.4), ("BN", 4.9, 114.9)];
-/// Carriers in each country; an autonomous system is in all of them.
+/// The countries of the clients, each with the coordinates of one city.
+const CITIES: [(&str, f64, f64); 3] = [("MY", 3.1, 101.7), ("ID", 0.5, 101.4), ("BN", 4.9, 114.9)];
+/// The AS numbers of the carriers. Each carrier operates in every country.
 const CARRIERS: [u32; 4] = [64500, 64501, 64502, 64503];
-/// Networks of each carrier in a country. The first half of them send samples.
-const NETWORKS: u32 = 16;
-/// How long the present is, in seconds.
-const HOUR: u32 = 3600;
-/// When the newest sample was measured.
-const NOW: u32 = 1_767_571_200;
+/// The number of networks that a carrier has in each country. The first half of them send samples.
+const NETWORKS_PER_CARRIER: u32 = 16;
+/// The window in which samples count as recent.
+const HOUR_SECS: u32 = 3600;
+/// The time of the newest sample.
+const NOW_UNIX_SECS: u32 = 1_767_571_200;
 
-/// A way to a cluster that takes longer than its distance suggests.
-type Detour = fn(town: usize, carrier: u32, cluster: usize, is_late: bool) -> f64;
+/// Returns how many milliseconds longer the path to a cluster takes than its distance suggests.
+type DetourFn = fn(town: usize, carrier: u32, cluster: usize, is_late: bool) -> f64;
 
-fn inventory() -> Inventory {
+fn build_inventory() -> Inventory {
     let cluster = |(key, lat, lon)| Cluster::new(key, GeoPoint::new(lat, lon).unwrap(), Vec::new());
     Inventory { clusters: CLUSTERS.map(cluster).into() }
 }
 
-/// The first address of a network.
-fn address(town: usize, carrier: u32, network: u32) -> Ipv4Addr {
+/// Returns the first address of a network.
+fn network_address(city: usize, carrier: u32, network: u32) -> Ipv4Addr {
     let carrier = carrier - CARRIERS[0];
-    Ipv4Addr::from((80 << 24) + (((town as u32 * 4 + carrier) * NETWORKS + network) << 8))
+    Ipv4Addr::from((80 << 24) + (((city as u32 * 4 + carrier) * NETWORKS_PER_CARRIER + network) << 8))
 }
 
-fn places() -> LocationTable {
-    let mut places = LocationTable::new_empty();
-    let mut stretches = vec![LocationRange { start: 0, location_id: 0 }];
-    for (town, (country, lat, lon)) in TOWNS.into_iter().enumerate() {
+fn build_location_table() -> LocationTable {
+    let mut locations = LocationTable::new_empty();
+    let mut ranges = vec![LocationRange { start: 0, location_id: 0 }];
+    for (city, (country, lat, lon)) in CITIES.into_iter().enumerate() {
         for carrier in CARRIERS {
             let (country, point) = (Country::parse(country), GeoPoint::new(lat, lon));
-            let start = address(town, carrier, 0).into();
-            stretches.push(LocationRange { start, location_id: places.locations.len() as u32 });
-            places.locations.push(GeoLocation {
+            let start = network_address(city, carrier, 0).into();
+            ranges.push(LocationRange { start, location_id: locations.locations.len() as u32 });
+            locations.locations.push(GeoLocation {
                 country,
                 point,
                 asn: Some(carrier),
@@ -60,59 +61,68 @@ fn places() -> LocationTable {
             });
         }
     }
-    stretches.push(LocationRange {
-        start: u32::from(address(TOWNS.len() - 1, CARRIERS[3], NETWORKS)),
+    ranges.push(LocationRange {
+        start: u32::from(network_address(CITIES.len() - 1, CARRIERS[3], NETWORKS_PER_CARRIER)),
         location_id: 0,
     });
-    places.v4 = Arc::new(stretches);
-    places
+    locations.v4 = Arc::new(ranges);
+    locations
 }
 
-fn learnt(detour: Detour, liars: usize) -> LearnedRttTable {
-    learn_rtt_table(sampled(detour, liars, |_| true), &places(), &inventory(), 1_000_000)
+fn learn_with_detour(detour: DetourFn, bogus_one_in: usize) -> LearnedRttTable {
+    learn_rtt_table(
+        generate_samples(detour, bogus_one_in, |_| true),
+        &build_location_table(),
+        &build_inventory(),
+        1_000_000,
+    )
 }
 
-/// The round-trip time that the distance suggests.
-fn estimated(town: usize, cluster: usize) -> f64 {
+/// Returns the round-trip time estimated from the distance.
+fn estimated_rtt_ms(city: usize, cluster: usize) -> f64 {
     let point = |(_, lat, lon): (&str, f64, f64)| GeoPoint::new(lat, lon).unwrap();
-    estimate_rtt_ms(point(TOWNS[town]).distance_km(point(CLUSTERS[cluster])))
+    estimate_rtt_ms(point(CITIES[city]).distance_km(point(CLUSTERS[cluster])))
 }
 
-/// Town, carrier, network and cluster of all routes that are measured: those of half of the networks.
-fn routes() -> impl Iterator<Item = (usize, u32, u32, usize)> {
-    let carriers = (0..TOWNS.len()).flat_map(|town| CARRIERS.map(|carrier| (town, carrier)));
-    let networks =
-        carriers.flat_map(|(town, carrier)| (0..NETWORKS / 2).map(move |network| (town, carrier, network)));
-    networks.flat_map(|(town, carrier, network)| {
-        (0..CLUSTERS.len()).map(move |cluster| (town, carrier, network, cluster))
+/// Returns the city, carrier, network and cluster of each measured route. Half of the networks are measured.
+fn measured_routes() -> impl Iterator<Item = (usize, u32, u32, usize)> {
+    let carriers = (0..CITIES.len()).flat_map(|city| CARRIERS.map(|carrier| (city, carrier)));
+    let networks = carriers.flat_map(|(city, carrier)| {
+        (0..NETWORKS_PER_CARRIER / 2).map(move |network| (city, carrier, network))
+    });
+    networks.flat_map(|(city, carrier, network)| {
+        (0..CLUSTERS.len()).map(move |cluster| (city, carrier, network, cluster))
     })
 }
 
-/// Samples of the carriers that `sends`, of yesterday and of the last hour. One network in `liars` sends any time; 0: none.
-fn sampled(detour: Detour, liars: usize, sends: fn(u32) -> bool) -> SampleCollector {
-    let (mut samples, mut dice, mut lies) = (SampleCollector::new(HOUR), Dice::new(1), false);
-    for (town, carrier, network, cluster) in routes().filter(|route| sends(route.1)) {
+/// Generates samples from yesterday and from the last hour, for the carriers that `is_sampled` accepts. One
+/// network in `bogus_one_in` sends random times; 0 means none.
+fn generate_samples(detour: DetourFn, bogus_one_in: usize, is_sampled: fn(u32) -> bool) -> SampleCollector {
+    let (mut samples, mut rng, mut is_bogus) = (SampleCollector::new(HOUR_SECS), SeededRng::new(1), false);
+    for (city, carrier, network, cluster) in measured_routes().filter(|route| is_sampled(route.1)) {
         if cluster == 0 {
-            lies = liars > 0 && dice.below(liars) == 0;
+            is_bogus = bogus_one_in > 0 && rng.next_below(bogus_one_in) == 0;
         }
         for sample in 0..20 {
-            let is_late = sample < 10;
-            let true_ms = estimated(town, cluster)
-                + detour(town, carrier, cluster, is_late)
+            let is_recent = sample < 10;
+            let true_ms = estimated_rtt_ms(city, cluster)
+                + detour(city, carrier, cluster, is_recent)
                 + 5.0
-                + dice.below(10) as f64;
-            let ms = if lies { 1.0 + dice.below(400) as f64 } else { true_ms };
-            let at = if is_late { NOW - sample } else { NOW - 24 * HOUR - sample };
-            let host = IpAddr::from(address(town, carrier, network));
-            samples.add_sample(host, ClusterId(cluster as u16), (ms * 1000.0) as u32, Some(at));
+                + rng.next_below(10) as f64;
+            let ms = if is_bogus { 1.0 + rng.next_below(400) as f64 } else { true_ms };
+            let timestamp =
+                if is_recent { NOW_UNIX_SECS - sample } else { NOW_UNIX_SECS - 24 * HOUR_SECS - sample };
+            let host = IpAddr::from(network_address(city, carrier, network));
+            samples.add_sample(host, ClusterId(cluster as u16), (ms * 1000.0) as u32, Some(timestamp));
         }
     }
     samples
 }
 
-/// The first cluster of viewers whose networks sent no samples, by town and carrier, with the table in their policy.
-fn served(learnt: &LearnedRttTable) -> Vec<[&'static str; 4]> {
-    let (inventory, places) = (inventory(), places());
+/// Returns the first-ranked cluster, by city and carrier, for networks that sent no samples. The policy uses
+/// the learned `table`.
+fn preferred_clusters(table: &LearnedRttTable) -> Vec<[&'static str; 4]> {
+    let (inventory, locations) = (build_inventory(), build_location_table());
     let policy = Policy {
         key: "all".into(),
         clusters: (0..3).map(ClusterId).collect(),
@@ -121,87 +131,97 @@ fn served(learnt: &LearnedRttTable) -> Vec<[&'static str; 4]> {
         default_share: None,
         spread: SpreadPrefixLen::default(),
         ecs: true,
-        rtt_rows: learnt.rows.clone(),
+        rtt_rows: table.rows.clone(),
         rtt_date: None,
         rtt_margin: Duration::from_millis(5),
         quality: None,
         vantages: [].into(),
     };
-    let first = |town: usize, carrier: u32| {
-        let network = address(town, carrier, NETWORKS - 1).into();
-        let ranking = rank_clusters(&policy, &policy.clusters, &inventory, places.lookup(network), network);
+    let first = |city: usize, carrier: u32| {
+        let network = network_address(city, carrier, NETWORKS_PER_CARRIER - 1).into();
+        let ranking =
+            rank_clusters(&policy, &policy.clusters, &inventory, locations.lookup(network), network);
         CLUSTERS[usize::from(ranking.order[0].cluster.0)].0
     };
-    (0..TOWNS.len()).map(|town| CARRIERS.map(|carrier| first(town, carrier))).collect()
+    (0..CITIES.len()).map(|city| CARRIERS.map(|carrier| first(city, carrier))).collect()
 }
 
-/// What `served` returns where nobody takes a detour.
+/// The result of `preferred_clusters` if there are no detours.
 const NEAREST: [[&str; 4]; 3] = [["sin"; 4]; 3];
 
 #[test]
-fn without_detours_everybody_stays_at_the_nearest_cluster_whatever_a_tenth_of_liars_send() {
-    for liars in [0, 10] {
-        let learnt = learnt(|_, _, _, _| 0.0, liars);
-        assert_eq!(served(&learnt), NEAREST);
-        assert!(learnt.stats.countries == 3 && learnt.stats.proxied.is_empty(), "{:?}", learnt.stats);
+fn without_detours_clients_stay_at_the_nearest_cluster_despite_bogus_samples() {
+    for bogus_one_in in [0, 10] {
+        let table = learn_with_detour(|_, _, _, _| 0.0, bogus_one_in);
+        assert_eq!(preferred_clusters(&table), NEAREST);
+        assert!(table.stats.countries == 3 && table.stats.proxied.is_empty(), "{:?}", table.stats);
     }
 }
 
 #[test]
-fn a_carrier_that_takes_a_detour_goes_elsewhere_in_that_country_and_its_neighbours_stay() {
-    let detour: Detour = |town, carrier, cluster, _| {
-        if (town, carrier, cluster) == (0, 64501, SIN) { 80.0 } else { 0.0 }
+fn detour_moves_only_the_affected_carrier_in_the_affected_country() {
+    let detour: DetourFn = |city, carrier, cluster, _| {
+        if (city, carrier, cluster) == (0, 64501, SIN) { 80.0 } else { 0.0 }
     };
-    for liars in [0, 10] {
-        assert_eq!(served(&learnt(detour, liars)), [["sin", "bkk", "sin", "sin"], NEAREST[1], NEAREST[2]]);
-    }
-    let learnt = learnt(detour, 0);
-    let of_carriers = learnt.rows.iter().filter(|row| matches!(row.source, RttSource::Carrier(..)));
-    let of_carriers: Vec<_> =
-        of_carriers.map(|row| (row.source.to_string(), row.cluster, row.country_filter)).collect();
-    // Indonesia's town is 290 km away, and has viewers of the same AS number.
-    assert_eq!(of_carriers, [("AS64501;3.1;101.7".into(), ClusterId(SIN as u16), Country::parse("MY"))]);
-}
-
-#[test]
-fn a_carrier_whose_last_mile_is_slow_stays_although_it_measured_one_cluster_alone() {
-    let mut samples = sampled(|_, _, _, _| 0.0, 0, |carrier| carrier != 64503);
-    for (network, sample) in
-        (0..NETWORKS / 2).flat_map(|network| (0..20).map(move |sample| (network, sample)))
-    {
-        // A mobile network: 40 ms more at best, and mostly 30 ms of queues on top, at any hour.
-        let ms = if sample == 19 { 50 } else { 80 };
-        samples.add_sample(
-            address(0, 64503, network).into(),
-            ClusterId(0),
-            ms * 1000,
-            Some(NOW - sample * 600),
+    for bogus_one_in in [0, 10] {
+        assert_eq!(
+            preferred_clusters(&learn_with_detour(detour, bogus_one_in)),
+            [["sin", "bkk", "sin", "sin"], NEAREST[1], NEAREST[2]]
         );
     }
-    assert_eq!(served(&learn_rtt_table(samples, &places(), &inventory(), 1000)), NEAREST);
+    let table = learn_with_detour(detour, 0);
+    let carrier_rows = table.rows.iter().filter(|row| matches!(row.source, RttSource::Carrier(..)));
+    let carrier_rows: Vec<_> =
+        carrier_rows.map(|row| (row.source.to_string(), row.cluster, row.country_filter)).collect();
+    // The Indonesian city is 290 km away, and has clients with the same AS number.
+    assert_eq!(carrier_rows, [("AS64501;3.1;101.7".into(), ClusterId(SIN as u16), Country::parse("MY"))]);
+}
+
+#[test]
+fn carrier_with_a_slow_last_mile_stays_even_if_it_measured_only_one_cluster() {
+    let mut samples = generate_samples(|_, _, _, _| 0.0, 0, |carrier| carrier != 64503);
+    for (network, sample) in
+        (0..NETWORKS_PER_CARRIER / 2).flat_map(|network| (0..20).map(move |sample| (network, sample)))
+    {
+        // A mobile network: at least 40 ms slower, usually with another 30 ms of queuing, at all hours.
+        let ms = if sample == 19 { 50 } else { 80 };
+        samples.add_sample(
+            network_address(0, 64503, network).into(),
+            ClusterId(0),
+            ms * 1000,
+            Some(NOW_UNIX_SECS - sample * 600),
+        );
+    }
+    assert_eq!(
+        preferred_clusters(&learn_rtt_table(samples, &build_location_table(), &build_inventory(), 1000)),
+        NEAREST
+    );
 }
 
 #[test]
 fn one_network_of_a_large_carrier_does_not_move_the_others() {
-    let mut samples =
-        sampled(|_, _, cluster, _| if cluster == SIN { 15.0 } else { 0.0 }, 0, |carrier| carrier != 64503);
-    for network in 0..NETWORKS / 2 {
-        samples.add_sample(address(0, 64503, network).into(), ClusterId(0), 27_000, None);
+    let mut samples = generate_samples(
+        |_, _, cluster, _| if cluster == SIN { 15.0 } else { 0.0 },
+        0,
+        |carrier| carrier != 64503,
+    );
+    for network in 0..NETWORKS_PER_CARRIER / 2 {
+        samples.add_sample(network_address(0, 64503, network).into(), ClusterId(0), 27_000, None);
     }
-    // As fast as light allows.
-    samples.add_sample(address(0, 64503, 0).into(), ClusterId(1), 12_000, None);
-    let learnt = learn_rtt_table(samples, &places(), &inventory(), 1000);
-    assert!(learnt.rows.iter().all(|row| matches!(row.source, RttSource::Point(_))), "{:?}", learnt.rows);
+    // An RTT at the speed-of-light limit.
+    samples.add_sample(network_address(0, 64503, 0).into(), ClusterId(1), 12_000, None);
+    let table = learn_rtt_table(samples, &build_location_table(), &build_inventory(), 1000);
+    assert!(table.rows.iter().all(|row| matches!(row.source, RttSource::Point(_))), "{:?}", table.rows);
 }
 
 #[test]
 fn a_city_keeps_its_own_route_however_many_networks_its_carriers_have_elsewhere() {
-    let mut places = places();
-    // All towns are of one country.
-    places.locations.iter_mut().skip(1).for_each(|place| place.country = Country::parse("MY"));
-    let detour: Detour = |town, _, cluster, _| if (town, cluster) == (2, SIN) { 120.0 } else { 0.0 };
+    let mut locations = build_location_table();
+    // Put all cities in one country.
+    locations.locations.iter_mut().skip(1).for_each(|location| location.country = Country::parse("MY"));
+    let detour: DetourFn = |city, _, cluster, _| if (city, cluster) == (2, SIN) { 120.0 } else { 0.0 };
     let LearnedRttTable { rows, .. } =
-        learn_rtt_table(sampled(detour, 0, |_| true), &places, &inventory(), 1000);
+        learn_rtt_table(generate_samples(detour, 0, |_| true), &locations, &build_inventory(), 1000);
     let to_sin = rows
         .iter()
         .filter(|row| row.cluster == ClusterId(0))
@@ -210,49 +230,55 @@ fn a_city_keeps_its_own_route_however_many_networks_its_carriers_have_elsewhere(
 }
 
 #[test]
-fn a_country_whose_cable_leads_elsewhere_follows_it() {
-    let detour: Detour = |town, _, cluster, _| if (town, cluster) == (2, SIN) { 120.0 } else { 0.0 };
-    assert_eq!(served(&learnt(detour, 10)), [NEAREST[0], NEAREST[1], ["bkk"; 4]]);
+fn detour_of_a_whole_country_moves_all_its_carriers() {
+    let detour: DetourFn = |city, _, cluster, _| if (city, cluster) == (2, SIN) { 120.0 } else { 0.0 };
+    assert_eq!(preferred_clusters(&learn_with_detour(detour, 10)), [NEAREST[0], NEAREST[1], ["bkk"; 4]]);
 }
 
 #[test]
-fn a_cluster_that_is_slow_because_it_is_full_is_not_far_away() {
-    // For half of the time, and just now.
-    let detour: Detour = |_, _, cluster, is_late| if cluster == SIN && is_late { 80.0 } else { 0.0 };
-    let learnt = learnt(detour, 10);
-    assert_eq!((served(&learnt), learnt.stats.slowed_routes), (NEAREST.into(), 0));
+fn latency_from_an_overloaded_cluster_is_not_learned_as_distance() {
+    // The cluster is slow in half of the samples, including the most recent ones.
+    let detour: DetourFn = |_, _, cluster, is_recent| if cluster == SIN && is_recent { 80.0 } else { 0.0 };
+    let table = learn_with_detour(detour, 10);
+    assert_eq!((preferred_clusters(&table), table.stats.slowed_routes), (NEAREST.into(), 0));
 }
 
 #[test]
-fn a_detour_that_one_carrier_takes_this_evening_counts_this_evening() {
-    let detour: Detour = |town, carrier, cluster, is_late| match (town, carrier, cluster) {
-        (1, 64502, SIN) if is_late => 90.0,
-        // Meanwhile the cluster is fuller than usual.
-        (_, _, SIN) if is_late => 30.0,
+fn recent_detour_of_one_carrier_takes_effect_immediately() {
+    let detour: DetourFn = |city, carrier, cluster, is_recent| match (city, carrier, cluster) {
+        (1, 64502, SIN) if is_recent => 90.0,
+        // At the same time, the cluster is busier than usual.
+        (_, _, SIN) if is_recent => 30.0,
         _ => 0.0,
     };
-    let learnt = learnt(detour, 0);
-    assert_eq!(served(&learnt), [NEAREST[0], ["sin", "sin", "bkk", "sin"], NEAREST[2]]);
-    assert_eq!(learnt.stats.slowed_routes, 1);
+    let table = learn_with_detour(detour, 0);
+    assert_eq!(preferred_clusters(&table), [NEAREST[0], ["sin", "sin", "bkk", "sin"], NEAREST[2]]);
+    assert_eq!(table.stats.slowed_routes, 1);
 }
 
 #[test]
-fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
-    let (inventory, places) = (inventory(), places());
+fn faster_than_light_samples_indicate_a_proxy_or_a_wrong_location() {
+    let (inventory, locations) = (build_inventory(), build_location_table());
     let mut samples = SampleCollector::new(0);
-    for network in 0..NETWORKS {
+    for network in 0..NETWORKS_PER_CARRIER {
         for cluster in 0..3 {
-            // Frankfurt's log has the times to a proxy beside it. One network is in Europe, whatever the database says.
+            // Frankfurt logs the RTT to a local proxy. One network is really in Europe, contrary to the
+            // database.
             let ms = match (cluster, network) {
                 (2, _) => 1,
                 (_, 0) => 2,
                 _ => 60,
             };
-            samples.add_sample(address(2, 64500, network).into(), ClusterId(cluster), ms * 1000, None);
+            samples.add_sample(
+                network_address(2, 64500, network).into(),
+                ClusterId(cluster),
+                ms * 1000,
+                None,
+            );
         }
     }
     samples.add_sample([8, 8, 8, 8].into(), ClusterId(0), 1000, None);
-    let LearnedRttTable { stats: account, .. } = learn_rtt_table(samples, &places, &inventory, 1_000_000);
+    let LearnedRttTable { stats, .. } = learn_rtt_table(samples, &locations, &inventory, 1_000_000);
     let expected = LearnStats {
         networks: 15,
         sampling_interval: 1,
@@ -262,86 +288,107 @@ fn times_that_light_cannot_reach_tell_of_a_proxy_or_of_a_wrong_place() {
         countries: 1,
         ..LearnStats::default()
     };
-    assert_eq!(account, expected);
+    assert_eq!(stats, expected);
 }
 
 #[test]
-fn a_table_that_would_be_too_long_lacks_rows_of_carriers_first() {
-    let detour: Detour = |_, carrier, cluster, _| if (carrier, cluster) == (64501, SIN) { 80.0 } else { 0.0 };
-    let learnt = |rows_max| learn_rtt_table(sampled(detour, 0, |_| true), &places(), &inventory(), rows_max);
-    let (all, cut) = (learnt(100), learnt(10));
+fn oversized_table_drops_carrier_rows_first() {
+    let detour: DetourFn =
+        |_, carrier, cluster, _| if (carrier, cluster) == (64501, SIN) { 80.0 } else { 0.0 };
+    let learn_with_limit = |rows_max| {
+        learn_rtt_table(
+            generate_samples(detour, 0, |_| true),
+            &build_location_table(),
+            &build_inventory(),
+            rows_max,
+        )
+    };
+    let (full, truncated) = (learn_with_limit(100), learn_with_limit(10));
     assert_eq!(
-        (all.rows.len(), all.stats.dropped_rows),
+        (full.rows.len(), full.stats.dropped_rows),
         (9 + 3, 0),
         "a row for each cluster and town, and one carrier in each"
     );
-    assert_eq!((&cut.rows[..9], cut.rows.len(), cut.stats.dropped_rows), (&all.rows[..9], 10, 2));
+    assert_eq!(
+        (&truncated.rows[..9], truncated.rows.len(), truncated.stats.dropped_rows),
+        (&full.rows[..9], 10, 2)
+    );
 }
 
 #[test]
-fn a_cable_that_breaks_this_evening_moves_all_carriers_of_its_country() {
-    let detour: Detour =
-        |town, _, cluster, is_late| if (town, cluster, is_late) == (0, SIN, true) { 90.0 } else { 0.0 };
-    assert_eq!(served(&learnt(detour, 0)), [["bkk"; 4], NEAREST[1], NEAREST[2]]);
+fn recent_cable_cut_moves_all_carriers_of_its_country() {
+    let detour: DetourFn =
+        |city, _, cluster, is_recent| if (city, cluster, is_recent) == (0, SIN, true) { 90.0 } else { 0.0 };
+    assert_eq!(preferred_clusters(&learn_with_detour(detour, 0)), [["bkk"; 4], NEAREST[1], NEAREST[2]]);
 }
 
-/// Learns each quarter of an hour from the visits that its last table caused. A visit measures the viewer's cluster, and in one of eleven
-/// cases each other one, as the line for web players does among twelve clusters.
+/// Learns a table every 15 minutes from the visits that the previous table steered. A visit measures the
+/// client's own cluster, and each other cluster with a probability of 1 in 11, as the web player snippet does
+/// with twelve clusters.
 #[test]
-fn in_a_week_of_evenings_a_carrier_leaves_once_and_returns_once_each_day_and_nobody_else_moves() {
-    const QUARTER: u32 = HOUR / 4;
+fn daily_evening_detour_moves_only_its_carrier_once_each_direction_per_day() {
+    const QUARTER_HOUR_SECS: u32 = HOUR_SECS / 4;
     const VISITS: usize = 12;
-    let (places, inventory, mut dice) = (places(), inventory(), Dice::new(2));
-    let (mut late, mut chosen, mut moves) = (VecDeque::new(), NEAREST.to_vec(), Vec::new());
+    let (locations, inventory, mut rng) = (build_location_table(), build_inventory(), SeededRng::new(2));
+    let (mut recent, mut chosen, mut moves) = (VecDeque::new(), NEAREST.to_vec(), Vec::new());
     for quarter in 1..=7 * 96 {
-        let now = NOW + quarter * QUARTER;
-        for (town, carrier) in (0..TOWNS.len()).flat_map(|town| (0..4).map(move |carrier| (town, carrier))) {
+        let now = NOW_UNIX_SECS + quarter * QUARTER_HOUR_SECS;
+        for (city, carrier) in (0..CITIES.len()).flat_map(|city| (0..4).map(move |carrier| (city, carrier))) {
             for (cluster, (key, ..)) in (0..VISITS).flat_map(|_| CLUSTERS.into_iter().enumerate()) {
-                if key != chosen[town][carrier] && dice.below(11) > 0 {
+                if key != chosen[city][carrier] && rng.next_below(11) > 0 {
                     continue;
                 }
-                let at = now - dice.below(QUARTER as usize) as u32;
-                let is_evening = (19..23).contains(&(at / HOUR % 24));
-                let detour = if (town, carrier, cluster) == (0, 1, SIN) && is_evening { 60.0 } else { 0.0 };
-                // The cluster is full for 40 % of the time, and one sample in twenty meets a full buffer.
-                let load = if cluster == SIN && at % 5000 < 2000 { 80.0 } else { 0.0 };
-                let buffer = if dice.chance(5) { 100.0 } else { 0.0 };
-                let ms = estimated(town, cluster) + 5.0 + dice.below(10) as f64 + detour + load + buffer;
-                let network = address(town, CARRIERS[carrier], dice.below(NETWORKS as usize / 2) as u32);
-                late.push_back((network, ClusterId(cluster as u16), (ms * 1000.0) as u32, at));
+                let timestamp = now - rng.next_below(QUARTER_HOUR_SECS as usize) as u32;
+                let is_evening = (19..23).contains(&(timestamp / HOUR_SECS % 24));
+                let detour = if (city, carrier, cluster) == (0, 1, SIN) && is_evening { 60.0 } else { 0.0 };
+                // The cluster is overloaded 40% of the time, and one sample in twenty hits a full buffer.
+                let load = if cluster == SIN && timestamp % 5000 < 2000 { 80.0 } else { 0.0 };
+                let buffer = if rng.next_bool(5) { 100.0 } else { 0.0 };
+                let ms = estimated_rtt_ms(city, cluster)
+                    + 5.0
+                    + rng.next_below(10) as f64
+                    + detour
+                    + load
+                    + buffer;
+                let network = network_address(
+                    city,
+                    CARRIERS[carrier],
+                    rng.next_below(NETWORKS_PER_CARRIER as usize / 2) as u32,
+                );
+                recent.push_back((network, ClusterId(cluster as u16), (ms * 1000.0) as u32, timestamp));
             }
         }
-        while late.front().is_some_and(|sample| sample.3 + 4 * HOUR < now) {
-            late.pop_front();
+        while recent.front().is_some_and(|sample| sample.3 + 4 * HOUR_SECS < now) {
+            recent.pop_front();
         }
-        // The fastest times of the days before.
-        let mut samples = SampleCollector::new(HOUR);
-        for (town, carrier, network, cluster) in routes() {
-            let micros = ((estimated(town, cluster) + 5.0) * 1000.0) as u32;
+        // The minimum RTTs of the previous days.
+        let mut samples = SampleCollector::new(HOUR_SECS);
+        for (city, carrier, network, cluster) in measured_routes() {
+            let micros = ((estimated_rtt_ms(city, cluster) + 5.0) * 1000.0) as u32;
             samples.add_sample(
-                address(town, carrier, network).into(),
+                network_address(city, carrier, network).into(),
                 ClusterId(cluster as u16),
                 micros,
                 None,
             );
         }
-        late.iter().for_each(|&(network, cluster, micros, at)| {
-            samples.add_sample(network.into(), cluster, micros, Some(at))
+        recent.iter().for_each(|&(network, cluster, micros, timestamp)| {
+            samples.add_sample(network.into(), cluster, micros, Some(timestamp))
         });
-        let next = served(&learn_rtt_table(samples, &places, &inventory, 1000));
-        for (town, carrier) in (0..TOWNS.len()).flat_map(|town| (0..4).map(move |carrier| (town, carrier))) {
-            if next[town][carrier] != chosen[town][carrier] {
-                moves.push((town, carrier, next[town][carrier], f64::from(quarter % 96) / 4.0));
+        let next = preferred_clusters(&learn_rtt_table(samples, &locations, &inventory, 1000));
+        for (city, carrier) in (0..CITIES.len()).flat_map(|city| (0..4).map(move |carrier| (city, carrier))) {
+            if next[city][carrier] != chosen[city][carrier] {
+                moves.push((city, carrier, next[city][carrier], f64::from(quarter % 96) / 4.0));
             }
         }
         chosen = next;
     }
     println!("town, carrier, to which cluster, at which hour: {moves:?}");
-    // The last return may be after the week's end.
+    // The last return may fall after the end of the week.
     assert!((13..=14).contains(&moves.len()), "{moves:?}");
-    for (number, (town, carrier, to, hour)) in moves.into_iter().enumerate() {
+    for (number, (city, carrier, to, hour)) in moves.into_iter().enumerate() {
         let (cluster, since) =
             if number % 2 == 0 { ("bkk", hour - 19.0) } else { ("sin", (hour + 1.0) % 24.0) };
-        assert!((town, carrier, to) == (0, 1, cluster) && (0.0..=2.0).contains(&since), "move {number}");
+        assert!((city, carrier, to) == (0, 1, cluster) && (0.0..=2.0).contains(&since), "move {number}");
     }
 }

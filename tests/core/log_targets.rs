@@ -1,4 +1,5 @@
-//! The targets of log messages, by which operators filter (`RUST_LOG=steerdns::net=debug`), are released: they outlive the places of modules.
+//! The targets of log messages, by which operators filter (`RUST_LOG=steerdns::net=debug`), are released:
+//! they outlive the places of modules.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -67,7 +68,8 @@ fn log_targets_keep_their_names() {
     assert_eq!(found, TARGETS, "left: the targets of today's messages; right: the released ones");
 }
 
-/// Collects the targets of the messages in all files of a directory: those that are given, and else, as `tracing` does, the module's path.
+/// Collects the targets of the messages in all files of a directory: those that are given, and else, as
+/// `tracing` does, the module's path.
 fn visit(directory: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();

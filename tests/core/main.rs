@@ -1,63 +1,63 @@
-//! Tests of the core without sockets and processes, in virtual time.
+//! Tests of the core, in virtual time and without sockets or processes.
 //!
-//! `cargo test --test core conformance::rfc4592` runs a part. Tests with sockets or the program are in `program`, those with other
-//! people's servers in `peers`.
+//! `cargo test --test core conformance::rfc4592` runs a subset. Tests that use sockets or the binary are in
+//! `program`; tests against third-party servers are in `peers`.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 #![allow(clippy::disallowed_methods, reason = "virtual time begins somewhere, and files of tests are read")]
 
-#[path = "../../examples/probe_simulation/world.rs"]
+#[path = "../../examples/probe_simulation/simulation.rs"]
 mod probing;
 #[path = "../support/mod.rs"]
 mod support;
 
-mod account;
-mod agreement;
-mod alert_doubted;
+mod alert_conditions;
 mod alert_flapping;
-mod alert_laws;
+mod alert_isolation;
+mod alert_properties;
 mod alert_rejected;
-mod alert_standing;
+mod alert_summary;
 mod allocations;
+mod answer_properties;
 mod auth_failures;
 mod balance;
-mod bending;
 mod builtin_geoip;
+mod cdn_properties;
 mod certificates;
 mod conformance;
+mod content_steering;
+mod diagnostics;
 mod dnssec;
 mod documentation;
-mod downloads;
 mod drill;
 mod dynamic;
+mod explain_consistency;
 mod failback;
 mod family_down;
 mod fleet;
-mod foreseen;
-mod frames;
 mod fuzz_seeds;
+mod geo_files;
 mod geoip;
-mod half_failures;
 mod history;
-mod laws;
+mod ignored_files;
 mod layering;
 mod learn;
+mod lint_location;
 mod log_targets;
-mod lookup_law;
+mod lookup_properties;
+mod malformed_queries;
 mod master_files;
-mod misplaced;
-mod mistakes;
-mod mutations;
 mod no_effect;
-mod outside_laws;
+mod partial_failure_sim;
 mod partly_failing;
-mod pathways;
-mod probe_laws;
+mod path_quality;
+mod prediction;
+mod probe_properties;
+mod quorum;
 mod replication;
+mod rerank;
 mod scenarios;
-mod scheduled;
+mod scheduled_overrides;
 mod secondaries;
 mod static_answers;
-mod strays;
-mod typed_zones;
-mod votes;
-mod ways;
+mod xdp_frames;
+mod zonefile_typos;

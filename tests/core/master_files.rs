@@ -1,6 +1,4 @@
-//! Zone files as operators write them, with and without errors.
-
-// A missing line fails the test.
+//! Tests the zone file parser on valid and invalid input.
 
 use std::sync::Arc;
 
@@ -13,11 +11,11 @@ use steerdns::files::zonefile::{self, ZoneFile};
 
 const ORIGIN: &str = "example.com.";
 
-/// The first three lines of a valid zone: errors are in line 4.
-const HEAD: &str = "$TTL 1h\n@ SOA ns1 host 1 2 3 4 5\n@ NS ns1.example.net.\n";
+/// The first three lines of a valid zone. Test input starts at line 4.
+const ZONE_HEADER: &str = "$TTL 1h\n@ SOA ns1 host 1 2 3 4 5\n@ NS ns1.example.net.\n";
 
 /// Files for `$INCLUDE`.
-const INCLUDED: &[(&str, &str)] = &[
+const INCLUDE_FILES: &[(&str, &str)] = &[
     ("hosts.inc", "host A 192.0.2.1\n"),
     ("wrong.inc", "\n  host A\nhost A nowhere\n"),
     ("itself.inc", "$INCLUDE itself.inc\n"),
@@ -25,74 +23,81 @@ const INCLUDED: &[(&str, &str)] = &[
     ("pong.inc", "$INCLUDE ping.inc\n"),
 ];
 
-fn name(text: &str) -> Name {
+fn parse_name(text: &str) -> Name {
     Name::parse(text, Some(&Name::parse(ORIGIN, None).unwrap())).unwrap()
 }
 
-/// Parses a file; the last newline is added.
-fn read(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
+/// Parses a zone file, after adding the final newline if it is missing.
+fn parse_zone(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
-    read_as_it_is(&format!("{text}{end}"))
+    parse_zone_verbatim(&format!("{text}{end}"))
 }
 
-fn read_as_it_is(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
+fn parse_zone_verbatim(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
     let source = Arc::new(SourceFile { path: "a.zone".into(), text: text.to_string() });
-    let mut issues = Vec::new();
-    let mut include = |path: &str, by: &str| {
-        assert!(by.ends_with(".zone") || by.ends_with(".inc"));
-        let found = INCLUDED.iter().find(|(name, _)| *name == path);
+    let mut diagnostics = Vec::new();
+    let mut include = |path: &str, parent_path: &str| {
+        assert!(parent_path.ends_with(".zone") || parent_path.ends_with(".inc"));
+        let found = INCLUDE_FILES.iter().find(|(name, _)| *name == path);
         let (path, text) = found.ok_or("there is no such file")?;
         Ok(Arc::new(SourceFile { path: (*path).into(), text: (*text).to_string() }))
     };
-    let zone = zonefile::parse_zone_file(&source, &name("@"), &mut include, &mut issues);
+    let zone = zonefile::parse_zone_file(&source, &parse_name("@"), &mut include, &mut diagnostics);
     assert_eq!(zone.records.len(), zone.spans.len());
-    (zone, issues)
+    (zone, diagnostics)
 }
 
-/// The records after the head, as text.
-fn records(lines: &str) -> Vec<String> {
-    let (zone, issues) = read(&format!("{HEAD}{lines}"));
-    assert!(issues.is_empty(), "{lines}: {:?}", issues.iter().map(told).collect::<Vec<_>>());
+/// Parses `lines` after the zone header, and returns their records as text.
+fn parse_records(lines: &str) -> Vec<String> {
+    let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{lines}"));
+    assert!(
+        diagnostics.is_empty(),
+        "{lines}: {:?}",
+        diagnostics.iter().map(format_diagnostic).collect::<Vec<_>>()
+    );
     zone.records[2..]
         .iter()
-        .map(|record| format!("{} {} {} {}", record.owner, record.ttl_secs, record.rtype, hex(&record.rdata)))
+        .map(|record| {
+            format!("{} {} {} {}", record.owner, record.ttl_secs, record.rtype, to_hex(&record.rdata))
+        })
         .collect()
 }
 
-fn hex(octets: &[u8]) -> String {
-    octets.iter().map(|octet| format!("{octet:02x}")).collect()
+fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// `line:column`, from 1, in characters.
-fn place(at: &SourceSpan) -> String {
-    let before = &at.source.text[..at.range.start];
+/// Formats the start of a span as `line:column`, both 1-based. Columns count characters.
+fn format_position(span: &SourceSpan) -> String {
+    let before = &span.source.text[..span.range.start];
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().map_or(0, |line| line.chars().count()) + 1;
-    let path = if &*at.source.path == "a.zone" { String::new() } else { format!("{}:", at.source.path) };
+    let path = if &*span.source.path == "a.zone" { String::new() } else { format!("{}:", span.source.path) };
     format!("{path}{line}:{column}")
 }
 
-/// An issue on one line: severity where it is a warning, place, what, remedy, other place.
-fn told(issue: &Diagnostic) -> String {
+/// Formats a diagnostic on one line: severity (for warnings only), position, message, hint and related
+/// position.
+fn format_diagnostic(diagnostic: &Diagnostic) -> String {
     let mut line = String::new();
-    if issue.severity == Severity::Warning {
+    if diagnostic.severity == Severity::Warning {
         line.push_str("warning ");
     }
-    line.push_str(&place(issue.span.as_ref().expect("mistakes in text have a place")));
+    line.push_str(&format_position(diagnostic.span.as_ref().expect("mistakes in text have a place")));
     line.push_str(": ");
-    line.push_str(&issue.message);
-    if let Some(remedy) = &issue.hint {
+    line.push_str(&diagnostic.message);
+    if let Some(hint) = &diagnostic.hint {
         line.push_str(" | ");
-        line.push_str(remedy);
+        line.push_str(hint);
     }
-    if let Some((at, what)) = &issue.related {
-        line.push_str(&format!(" | {}: {what}", place(at)));
+    if let Some((span, message)) = &diagnostic.related {
+        line.push_str(&format!(" | {}: {message}", format_position(span)));
     }
     line
 }
 
-/// Errors in line 4, with their messages.
-const MISTAKES: &[(&str, &[&str])] = &[
+/// Faulty lines to append to the zone header, each with its expected diagnostics.
+const LINE_CASES: &[(&str, &[&str])] = &[
     ("a A 192.0.2.300", &["4:5: `192.0.2.300` is no IPv4 address | an A is written `address`"]),
     ("a A 2001:db8::1", &["4:5: `2001:db8::1` is no IPv4 address | IPv6 addresses are AAAA records"]),
     ("a AAAA 192.0.2.1", &["4:8: `192.0.2.1` is no IPv6 address | IPv4 addresses are A records"]),
@@ -536,8 +541,8 @@ const MISTAKES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Errors of whole files.
-const WHOLE: &[(&str, &[&str])] = &[
+/// Complete faulty files, each with its expected diagnostics.
+const FILE_CASES: &[(&str, &[&str])] = &[
     (
         "$TTL 1h\n@ SOA ns1 admin@example.com. 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
@@ -616,8 +621,8 @@ const WHOLE: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Errors in the targets of records, if `steered.example.com.` is a service.
-const LOOSE_ENDS: &[(&str, &[&str])] = &[
+/// Records and the expected diagnostics for their targets, given that `steered.example.com.` is a service.
+const TARGET_CASES: &[(&str, &[&str])] = &[
     (
         "@ NS ns2\nns2 CNAME ns1.example.net.",
         &[
@@ -688,57 +693,70 @@ const LOOSE_ENDS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn every_mistake_is_told_with_its_place_and_its_remedy() {
-    for (lines, expected) in MISTAKES {
-        let (_, issues) = read(&format!("{HEAD}{lines}"));
-        assert_eq!(issues.iter().map(told).collect::<Vec<_>>(), *expected, "{lines}");
+fn every_error_is_reported_with_its_position_and_hint() {
+    for (lines, expected) in LINE_CASES {
+        let (_, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{lines}"));
+        assert_eq!(diagnostics.iter().map(format_diagnostic).collect::<Vec<_>>(), *expected, "{lines}");
     }
-    for (text, expected) in WHOLE {
-        let (_, issues) = read(text);
-        assert_eq!(issues.iter().map(told).collect::<Vec<_>>(), *expected, "{text}");
-    }
-}
-
-#[test]
-fn loose_ends_are_told_but_not_where_a_service_stands() {
-    for (lines, expected) in LOOSE_ENDS {
-        let (zone, mut issues) = read(&format!("{HEAD}{lines}"));
-        assert!(issues.is_empty(), "{lines}: {:?}", issues.iter().map(told).collect::<Vec<_>>());
-        zonefile::lint_dangling_targets(&zone, &|name| *name == self::name("steered"), &mut issues);
-        assert_eq!(issues.iter().map(told).collect::<Vec<_>>(), *expected, "{lines}");
+    for (text, expected) in FILE_CASES {
+        let (_, diagnostics) = parse_zone(text);
+        assert_eq!(diagnostics.iter().map(format_diagnostic).collect::<Vec<_>>(), *expected, "{text}");
     }
 }
 
 #[test]
-fn every_type_is_read() {
+fn dangling_targets_are_reported_unless_they_are_services() {
+    for (lines, expected) in TARGET_CASES {
+        let (zone, mut diagnostics) = parse_zone(&format!("{ZONE_HEADER}{lines}"));
+        assert!(
+            diagnostics.is_empty(),
+            "{lines}: {:?}",
+            diagnostics.iter().map(format_diagnostic).collect::<Vec<_>>()
+        );
+        zonefile::lint_dangling_targets(
+            &zone,
+            &|name| *name == self::parse_name("steered"),
+            &mut diagnostics,
+        );
+        assert_eq!(diagnostics.iter().map(format_diagnostic).collect::<Vec<_>>(), *expected, "{lines}");
+    }
+}
+
+#[test]
+fn every_record_type_is_parsed() {
     for text in [include_str!("../data/zones/types.zone"), include_str!("../data/zones/types_rare.zone")] {
-        let (_, mut issues) = read(text);
-        issues.retain(|issue| !issue.message.contains("join them to `plainwords`"));
-        assert!(issues.is_empty(), "{:?}", issues.iter().map(told).collect::<Vec<_>>());
+        let (_, mut diagnostics) = parse_zone(text);
+        diagnostics.retain(|diagnostic| !diagnostic.message.contains("join them to `plainwords`"));
+        assert!(
+            diagnostics.is_empty(),
+            "{:?}",
+            diagnostics.iter().map(format_diagnostic).collect::<Vec<_>>()
+        );
     }
 }
 
 #[test]
-fn names_in_data_are_absolute_and_keep_their_case() {
-    assert_eq!(records("a CNAME WWW"), ["a.example.com. 3600 5 03575757076578616d706c6503636f6d00"]);
+fn names_in_rdata_are_absolute_and_keep_their_case() {
+    assert_eq!(parse_records("a CNAME WWW"), ["a.example.com. 3600 5 03575757076578616d706c6503636f6d00"]);
     assert_eq!(
-        records("$ORIGIN B.example.com.\na PTR @"),
+        parse_records("$ORIGIN B.example.com.\na PTR @"),
         ["a.b.example.com. 3600 12 0142076578616d706c6503636f6d00"]
     );
 }
 
 #[test]
-fn the_ttl_is_the_records_own_or_the_default_or_the_last_or_the_minimum() {
-    let ttls = |text: &str| read(text).0.records.iter().map(|record| record.ttl_secs).collect::<Vec<_>>();
+fn ttl_falls_back_to_the_default_then_the_previous_ttl_then_the_soa_minimum() {
+    let ttls =
+        |text: &str| parse_zone(text).0.records.iter().map(|record| record.ttl_secs).collect::<Vec<_>>();
     assert_eq!(ttls("@ SOA a b 1 2 3 4 5\n@ NS a\na 60 A 192.0.2.1\nb A 192.0.2.1"), [5, 5, 60, 5]);
     assert_eq!(ttls("@ 9 SOA a b 1 2 3 4 5\n@ NS a\na 60 A 192.0.2.1\nb A 192.0.2.1"), [9, 9, 60, 60]);
     assert_eq!(ttls("$TTL 7\n@ 9 SOA a b 1 2 3 4 5\n@ NS a\na 60 A 192.0.2.1\nb A 192.0.2.1"), [9, 7, 60, 7]);
 }
 
 #[test]
-fn an_include_gives_back_the_origin_and_takes_one_of_its_own() {
+fn include_accepts_its_own_origin_and_restores_the_previous_one() {
     let owners = |lines: &str| {
-        read(&format!("{HEAD}{lines}")).0.records[2..]
+        parse_zone(&format!("{ZONE_HEADER}{lines}")).0.records[2..]
             .iter()
             .map(|record| record.owner.to_string())
             .collect::<Vec<_>>()
@@ -751,126 +769,129 @@ fn an_include_gives_back_the_origin_and_takes_one_of_its_own() {
 }
 
 #[test]
-fn a_record_knows_where_it_stands() {
-    let (zone, _) = read(&format!("{HEAD}a 60 IN A 192.0.2.1\n  ; c\n  AAAA 2001:db8::1\n"));
-    let shown = |index: usize| {
+fn each_record_has_a_source_span() {
+    let (zone, _) = parse_zone(&format!("{ZONE_HEADER}a 60 IN A 192.0.2.1\n  ; c\n  AAAA 2001:db8::1\n"));
+    let describe = |index: usize| {
         let SourceSpan { source, range: span } = &zone.spans[index];
-        (place(&zone.spans[index]), source.text[span.clone()].to_string())
+        (format_position(&zone.spans[index]), source.text[span.clone()].to_string())
     };
-    assert_eq!(shown(2), ("4:1".to_string(), "a 60 IN A".to_string()));
-    assert_eq!(shown(3), ("6:3".to_string(), "AAAA".to_string()));
+    assert_eq!(describe(2), ("4:1".to_string(), "a 60 IN A".to_string()));
+    assert_eq!(describe(3), ("6:3".to_string(), "AAAA".to_string()));
 }
 
 #[test]
-fn a_record_that_stands_twice_counts_once() {
-    let (zone, issues) = read(&format!("{HEAD}a MX 1 b\nA MX 1 B\na 60 IN MX 1 b\n"));
-    assert_eq!((zone.records.len(), issues.len()), (3, 2));
+fn duplicate_record_counts_once() {
+    let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}a MX 1 b\nA MX 1 B\na 60 IN MX 1 b\n"));
+    assert_eq!((zone.records.len(), diagnostics.len()), (3, 2));
     assert_eq!(zone.records[2].ttl_secs, 60, "the lowest TTL counts");
-    assert!(issues.iter().all(|issue| issue.severity == Severity::Warning));
+    assert!(diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Warning));
 }
 
 #[test]
-fn mistakes_are_told_to_a_bound() {
-    let (zone, issues) = read(&format!("{HEAD}{}b A 192.0.2.1\n", "a A x\n".repeat(1000)));
-    assert_eq!(issues.len(), 101);
-    assert_eq!(issues[100].message, "these were 100 errors; there are 900 more");
+fn diagnostic_count_is_limited() {
+    let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}b A 192.0.2.1\n", "a A x\n".repeat(1000)));
+    assert_eq!(diagnostics.len(), 101);
+    assert_eq!(diagnostics[100].message, "these were 100 errors; there are 900 more");
     assert_eq!(zone.records.len(), 3, "what stands behind them is read");
-    let (zone, issues) = read(&format!("{HEAD}{}", "a A 192.0.2.1\n".repeat(1000)));
-    assert_eq!((zone.records.len(), issues.len()), (3, 101));
+    let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}", "a A 192.0.2.1\n".repeat(1000)));
+    assert_eq!((zone.records.len(), diagnostics.len()), (3, 101));
 }
 
 #[test]
-fn what_no_zone_may_hold_is_left_out_however_much_of_it_there_is() {
-    let beside = |n: usize| format!("a{n} CNAME b\na{n} A 192.0.2.1\na{n} TXT x\n");
-    let lines: String = (0..200).map(beside).collect();
-    let (zone, issues) = read(&format!("{HEAD}{lines}"));
-    assert_eq!(issues.len(), 101);
+fn conflicting_records_are_dropped_even_past_the_diagnostic_limit() {
+    let conflicting = |n: usize| format!("a{n} CNAME b\na{n} A 192.0.2.1\na{n} TXT x\n");
+    let lines: String = (0..200).map(conflicting).collect();
+    let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{lines}"));
+    assert_eq!(diagnostics.len(), 101);
     assert_eq!(zone.records.len(), 2 + 200);
     assert!(zone.records[2..].iter().all(|record| record.rtype == rtype::CNAME));
 }
 
 #[test]
-fn a_quote_behind_an_equals_sign_begins_another_string_but_in_svcparams() {
-    assert_eq!(records("a TXT v=\"b c\""), ["a.example.com. 3600 16 02763d03622063"]);
-    assert_eq!(records("a HTTPS 1 . alpn=\"h2\""), records("a HTTPS 1 . alpn=h2"));
+fn quote_after_an_equals_sign_starts_a_new_string_except_in_svcparams() {
+    assert_eq!(parse_records("a TXT v=\"b c\""), ["a.example.com. 3600 16 02763d03622063"]);
+    assert_eq!(parse_records("a HTTPS 1 . alpn=\"h2\""), parse_records("a HTTPS 1 . alpn=h2"));
     let long = format!("a TXT v=DKIM1\\;p=\"{}\"", "A".repeat(250));
-    assert_eq!(records(&long).len(), 1);
+    assert_eq!(parse_records(&long).len(), 1);
 }
 
 #[test]
-fn types_of_long_ago_are_read_as_bind_and_nsd_read_them() {
+fn obsolete_types_are_parsed_as_in_bind_and_nsd() {
     assert_eq!(
-        records("a WKS 192.0.2.1 TCP ( smtp domain )"),
+        parse_records("a WKS 192.0.2.1 TCP ( smtp domain )"),
         ["a.example.com. 3600 11 c00002010600000040000004"]
     );
-    assert_eq!(records("a NSAP 0x47.0005.80"), ["a.example.com. 3600 22 47000580"]);
-    assert_eq!(records("a DLV 1 5 1 abcd"), ["a.example.com. 3600 32769 00010501abcd"]);
-    assert_eq!(records("\"a\" A 192.0.2.1"), records("a A 192.0.2.1"));
+    assert_eq!(parse_records("a NSAP 0x47.0005.80"), ["a.example.com. 3600 22 47000580"]);
+    assert_eq!(parse_records("a DLV 1 5 1 abcd"), ["a.example.com. 3600 32769 00010501abcd"]);
+    assert_eq!(parse_records("\"a\" A 192.0.2.1"), parse_records("a A 192.0.2.1"));
 }
 
 #[test]
-fn a_file_that_was_cut_within_a_line_is_told() {
-    let (zone, issues) = read_as_it_is(&format!("{HEAD}www A 192.0.2.8"));
+fn file_truncated_within_a_line_gets_a_warning() {
+    let (zone, diagnostics) = parse_zone_verbatim(&format!("{ZONE_HEADER}www A 192.0.2.8"));
     assert_eq!(zone.records.len(), 3);
-    let said: Vec<String> = issues.iter().map(told).collect();
-    let wanted =
+    let messages: Vec<String> = diagnostics.iter().map(format_diagnostic).collect();
+    let expected =
         "warning 4:1: the file ends within this line: is it whole? | end its last line with a newline";
-    assert_eq!(said, [wanted]);
+    assert_eq!(messages, [expected]);
 }
 
 #[test]
-fn a_set_that_no_message_holds_is_told_once_where_it_gets_too_large() {
+fn rrset_too_large_for_a_message_is_reported_once() {
     let addresses = |count: u32| -> String {
         (0..count).map(|n| format!("x A 10.{}.{}.{}\n", n >> 16, n >> 8 & 255, n & 255)).collect()
     };
-    assert!(read(&format!("{HEAD}{}", addresses(4000))).1.is_empty());
-    let (_, issues) = read(&format!("{HEAD}{}", addresses(60_000)));
-    let said: Vec<String> = issues.iter().map(told).collect();
-    assert_eq!(said.len(), 1, "{said:?}");
-    assert!(said[0].contains("the A records of `x.example.com.` are more than a message"), "{said:?}");
+    assert!(parse_zone(&format!("{ZONE_HEADER}{}", addresses(4000))).1.is_empty());
+    let (_, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}", addresses(60_000)));
+    let messages: Vec<String> = diagnostics.iter().map(format_diagnostic).collect();
+    assert_eq!(messages.len(), 1, "{messages:?}");
+    assert!(
+        messages[0].contains("the A records of `x.example.com.` are more than a message"),
+        "{messages:?}"
+    );
 }
 
 #[test]
-fn bombs_end_soon() {
-    let nested = format!("{HEAD}a TXT {}", "(".repeat(1 << 20));
-    let words = format!("{HEAD}a TXT ( {}", "a ".repeat(1 << 19));
-    let strings = format!("{HEAD}a TXT {}", "\"\" ".repeat(1 << 18));
-    let open = format!("{HEAD}{}", "a A (\n".repeat(1 << 16));
-    let quotes = format!("{HEAD}{}", "a TXT \"\n".repeat(1 << 16));
-    let generated = format!("{HEAD}{}", "$GENERATE 0-2147483647 a$ A 192.0.2.1\n".repeat(1000));
-    let wide = format!("{HEAD}$GENERATE 0-2147483647 a A ${{0,4294967295,d}}\n");
-    for text in [nested, words, strings, open, quotes, wide] {
-        assert!(!read(&text).1.is_empty());
+fn pathological_input_terminates_quickly() {
+    let nested = format!("{ZONE_HEADER}a TXT {}", "(".repeat(1 << 20));
+    let tokens = format!("{ZONE_HEADER}a TXT ( {}", "a ".repeat(1 << 19));
+    let strings = format!("{ZONE_HEADER}a TXT {}", "\"\" ".repeat(1 << 18));
+    let open = format!("{ZONE_HEADER}{}", "a A (\n".repeat(1 << 16));
+    let quotes = format!("{ZONE_HEADER}{}", "a TXT \"\n".repeat(1 << 16));
+    let generated = format!("{ZONE_HEADER}{}", "$GENERATE 0-2147483647 a$ A 192.0.2.1\n".repeat(1000));
+    let wide = format!("{ZONE_HEADER}$GENERATE 0-2147483647 a A ${{0,4294967295,d}}\n");
+    for text in [nested, tokens, strings, open, quotes, wide] {
+        assert!(!parse_zone(&text).1.is_empty());
     }
-    let (zone, issues) = read(&generated);
+    let (zone, diagnostics) = parse_zone(&generated);
     assert!(zone.records.len() <= zonefile::GENERATED_RECORDS_MAX + 2);
     assert!(
-        issues.iter().any(|issue| issue.message.contains("makes more than")),
+        diagnostics.iter().any(|diagnostic| diagnostic.message.contains("makes more than")),
         "{:?}",
-        issues.iter().map(told).next()
+        diagnostics.iter().map(format_diagnostic).next()
     );
 }
 
 #[test]
-fn includes_that_fan_out_end_soon() {
+fn include_fan_out_is_limited() {
     let source = |path: &str, text: String| Arc::new(SourceFile { path: path.into(), text });
-    let mut asked = 0;
-    let mut include = |_: &str, by: &str| {
-        asked += 1;
-        Ok(source(&format!("{by}x"), "$INCLUDE a\n".repeat(100)))
+    let mut include_count = 0;
+    let mut include = |_: &str, parent_path: &str| {
+        include_count += 1;
+        Ok(source(&format!("{parent_path}x"), "$INCLUDE a\n".repeat(100)))
     };
-    let mut issues = Vec::new();
+    let mut diagnostics = Vec::new();
     zonefile::parse_zone_file(
         &source("a", "$INCLUDE a\n".repeat(100)),
-        &name("@"),
+        &parse_name("@"),
         &mut include,
-        &mut issues,
+        &mut diagnostics,
     );
-    assert!(asked <= zonefile::INCLUDE_FILES_MAX && issues.len() <= 101);
+    assert!(include_count <= zonefile::INCLUDE_FILES_MAX && diagnostics.len() <= 101);
 }
 
-/// Fragments for random texts that resemble zone files and are mostly invalid.
-fn scraps() -> impl Strategy<Value = String> {
+/// Generates random text that resembles a zone file and is mostly invalid.
+fn arb_zone_text() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         Just("a"),
         Just("@"),
@@ -920,14 +941,14 @@ fn scraps() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(crate::support::cases(500))]
+    #![proptest_config(crate::support::proptest_config(500))]
 
     /// Parsing never panics, and errors always point into the text.
     #[test]
-    fn reading_never_panics(text in prop_oneof![scraps(), any::<String>(), scraps().prop_map(|text| format!("{HEAD}{text}"))]) {
-        let (zone, issues) = read(&text);
-        for at in issues.iter().filter_map(|issue| issue.span.as_ref()).chain(&zone.spans) {
-            prop_assert!(at.source.text.get(at.range.clone()).is_some(), "{:?} of {:?}", at.range, at.source.text);
+    fn parsing_never_panics(text in prop_oneof![arb_zone_text(), any::<String>(), arb_zone_text().prop_map(|text| format!("{ZONE_HEADER}{text}"))]) {
+        let (zone, diagnostics) = parse_zone(&text);
+        for span in diagnostics.iter().filter_map(|diagnostic| diagnostic.span.as_ref()).chain(&zone.spans) {
+            prop_assert!(span.source.text.get(span.range.clone()).is_some(), "{:?} of {:?}", span.range, span.source.text);
         }
         let mut more = Vec::new();
         zonefile::lint_dangling_targets(&zone, &|_| false, &mut more);
@@ -936,58 +957,59 @@ proptest! {
         }
     }
 
-    /// A valid zone with one octet changed or removed makes the parser neither panic nor hang.
+    /// Changing or removing one character of a valid zone causes neither a panic nor a hang.
     #[test]
-    fn a_damaged_zone_is_read_to_its_end(at in any::<proptest::sample::Index>(), with in proptest::option::of(any::<char>())) {
+    fn damaged_zone_is_parsed_to_the_end(position in any::<proptest::sample::Index>(), replacement in proptest::option::of(any::<char>())) {
         let text = include_str!("../data/zones/types.zone");
-        let places: Vec<usize> = text.char_indices().map(|(index, _)| index).collect();
-        let index = places[at.index(places.len())];
+        let offsets: Vec<usize> = text.char_indices().map(|(index, _)| index).collect();
+        let index = offsets[position.index(offsets.len())];
         let mut damaged = text[..index].to_string();
-        damaged.extend(with);
+        damaged.extend(replacement);
         damaged.extend(text[index..].chars().skip(1));
-        let (zone, issues) = read(&damaged);
-        prop_assert!(!zone.records.is_empty() || !issues.is_empty());
+        let (zone, diagnostics) = parse_zone(&damaged);
+        prop_assert!(!zone.records.is_empty() || !diagnostics.is_empty());
     }
 
-    /// Records written in the generic form of RFC 3597 read back equal.
+    /// Records round-trip through the generic form of RFC 3597.
     #[test]
-    fn generic_form_reads_back_equal(text in scraps()) {
-        let (zone, again, refused) = through_generic_form(&text);
-        prop_assert_eq!(refused, None);
-        prop_assert_eq!(zone, again);
+    fn generic_form_round_trips(text in arb_zone_text()) {
+        let (zone, reparsed, error) = round_trip_generic_form(&text);
+        prop_assert_eq!(error, None);
+        prop_assert_eq!(zone, reparsed);
     }
 }
 
 #[test]
-fn every_type_reads_back_equal_from_its_generic_form() {
+fn every_type_round_trips_through_its_generic_form() {
     for text in [
         include_str!("../data/zones/types.zone"),
         include_str!("../data/zones/types_rare.zone"),
         include_str!("../data/zones/syntax.zone"),
     ] {
-        let (zone, again, refused) = through_generic_form(text);
-        assert_eq!(refused, None);
-        assert_eq!(zone, again);
+        let (zone, reparsed, error) = round_trip_generic_form(text);
+        assert_eq!(error, None);
+        assert_eq!(zone, reparsed);
     }
 }
 
-/// The records of `text`, those of its generic form, and the errors of the latter.
-fn through_generic_form(text: &str) -> (Vec<Record>, Vec<Record>, Option<String>) {
-    let (zone, _) = read(text);
-    let (again, issues) = read(&zone.records.iter().map(generic).collect::<String>());
-    let refused = issues.iter().find(|issue| issue.message.contains("octets"));
-    (zone.records, again.records, refused.map(told))
+/// Returns the records of `text`, the records reparsed from their generic form, and the first RDATA error
+/// from reparsing.
+fn round_trip_generic_form(text: &str) -> (Vec<Record>, Vec<Record>, Option<String>) {
+    let (zone, _) = parse_zone(text);
+    let (reparsed, diagnostics) = parse_zone(&zone.records.iter().map(format_generic).collect::<String>());
+    let error = diagnostics.iter().find(|diagnostic| diagnostic.message.contains("octets"));
+    (zone.records, reparsed.records, error.map(format_diagnostic))
 }
 
-fn generic(record: &Record) -> String {
-    let Record { owner, rtype, ttl_secs: ttl_s, rdata } = record;
-    format!("{owner} {ttl_s} IN TYPE{rtype} \\# {} {}\n", rdata.len(), hex(rdata))
+fn format_generic(record: &Record) -> String {
+    let Record { owner, rtype, ttl_secs, rdata } = record;
+    format!("{owner} {ttl_secs} IN TYPE{rtype} \\# {} {}\n", rdata.len(), to_hex(rdata))
 }
 
 /// Ten thousand sibling names take linear time.
 #[test]
-fn a_large_zone_is_read_whole() {
-    let mut text = HEAD.to_string();
+fn large_zone_is_parsed_completely() {
+    let mut text = ZONE_HEADER.to_string();
     for index in 0..10_000 {
         text.push_str(&format!(
             "host-{index} A 192.0.2.{}\nsame-{} A 10.0.{}.{}\n",
@@ -998,7 +1020,7 @@ fn a_large_zone_is_read_whole() {
             index % 256
         ));
     }
-    let (zone, issues) = read(&text);
-    assert_eq!((zone.records.len(), issues.len()), (20_002, 0));
+    let (zone, diagnostics) = parse_zone(&text);
+    assert_eq!((zone.records.len(), diagnostics.len()), (20_002, 0));
     assert_eq!(zone.records[2].rtype, rtype::A);
 }

@@ -1,4 +1,4 @@
-//! Nodes that fail some of their probes and pass others: who answers in their place, and what is said of them.
+//! Tests nodes that fail some probes and pass others: which nodes serve instead, and which alerts fire.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use steerdns::health::quorum::ClusterVotes;
 use steerdns::health::target::ProbeTarget;
 use steerdns::insight::alert::condition::{AlertCondition, AlertKind};
 
-use crate::alert_standing::{files, standing};
-use crate::support::world::World;
+use crate::alert_conditions::{active_conditions, config_files};
+use crate::support::sim_server::SimServer;
 
 const CLUSTERS: &str = "\
 [check.edge]
@@ -27,43 +27,44 @@ check = \"edge\"
 node = { fra-1 = [\"192.0.2.21\"] }
 ";
 
-/// A world in which these nodes fail so many of four probes.
-fn world(partly: &[(&str, u32)]) -> World {
-    let mut world = World::start(&files(CLUSTERS)).unwrap();
-    world.all_up();
-    for (whose, of_four) in partly {
-        let target = world.targets(whose, None).remove(0);
-        world.fail_partly(&target, *of_four);
+/// Starts a server on which each selected node fails the given number of every four probes.
+fn server_with_partial_failures(failure_rates: &[(&str, u32)]) -> SimServer {
+    let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
+    sim.bring_all_up();
+    for (selector, failures_in_four) in failure_rates {
+        let target = sim.select_targets(selector, None).remove(0);
+        sim.simulate_partial_failure(&target, *failures_in_four);
     }
-    world
+    sim
 }
 
-/// For each cluster, in how many slots each of its nodes answers, and whether the cluster takes its clients.
-fn answering(world: &World) -> Vec<(Vec<u8>, bool)> {
-    let pools = world.snapshot.pools.iter().map(|pools| &pools.pools[0]);
+/// Returns, for each cluster, the number of slots that each node serves, and whether the cluster accepts its
+/// clients.
+fn slot_counts(sim: &SimServer) -> Vec<(Vec<u8>, bool)> {
+    let pools = sim.snapshot.pools.iter().map(|pools| &pools.pools[0]);
     pools.map(|pool| (pool.slots.to_vec(), pool.pool.accepts_slot(0))).collect()
 }
 
-fn said(conditions: &[AlertCondition]) -> Vec<(AlertKind, &str)> {
-    conditions.iter().map(|own| (own.identity.kind, &*own.summary)).collect()
+fn kinds_and_summaries(conditions: &[AlertCondition]) -> Vec<(AlertKind, &str)> {
+    conditions.iter().map(|condition| (condition.identity.kind, &*condition.summary)).collect()
 }
 
 #[test]
-fn a_node_that_fails_partly_leaves_its_viewers_to_the_others_of_its_cluster() {
-    let world = world(&[("sin/sin-2", 1)]);
-    assert_eq!(answering(&world), [(vec![64, 0], true), (vec![64], true)]);
-    let conditions = standing(&world);
+fn partially_failing_node_is_replaced_by_the_rest_of_its_cluster() {
+    let sim = server_with_partial_failures(&[("sin/sin-2", 1)]);
+    assert_eq!(slot_counts(&sim), [(vec![64, 0], true), (vec![64], true)]);
+    let conditions = active_conditions(&sim);
     let summary = "sin-2 (192.0.2.12) in sin fails partly, and is out of the answers (check edge, http port 80): \
                    5 of the last 20 regular probes failed, and others succeeded; last status: 503";
-    assert_eq!(said(&conditions), [(AlertKind::NodeDown, summary)]);
+    assert_eq!(kinds_and_summaries(&conditions), [(AlertKind::NodeDown, summary)]);
 }
 
 #[test]
-fn where_too_few_would_be_left_all_answer_and_are_reported() {
-    let world = world(&[("sin/sin-1", 1), ("sin/sin-2", 1)]);
-    assert_eq!(answering(&world)[0], (vec![64, 64], true));
-    let conditions = standing(&world);
-    let kinds: Vec<AlertKind> = conditions.iter().map(|own| own.identity.kind).collect();
+fn partially_failing_nodes_stay_and_alert_if_too_few_would_remain() {
+    let sim = server_with_partial_failures(&[("sin/sin-1", 1), ("sin/sin-2", 1)]);
+    assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true));
+    let conditions = active_conditions(&sim);
+    let kinds: Vec<AlertKind> = conditions.iter().map(|condition| condition.identity.kind).collect();
     assert_eq!(kinds, [AlertKind::NodePartlyFailing; 2]);
     assert!(
         conditions[0].summary.contains("is still answered, since too few others are up"),
@@ -72,48 +73,48 @@ fn where_too_few_would_be_left_all_answer_and_are_reported() {
 }
 
 #[test]
-fn a_cluster_whose_nodes_all_fail_most_requests_leaves_its_viewers_to_another_one_that_is_well() {
-    let mut world = world(&[("sin/sin-1", 3), ("sin/sin-2", 3)]);
-    assert_eq!(answering(&world), [(vec![0, 0], false), (vec![64], true)]);
-    let far = world.targets("fra", None).remove(0);
-    world.fail_partly(&far, 3);
-    assert_eq!(answering(&world), [(vec![64, 64], true), (vec![64], true)], "no cluster is better");
-    world.down(&far);
-    assert_eq!(answering(&world)[0], (vec![64, 64], true), "the last ones stay");
+fn mostly_failing_cluster_fails_over_only_to_a_healthy_cluster() {
+    let mut sim = server_with_partial_failures(&[("sin/sin-1", 3), ("sin/sin-2", 3)]);
+    assert_eq!(slot_counts(&sim), [(vec![0, 0], false), (vec![64], true)]);
+    let fra = sim.select_targets("fra", None).remove(0);
+    sim.simulate_partial_failure(&fra, 3);
+    assert_eq!(slot_counts(&sim), [(vec![64, 64], true), (vec![64], true)], "no cluster is better");
+    sim.bring_down(&fra);
+    assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last ones stay");
 }
 
 #[test]
-fn a_prediction_counts_on_nodes_that_fail_partly_as_the_server_does() {
-    let world = world(&[("sin/sin-2", 3)]);
+fn prediction_treats_partially_failing_nodes_as_the_server_does() {
+    let sim = server_with_partial_failures(&[("sin/sin-2", 3)]);
     let is_first = |target: &ProbeTarget| &*target.spec.key.node == "sin-1";
-    let after = world.publisher().simulate_failure(is_first, world.now);
-    let mut real = self::world(&[("sin/sin-2", 3)]);
-    let first = real.targets("sin/sin-1", None).remove(0);
-    real.down(&first);
+    let predicted = sim.publisher().simulate_failure(is_first, sim.now);
+    let mut actual = self::server_with_partial_failures(&[("sin/sin-2", 3)]);
+    let first = actual.select_targets("sin/sin-1", None).remove(0);
+    actual.bring_down(&first);
     let pool = |snapshot: &steerdns::serving::snapshot::Snapshot| {
         let pool = &snapshot.pools[0].pools[0];
         (pool.slots.to_vec(), pool.pool)
     };
-    assert_eq!(pool(&after), pool(&real.snapshot));
+    assert_eq!(pool(&predicted), pool(&actual.snapshot));
 }
 
 #[test]
-fn it_is_well_again_after_a_minute_without_a_failure_also_in_the_next_life() {
-    let world = world(&[("sin/sin-2", 1)]);
-    let mut next = world.restarted(Duration::from_secs(5));
-    let all = next.targets("all", None);
-    all.iter().for_each(|target| next.succeed(target));
-    assert_eq!(answering(&next)[0].0, [64, 0]);
-    let second = next.targets("sin/sin-2", None).remove(0);
-    next.fail_partly(&second, 0);
-    assert_eq!(answering(&next)[0].0, [64, 64]);
+fn partial_failure_survives_a_restart_and_clears_after_a_clean_minute() {
+    let sim = server_with_partial_failures(&[("sin/sin-2", 1)]);
+    let mut restarted = sim.restart_after(Duration::from_secs(5));
+    let all = restarted.select_targets("all", None);
+    all.iter().for_each(|target| restarted.record_success(target));
+    assert_eq!(slot_counts(&restarted)[0].0, [64, 0]);
+    let second = restarted.select_targets("sin/sin-2", None).remove(0);
+    restarted.simulate_partial_failure(&second, 0);
+    assert_eq!(slot_counts(&restarted)[0].0, [64, 64]);
 }
 
 #[test]
-fn earlier_releases_understand_the_vote_on_a_node_that_fails_partly() {
-    for (of_four, letter) in [(0, 'u'), (1, 'h'), (3, 'H')] {
-        let world = world(&[("fra", of_four)]);
-        let votes = world.snapshot.pools[1].targets.iter().map(|held| held.vote).collect();
+fn vote_on_a_partially_failing_node_is_compatible_with_earlier_releases() {
+    for (failures_in_four, letter) in [(0, 'u'), (1, 'h'), (3, 'H')] {
+        let sim = server_with_partial_failures(&[("fra", failures_in_four)]);
+        let votes = sim.snapshot.pools[1].targets.iter().map(|state| state.vote).collect();
         assert_eq!(ClusterVotes { targets_fingerprint: 1, votes }.encode(), format!("1 {letter}"));
     }
 }

@@ -1,4 +1,5 @@
-//! Secondaries that are behind: found minutes after a change, and never without reason.
+//! Tests the detection of lagging secondaries: they are reported within minutes of a change, with no false
+//! positives.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,248 +16,273 @@ use steerdns::serving::export::secondaries::SecondaryMonitor;
 use steerdns::serving::publisher::PublisherEvent;
 use steerdns::serving::snapshot::Snapshot;
 
-use crate::support::world::{Files, World};
+use crate::support::sim_server::{MemoryFiles, SimServer};
 
 const ZONE: &str = "live.example.com.";
 const SECOND: Duration = Duration::from_secs(1);
 
-fn files(serial: u32, text: &str, export: &str) -> Files {
-    let mut files = Files::default();
-    files.put(
+fn config_files(serial: u32, text: &str, export: &str) -> MemoryFiles {
+    let mut files = MemoryFiles::default();
+    files.insert(
         "steerdns.toml",
         "listen = [\"127.0.0.1:0\"]\n[transfer]\nallow = [\"192.0.2.0/24\"]\nnotify = [\"192.0.2.53\"]\n",
     );
     let zone =
         format!("$TTL 1h\n@ SOA ns1 ops {serial} 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.1\nt TXT {text}\n");
-    files.put("zones/live.example.com.zone", &zone);
-    files.put("zones/live.example.com.toml", export);
+    files.insert("zones/live.example.com.zone", &zone);
+    files.insert("zones/live.example.com.toml", export);
     files
 }
 
-/// A server and its secondary.
-struct Site {
-    world: World,
+/// A primary server with one secondary.
+struct PrimaryFixture {
+    sim: SimServer,
     secondaries: SecondaryMonitor,
-    has_others: bool,
+    has_fleet_peers: bool,
 }
 
-impl Site {
-    fn new(export: &str) -> Site {
-        let world = World::start(&files(7, "a", export)).unwrap();
-        Site { world, secondaries: SecondaryMonitor::default(), has_others: false }
+impl PrimaryFixture {
+    fn new(export: &str) -> PrimaryFixture {
+        let sim = SimServer::start(&config_files(7, "a", export)).unwrap();
+        PrimaryFixture { sim, secondaries: SecondaryMonitor::default(), has_fleet_peers: false }
     }
 
-    fn secondary() -> SocketAddr {
+    fn secondary_addr() -> SocketAddr {
         "192.0.2.53:53".parse().unwrap()
     }
 
-    fn load(&mut self, serial: u32, text: &str) {
-        self.world.reload(&files(serial, text, "")).unwrap();
+    fn reload_zone(&mut self, serial: u32, text: &str) {
+        self.sim.reload(&config_files(serial, text, "")).unwrap();
     }
 
-    /// The secondary fetches the current edition.
-    fn fetch(&self) {
-        let edition = self.world.snapshot.zone_version(0).unwrap();
-        edition.transfers().record_transfer(Site::secondary().ip(), edition.serial(), self.world.now, false);
+    /// Records that the secondary transferred the current zone version.
+    fn record_transfer(&self) {
+        let version = self.sim.snapshot.zone_version(0).unwrap();
+        version.transfers().record_transfer(
+            PrimaryFixture::secondary_addr().ip(),
+            version.serial(),
+            self.sim.now,
+            false,
+        );
     }
 
-    /// Lets time pass, while the secondary says this each time that it is asked. Returns what is wrong with it at any time.
-    fn pass(&mut self, seconds: u32, mut says: impl FnMut(&mut World) -> SoaQueryResult) -> Option<String> {
-        let (origin, mut found) = (Name::parse(ZONE, None).unwrap(), None);
+    /// Advances time by `seconds`, and answers each SOA query to the secondary with `reply`. Returns the
+    /// first problem reported for the secondary.
+    fn run_for(
+        &mut self,
+        seconds: u32,
+        mut reply: impl FnMut(&mut SimServer) -> SoaQueryResult,
+    ) -> Option<String> {
+        let (origin, mut problem) = (Name::parse(ZONE, None).unwrap(), None);
         for second in 0..seconds {
-            self.world.now += SECOND;
-            let now = self.world.now;
-            self.secondaries.sync_with_snapshot(&self.world.snapshot, now);
+            self.sim.now += SECOND;
+            let now = self.sim.now;
+            self.secondaries.sync_with_snapshot(&self.sim.snapshot, now);
             if second % 30 == 0 {
-                let told = says(&mut self.world);
-                self.secondaries.sync_with_snapshot(&self.world.snapshot, now);
-                self.secondaries.record_soa_result(&origin, Site::secondary(), told, now);
+                let result = reply(&mut self.sim);
+                self.secondaries.sync_with_snapshot(&self.sim.snapshot, now);
+                self.secondaries.record_soa_result(&origin, PrimaryFixture::secondary_addr(), result, now);
             }
-            let behind = self.secondaries.collect_lagging(self.has_others, now);
-            found =
-                found.or(behind.first().map(|behind| format!("{} {}", behind.address, behind.description)));
+            let behind = self.secondaries.collect_lagging(self.has_fleet_peers, now);
+            problem =
+                problem.or(behind.first().map(|behind| format!("{} {}", behind.address, behind.description)));
         }
-        found
+        problem
     }
 }
 
-fn has(serial: u32) -> impl Fn(&mut World) -> SoaQueryResult {
+fn reply_with_serial(serial: u32) -> impl Fn(&mut SimServer) -> SoaQueryResult {
     move |_| SoaQueryResult::Serial(serial)
 }
 
 #[test]
-fn one_that_keeps_an_old_serial_is_named_minutes_after_the_change() {
-    let mut site = Site::new("");
-    assert_eq!(site.pass(3600, has(7)), None);
-    site.load(8, "b");
-    assert_eq!(site.pass(120, has(7)), None, "it may take so long");
-    assert_eq!(site.pass(120, has(7)).unwrap(), "192.0.2.53:53 has live.example.com. 7, and not 8");
-    assert_eq!(site.pass(3600, has(8)), None);
-}
-
-#[test]
-fn one_that_was_down_during_a_change_gets_a_notify_when_it_is_back() {
-    let mut site = Site::new("");
-    let origin = Name::parse(ZONE, None).unwrap();
-    site.pass(300, has(7));
-    site.load(8, "b");
-    site.pass(300, |_| SoaQueryResult::NoResponse);
-    let needs = |site: &mut Site| {
-        let now = site.world.now;
-        site.secondaries.needs_notify(&origin, Site::secondary(), false, now)
-    };
-    assert!(!needs(&mut site), "nobody would hear it");
-    site.pass(1, has(7));
-    assert_eq!([needs(&mut site), needs(&mut site)], [true, false]);
-    site.pass(1, has(8));
-    assert!(!needs(&mut site));
-}
-
-#[test]
-fn one_that_ignores_a_serial_which_went_back_is_named() {
-    let mut site = Site::new("");
-    assert_eq!(site.pass(600, has(7)), None);
-    site.load(5, "b");
-    let said = site.pass(360, has(7)).unwrap();
+fn secondary_with_an_old_serial_is_reported_minutes_after_a_change() {
+    let mut primary = PrimaryFixture::new("");
+    assert_eq!(primary.run_for(3600, reply_with_serial(7)), None);
+    primary.reload_zone(8, "b");
+    assert_eq!(primary.run_for(120, reply_with_serial(7)), None, "it may take so long");
     assert_eq!(
-        said,
+        primary.run_for(120, reply_with_serial(7)).unwrap(),
+        "192.0.2.53:53 has live.example.com. 7, and not 8"
+    );
+    assert_eq!(primary.run_for(3600, reply_with_serial(8)), None);
+}
+
+#[test]
+fn secondary_that_missed_a_change_gets_a_notify_when_it_is_back() {
+    let mut primary = PrimaryFixture::new("");
+    let origin = Name::parse(ZONE, None).unwrap();
+    primary.run_for(300, reply_with_serial(7));
+    primary.reload_zone(8, "b");
+    primary.run_for(300, |_| SoaQueryResult::NoResponse);
+    let needs = |primary: &mut PrimaryFixture| {
+        let now = primary.sim.now;
+        primary.secondaries.needs_notify(&origin, PrimaryFixture::secondary_addr(), false, now)
+    };
+    assert!(!needs(&mut primary), "nobody would hear it");
+    primary.run_for(1, reply_with_serial(7));
+    assert_eq!([needs(&mut primary), needs(&mut primary)], [true, false]);
+    primary.run_for(1, reply_with_serial(8));
+    assert!(!needs(&mut primary));
+}
+
+#[test]
+fn secondary_that_ignores_a_decreased_serial_is_reported() {
+    let mut primary = PrimaryFixture::new("");
+    assert_eq!(primary.run_for(600, reply_with_serial(7)), None);
+    primary.reload_zone(5, "b");
+    let problem = primary.run_for(360, reply_with_serial(7)).unwrap();
+    assert_eq!(
+        problem,
         "192.0.2.53:53 has live.example.com. 7, and takes no change until the serial, now 5, is higher"
     );
 }
 
 #[test]
-fn one_that_has_earlier_records_under_the_same_serial_is_named_unless_it_fetched_them_since() {
-    let mut site = Site::new("");
-    assert_eq!(site.pass(600, has(7)), None);
-    site.load(7, "b");
-    assert!(site.pass(300, has(7)).unwrap().contains("has earlier records of live.example.com. 7"));
-    site.fetch();
-    site.pass(1, has(7));
-    assert_eq!(site.pass(600, has(7)), None);
+fn secondary_with_stale_records_under_the_same_serial_is_reported_until_it_transfers() {
+    let mut primary = PrimaryFixture::new("");
+    assert_eq!(primary.run_for(600, reply_with_serial(7)), None);
+    primary.reload_zone(7, "b");
+    assert!(
+        primary
+            .run_for(300, reply_with_serial(7))
+            .unwrap()
+            .contains("has earlier records of live.example.com. 7")
+    );
+    primary.record_transfer();
+    primary.run_for(1, reply_with_serial(7));
+    assert_eq!(primary.run_for(600, reply_with_serial(7)), None);
 }
 
 #[test]
-fn one_that_is_gone_is_named_once_it_lacks_something() {
-    let mut site = Site::new("");
-    site.pass(300, has(7));
-    assert_eq!(site.pass(3600, |_| SoaQueryResult::NoResponse), None, "it has everything");
-    site.load(8, "b");
-    assert!(site.pass(300, |_| SoaQueryResult::NoResponse).unwrap().contains("7, and not 8"));
-    let mut site = Site::new("");
+fn unreachable_secondary_is_reported_once_it_misses_a_change() {
+    let mut primary = PrimaryFixture::new("");
+    primary.run_for(300, reply_with_serial(7));
+    assert_eq!(primary.run_for(3600, |_| SoaQueryResult::NoResponse), None, "it has everything");
+    primary.reload_zone(8, "b");
+    assert!(primary.run_for(300, |_| SoaQueryResult::NoResponse).unwrap().contains("7, and not 8"));
+    let mut primary = PrimaryFixture::new("");
     assert!(
-        site.pass(300, |_| SoaQueryResult::NoResponse)
+        primary
+            .run_for(300, |_| SoaQueryResult::NoResponse)
             .unwrap()
             .contains("does not answer, and has not fetched")
     );
     assert!(
-        Site::new("")
-            .pass(300, |_| SoaQueryResult::NoZone)
+        PrimaryFixture::new("")
+            .run_for(300, |_| SoaQueryResult::NoZone)
             .unwrap()
             .contains("does not serve live.example.com.")
     );
 }
 
 #[test]
-fn one_that_refuses_to_tell_is_judged_by_what_it_fetched_here() {
-    let refuses = |_: &mut World| SoaQueryResult::Undisclosed;
-    let mut site = Site::new("");
-    assert_eq!(site.pass(3600, refuses), None, "it may have another primary");
-    site.fetch();
-    assert_eq!(site.pass(3600, refuses), None);
-    site.load(8, "b");
-    assert!(site.pass(300, refuses).unwrap().contains("7, and not 8"));
-    site.fetch();
-    site.pass(1, refuses);
-    assert_eq!(site.pass(3600, refuses), None);
+fn secondary_that_refuses_soa_queries_is_evaluated_by_its_transfers() {
+    let refuses = |_: &mut SimServer| SoaQueryResult::Undisclosed;
+    let mut primary = PrimaryFixture::new("");
+    assert_eq!(primary.run_for(3600, refuses), None, "it may have another primary");
+    primary.record_transfer();
+    assert_eq!(primary.run_for(3600, refuses), None);
+    primary.reload_zone(8, "b");
+    assert!(primary.run_for(300, refuses).unwrap().contains("7, and not 8"));
+    primary.record_transfer();
+    primary.run_for(1, refuses);
+    assert_eq!(primary.run_for(3600, refuses), None);
 
-    let mut site = Site::new("");
-    let now = site.world.now;
-    site.secondaries.record_notify_result(&Name::parse(ZONE, None).unwrap(), Site::secondary(), false, now);
-    assert!(site.pass(300, refuses).unwrap().contains("rejects NOTIFY"));
+    let mut primary = PrimaryFixture::new("");
+    let now = primary.sim.now;
+    primary.secondaries.record_notify_result(
+        &Name::parse(ZONE, None).unwrap(),
+        PrimaryFixture::secondary_addr(),
+        false,
+        now,
+    );
+    assert!(primary.run_for(300, refuses).unwrap().contains("rejects NOTIFY"));
 }
 
-/// A zone that follows health, and gets another serial every few seconds.
+/// The exported zone follows node health, so its serial changes every few seconds.
 #[test]
-fn serials_that_change_all_the_time_are_no_reason() {
-    let mut site = Site::new("export = \"health\"\n");
-    let mut unix_s = 1_800_000_000;
-    let mut held = Vec::new();
-    let late = move |world: &mut World| {
+fn constantly_changing_serial_causes_no_alert() {
+    let mut primary = PrimaryFixture::new("export = \"health\"\n");
+    let mut unix_secs = 1_800_000_000;
+    let mut serials = Vec::new();
+    let lagging = move |sim: &mut SimServer| {
         for _ in 0..5 {
-            unix_s += 6;
-            let all_up = Snapshot::all_up(world.snapshot.plan.clone());
-            let last = world.snapshot.zone_version(0).unwrap();
-            held.push(last.serial());
-            let edition =
-                build_next_version(&world.snapshot, &all_up, 0, last, true, world.now, unix_s).unwrap();
-            world.handle(PublisherEvent::ZoneUpdated(edition.into()));
+            unix_secs += 6;
+            let all_up = Snapshot::all_up(sim.snapshot.plan.clone());
+            let last = sim.snapshot.zone_version(0).unwrap();
+            serials.push(last.serial());
+            let version =
+                build_next_version(&sim.snapshot, &all_up, 0, last, true, sim.now, unix_secs).unwrap();
+            sim.handle_event(PublisherEvent::ZoneUpdated(version.into()));
         }
-        // It is a minute behind.
-        SoaQueryResult::Serial(held[held.len().saturating_sub(10)])
+        // The secondary is one minute behind.
+        SoaQueryResult::Serial(serials[serials.len().saturating_sub(10)])
     };
-    assert_eq!(site.pass(450, late), None);
-    assert!(site.pass(300, has(1_800_000_001)).is_some(), "now it has stopped");
+    assert_eq!(primary.run_for(450, lagging), None);
+    assert!(primary.run_for(300, reply_with_serial(1_800_000_001)).is_some(), "now it has stopped");
 }
 
-/// Each server of a fleet gives such a zone serials of its own.
+/// Each server in a fleet assigns its own serials to a zone that follows health.
 #[test]
-fn one_that_follows_another_primary_of_the_fleet_is_no_reason() {
-    let mut site = Site { has_others: true, ..Site::new("export = \"health\"\n") };
-    assert_eq!(site.pass(3600, has(1_700_000_000)), None);
-    site.fetch();
-    assert!(site.pass(300, has(1_700_000_000)).is_some(), "it follows this one");
-}
-
-#[test]
-fn a_start_and_a_secondary_that_is_removed_are_no_reason() {
-    let mut site = Site::new("");
-    assert_eq!(site.pass(120, has(6)), None, "it gets its NOTIFY just now");
-    assert!(site.pass(120, has(6)).is_some());
-    let mut without = files(7, "a", "");
-    without.put("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[transfer]\nallow = [\"192.0.2.0/24\"]\n");
-    site.world.reload(&without).unwrap();
-    assert_eq!(site.pass(600, has(6)), None);
-    site.load(7, "a");
-    assert_eq!(site.pass(120, has(6)), None, "it is new");
+fn secondary_of_another_fleet_member_causes_no_alert() {
+    let mut primary =
+        PrimaryFixture { has_fleet_peers: true, ..PrimaryFixture::new("export = \"health\"\n") };
+    assert_eq!(primary.run_for(3600, reply_with_serial(1_700_000_000)), None);
+    primary.record_transfer();
+    assert!(primary.run_for(300, reply_with_serial(1_700_000_000)).is_some(), "it follows this one");
 }
 
 #[test]
-fn one_with_old_tls_is_named_until_it_transfers_by_another_or_not_for_days_also_after_a_restart() {
+fn startup_and_removed_secondary_cause_no_alert() {
+    let mut primary = PrimaryFixture::new("");
+    assert_eq!(primary.run_for(120, reply_with_serial(6)), None, "it gets its NOTIFY just now");
+    assert!(primary.run_for(120, reply_with_serial(6)).is_some());
+    let mut without = config_files(7, "a", "");
+    without.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[transfer]\nallow = [\"192.0.2.0/24\"]\n");
+    primary.sim.reload(&without).unwrap();
+    assert_eq!(primary.run_for(600, reply_with_serial(6)), None);
+    primary.reload_zone(7, "a");
+    assert_eq!(primary.run_for(120, reply_with_serial(6)), None, "it is new");
+}
+
+#[test]
+fn old_tls_alert_survives_a_restart_and_ends_on_an_upgrade_or_after_idle_days() {
     const DAY: Duration = Duration::from_secs(86_400);
-    let mut site = Site::new("");
-    let (begun, unix) = (site.world.now, 100 * DAY);
-    let fetch = |site: &Site, is_old_tls| {
-        let edition = site.world.snapshot.zone_version(0).unwrap();
-        edition.transfers().record_transfer(
-            Site::secondary().ip(),
-            edition.serial(),
-            site.world.now,
+    let mut primary = PrimaryFixture::new("");
+    let (start, unix_time) = (primary.sim.now, 100 * DAY);
+    let fetch = |primary: &PrimaryFixture, is_old_tls| {
+        let version = primary.sim.snapshot.zone_version(0).unwrap();
+        version.transfers().record_transfer(
+            PrimaryFixture::secondary_addr().ip(),
+            version.serial(),
+            primary.sim.now,
             is_old_tls,
         );
     };
-    let named = |site: &Site| -> Vec<AlertCondition> {
-        let passed = site.world.now.duration_since(begun);
-        old_tls_conditions(&site.world.snapshot, site.world.now, unix + passed).collect()
+    let alerts = |primary: &PrimaryFixture| -> Vec<AlertCondition> {
+        let elapsed = primary.sim.now.duration_since(start);
+        old_tls_conditions(&primary.sim.snapshot, primary.sim.now, unix_time + elapsed).collect()
     };
-    assert_eq!(named(&site), []);
-    fetch(&site, true);
-    site.world.now += 7 * DAY;
-    fetch(&site, true);
-    let told = named(&site);
-    let words = "the secondary 192.0.2.53 transfers live.example.com. over TLS, but not by TLS 1.3 with the ALPN `dot`";
-    assert_eq!((told.len(), &*told[0].summary, told[0].since), (1, words, unix));
-    site.world.now += 9 * DAY;
-    assert_eq!(named(&site), [], "it may be gone");
+    assert_eq!(alerts(&primary), []);
+    fetch(&primary, true);
+    primary.sim.now += 7 * DAY;
+    fetch(&primary, true);
+    let conditions = alerts(&primary);
+    let summary = "the secondary 192.0.2.53 transfers live.example.com. over TLS, but not by TLS 1.3 with the ALPN `dot`";
+    assert_eq!((conditions.len(), &*conditions[0].summary, conditions[0].since), (1, summary, unix_time));
+    primary.sim.now += 9 * DAY;
+    assert_eq!(alerts(&primary), [], "it may be gone");
 
-    // The next life has the alert alone.
-    let next = Site::new("");
+    // After a restart, only the persisted alert remains.
+    let restarted = PrimaryFixture::new("");
     let group = AlertGroup { name: "SecondaryOldTls/1".into(), scope: None };
-    let kept = [StoredAlert { condition: told[0].clone(), group: Arc::new(group), at: unix }];
-    let mut earlier = RestoredSecondaryAlerts::from_stored(&kept, next.world.now);
-    let mut still = |site: &Site, after: Duration| {
-        earlier.active_conditions(&site.world.snapshot, &named(site), site.world.now + after).len()
+    let stored = [StoredAlert { condition: conditions[0].clone(), group: Arc::new(group), at: unix_time }];
+    let mut restored = RestoredSecondaryAlerts::from_stored(&stored, restarted.sim.now);
+    let mut firing_count = |primary: &PrimaryFixture, after: Duration| {
+        restored.active_conditions(&primary.sim.snapshot, &alerts(primary), primary.sim.now + after).len()
     };
-    assert_eq!((still(&next, DAY), still(&next, 7 * DAY)), (1, 1));
-    fetch(&next, false);
-    assert_eq!(still(&next, DAY), 0);
+    assert_eq!((firing_count(&restarted, DAY), firing_count(&restarted, 7 * DAY)), (1, 1));
+    fetch(&restarted, false);
+    assert_eq!(firing_count(&restarted, DAY), 0);
 }

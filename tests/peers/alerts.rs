@@ -1,7 +1,8 @@
-//! Alerts to real receivers: Alertmanager, and a mail server with STARTTLS and passwords (aiosmtpd).
+//! Tests alert delivery to real receivers: Alertmanager, and a mail server (aiosmtpd) with STARTTLS and
+//! authentication.
 #![cfg(unix)]
 
-use crate::support::missing;
+use crate::support::report_missing;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,98 +11,101 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
+use crate::support::fixture::{SERVER_TOML, ServerFixture};
 use crate::support::ports::free_port;
-use crate::support::served::{PATIENCE, steerdns, until_or};
-use crate::support::site::{SERVER, World};
+use crate::support::server_process::{TEST_TIMEOUT, run_steerdns, wait_until_with_details};
 use serde_json::Value;
 use tempfile::TempDir;
 
 const ALERTMANAGER: &str = "/usr/bin/prometheus-alertmanager";
-/// Debian's own: it has Debian's aiosmtpd.
+/// The system Python, which has Debian's aiosmtpd package.
 const PYTHON: &str = "/usr/bin/python3";
 
 const TIMING: &str = "[alert]\nhold = \"300ms\"\nresolve_after = \"1s\"\ngroup_wait = \"500ms\"\n";
 
-/// A program that ends with its test.
-struct Program(Child);
+/// A child process that is killed on drop.
+struct ChildGuard(Child);
 
-impl Drop for Program {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-struct Alertmanager {
-    at: SocketAddr,
-    scratch: TempDir,
-    program: Option<Program>,
+struct AlertmanagerProcess {
+    addr: SocketAddr,
+    dir: TempDir,
+    process: Option<ChildGuard>,
 }
 
-impl Alertmanager {
-    fn start() -> Alertmanager {
+impl AlertmanagerProcess {
+    fn start() -> AlertmanagerProcess {
         let mut alertmanager =
-            Alertmanager { at: free_port(), scratch: tempfile::tempdir().unwrap(), program: None };
-        alertmanager.begin();
+            AlertmanagerProcess { addr: free_port(), dir: tempfile::tempdir().unwrap(), process: None };
+        alertmanager.spawn_process();
         alertmanager
     }
 
-    fn begin(&mut self) {
-        let path = |name: &str| self.scratch.path().join(name);
+    /// Starts or restarts Alertmanager, and waits until it listens.
+    fn spawn_process(&mut self) {
+        let path = |name: &str| self.dir.path().join(name);
         std::fs::write(path("config.yml"), "route: { receiver: none }\nreceivers: [ { name: none } ]\n")
             .unwrap();
         let log = File::create(path("log")).unwrap();
         let child = Command::new(ALERTMANAGER)
             .arg(format!("--config.file={}", path("config.yml").display()))
             .arg(format!("--storage.path={}", path("data").display()))
-            .arg(format!("--web.listen-address={}", self.at))
+            .arg(format!("--web.listen-address={}", self.addr))
             .arg("--cluster.listen-address=")
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
             .spawn();
-        self.program = Some(Program(child.unwrap()));
+        self.process = Some(ChildGuard(child.unwrap()));
         let log = || std::fs::read_to_string(path("log")).unwrap_or_default();
-        until_or("Alertmanager listens", || TcpStream::connect(self.at).is_ok(), log);
+        wait_until_with_details("Alertmanager listens", || TcpStream::connect(self.addr).is_ok(), log);
     }
 
-    fn end(&mut self) {
-        self.program = None;
+    fn kill_process(&mut self) {
+        self.process = None;
     }
 
-    /// Its firing alerts.
-    fn firing(&self) -> Vec<Value> {
-        let Ok(mut stream) = TcpStream::connect(self.at) else { return Vec::new() };
+    /// Returns the firing alerts, or an empty list if Alertmanager is unreachable.
+    fn firing_alerts(&self) -> Vec<Value> {
+        let Ok(mut stream) = TcpStream::connect(self.addr) else { return Vec::new() };
         let request = "GET /api/v2/alerts HTTP/1.0\r\nhost: alertmanager\r\n\r\n";
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        let _ = stream.read_to_string(&mut answer);
-        let body = answer.split_once("\r\n\r\n").map_or("[]", |(_, body)| body);
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response);
+        let body = response.split_once("\r\n\r\n").map_or("[]", |(_, body)| body);
         serde_json::from_str(body).unwrap_or_default()
     }
 
-    fn until_firing(&self, count: usize) -> Vec<Value> {
-        let tell = || format!("{:#?}", self.firing());
-        until_or("it knows so many", || self.firing().len() == count, tell);
-        self.firing()
+    /// Waits until exactly `count` alerts are firing, and returns them.
+    fn wait_for_alerts(&self, count: usize) -> Vec<Value> {
+        let describe = || format!("{:#?}", self.firing_alerts());
+        wait_until_with_details("it knows so many", || self.firing_alerts().len() == count, describe);
+        self.firing_alerts()
     }
 }
 
 #[test]
-fn an_alertmanager_knows_what_fires_and_when_it_ends_even_where_it_was_away() {
+fn alertmanager_receives_firing_and_resolved_alerts_even_after_a_restart() {
     if !Path::new(ALERTMANAGER).exists() {
-        return missing("prometheus-alertmanager");
+        return report_missing("prometheus-alertmanager");
     }
-    let mut alertmanager = Alertmanager::start();
-    let mut world = World::new();
-    let to = format!("[alert.to.oncall]\nkind = \"alertmanager\"\nurl = \"http://{}\"\n", alertmanager.at);
-    world.write("steerdns.toml", &format!("{SERVER}{TIMING}{to}"));
-    let tried = steerdns(&["alert", "test"], &world.config());
-    assert!(tried.status.success(), "{}", String::from_utf8_lossy(&tried.stdout));
-    assert!(alertmanager.firing().is_empty(), "the test was resolved");
-    let served = world.serve_warm();
-    world.backends[0].close();
-    let firing = alertmanager.until_firing(1).remove(0);
+    let mut alertmanager = AlertmanagerProcess::start();
+    let mut fixture = ServerFixture::new();
+    let receiver =
+        format!("[alert.to.oncall]\nkind = \"alertmanager\"\nurl = \"http://{}\"\n", alertmanager.addr);
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{TIMING}{receiver}"));
+    let output = run_steerdns(&["alert", "test"], &fixture.config_path());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    assert!(alertmanager.firing_alerts().is_empty(), "the test was resolved");
+    let served = fixture.start_warm_server();
+    fixture.backends[0].close();
+    let firing = alertmanager.wait_for_alerts(1).remove(0);
     let labels = serde_json::json!({
         "alertname": "NodeDown", "job": "steerdns", "server": "test", "severity": "warning",
         "cluster": "sin", "node": "sin-1", "address": "192.0.2.11", "check": "edge",
@@ -111,25 +115,26 @@ fn an_alertmanager_knows_what_fires_and_when_it_ends_even_where_it_was_away() {
         firing["annotations"]["summary"],
         format!(
             "sin-1 (192.0.2.11) in sin is down (check edge, tcp {}): connect: refused",
-            world.backends[0].at
+            fixture.backends[0].address
         )
     );
-    world.backends[0].open();
-    alertmanager.until_firing(0);
-    // After a restart Alertmanager gets everything that happened meanwhile, and what it has forgotten.
-    world.backends[1].close();
-    alertmanager.until_firing(1);
-    let logged = served.logged();
-    alertmanager.end();
-    world.backends[0].close();
-    served.until_logged(logged, "notifications to oncall fail");
-    alertmanager.begin();
-    let firing = alertmanager.until_firing(2);
-    let nodes = firing.iter().filter(|alert| alert["labels"]["alertname"] == "ClusterDown").count();
-    assert_eq!(nodes, 1, "a node that was told, and its cluster: {firing:#?}");
+    fixture.backends[0].open();
+    alertmanager.wait_for_alerts(0);
+    // After a restart, Alertmanager receives both the alerts that it missed and the alerts that it lost.
+    fixture.backends[1].close();
+    alertmanager.wait_for_alerts(1);
+    let log_offset = served.log_line_count();
+    alertmanager.kill_process();
+    fixture.backends[0].close();
+    served.wait_for_log(log_offset, "notifications to oncall fail");
+    alertmanager.spawn_process();
+    let firing = alertmanager.wait_for_alerts(2);
+    let clusters_down = firing.iter().filter(|alert| alert["labels"]["alertname"] == "ClusterDown").count();
+    assert_eq!(clusters_down, 1, "a node that was told, and its cluster: {firing:#?}");
 }
 
-/// A mail server that requires STARTTLS and a password, and prints accepted mails. Its second port has implicit TLS.
+/// A mail server that requires STARTTLS and a password, and prints the messages that it accepts. Its second
+/// port uses implicit TLS.
 const MAIL_SERVER: &str = r#"
 import asyncio, ssl, sys
 from aiosmtpd.smtp import SMTP, AuthResult
@@ -155,7 +160,8 @@ async def main():
 asyncio.run(main())
 "#;
 
-fn lines_of(child: &mut Child) -> Receiver<String> {
+/// Returns a channel that receives the lines of the standard output of `child`.
+fn stdout_lines(child: &mut Child) -> Receiver<String> {
     let (sender, lines) = channel();
     let stdout = BufReader::new(child.stdout.take().unwrap());
     thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
@@ -163,77 +169,77 @@ fn lines_of(child: &mut Child) -> Receiver<String> {
 }
 
 #[test]
-fn a_mail_is_sent_by_starttls_with_a_password_and_not_without_them() {
-    let there = Command::new(PYTHON).args(["-c", "import aiosmtpd"]).stderr(Stdio::null()).status();
-    if !there.is_ok_and(|status| status.success()) {
-        return missing("python3-aiosmtpd");
+fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
+    let import_status = Command::new(PYTHON).args(["-c", "import aiosmtpd"]).stderr(Stdio::null()).status();
+    if !import_status.is_ok_and(|status| status.success()) {
+        return report_missing("python3-aiosmtpd");
     }
-    let mut world = World::new();
+    let mut fixture = ServerFixture::new();
     // CA:TRUE, as `openssl req -x509` creates it.
     let mut params = rcgen::CertificateParams::new(["localhost".into()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let signing_key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertifiedKey { cert: params.self_signed(&signing_key).unwrap(), signing_key };
-    world.write("cert.pem", &certificate.cert.pem());
-    world.write("key.pem", &certificate.signing_key.serialize_pem());
-    world.write("password", "s3cret\n");
+    fixture.write_file("cert.pem", &certificate.cert.pem());
+    fixture.write_file("key.pem", &certificate.signing_key.serialize_pem());
+    fixture.write_file("password", "s3cret\n");
     let child = Command::new(PYTHON)
         .args(["-c", MAIL_SERVER])
-        .current_dir(world.path(""))
+        .current_dir(fixture.path(""))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn();
-    let mut server = Program(child.unwrap());
-    let lines = lines_of(&mut server.0);
-    let next = || lines.recv_timeout(PATIENCE).unwrap();
-    let mail = || {
+    let mut server = ChildGuard(child.unwrap());
+    let lines = stdout_lines(&mut server.0);
+    let next_line = || lines.recv_timeout(TEST_TIMEOUT).unwrap();
+    let next_mail = || {
         let mut text = String::new();
         loop {
-            match next() {
+            match next_line() {
                 line if line == "end" => return text,
                 line => text += &(line + "\n"),
             }
         }
     };
-    let (port, implicit_port) = (next(), next());
-    let to = format!(
+    let (port, implicit_port) = (next_line(), next_line());
+    let receiver = format!(
         "[alert.to.mail]\nkind = \"email\"\nserver = \"localhost:{port}\"\nroots = \"cert.pem\"\nuser = \"steerdns\"\n\
          password_file = \"password\"\nfrom = \"steerdns@example.com\"\nto = [\"a@example.com\", \"b@example.com\"]\n"
     );
-    let config = format!("{SERVER}{TIMING}{to}");
-    world.write("steerdns.toml", &config);
-    let served = world.serve_warm();
-    world.backends[0].close();
-    let mut told = [mail(), mail()];
-    told.sort_unstable();
-    for (told, to) in told.iter().zip(["a@example.com", "b@example.com"]) {
-        assert!(told.starts_with(&format!("from steerdns@example.com to {to} tls\n")), "{told}");
-        assert!(told.contains("To: a@example.com, b@example.com\n"), "{told}");
+    let config = format!("{SERVER_TOML}{TIMING}{receiver}");
+    fixture.write_file("steerdns.toml", &config);
+    let served = fixture.start_warm_server();
+    fixture.backends[0].close();
+    let mut messages = [next_mail(), next_mail()];
+    messages.sort_unstable();
+    for (message, recipient) in messages.iter().zip(["a@example.com", "b@example.com"]) {
+        assert!(message.starts_with(&format!("from steerdns@example.com to {recipient} tls\n")), "{message}");
+        assert!(message.contains("To: a@example.com, b@example.com\n"), "{message}");
         assert!(
-            told.contains("Subject: [steerdns test] warning: sin-1 (192.0.2.11) in sin is down"),
-            "{told}"
+            message.contains("Subject: [steerdns test] warning: sin-1 (192.0.2.11) in sin is down"),
+            "{message}"
         );
-        assert!(told.contains("alert NodeDown, 1 of this group still firing"), "{told}");
+        assert!(message.contains("alert NodeDown, 1 of this group still firing"), "{message}");
     }
-    world.backends[0].open();
-    for told in [mail(), mail()] {
-        assert!(told.contains("resolved: sin-1"), "{told}");
+    fixture.backends[0].open();
+    for message in [next_mail(), next_mail()] {
+        assert!(message.contains("resolved: sin-1"), "{message}");
     }
     served.stop();
-    let said = |config: &str| {
-        world.write("steerdns.toml", config);
-        let tried = steerdns(&["alert", "test"], &world.config());
-        (tried.status.success(), String::from_utf8(tried.stdout).unwrap())
+    let run_alert_test = |config: &str| {
+        fixture.write_file("steerdns.toml", config);
+        let output = run_steerdns(&["alert", "test"], &fixture.config_path());
+        (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
-    let taken =
-        ["a", "b"].map(|to| format!("mail ({to}@example.com): took the test alert and its resolution\n"));
-    assert_eq!(said(&config), (true, taken.concat()));
+    let expected = ["a", "b"]
+        .map(|recipient| format!("mail ({recipient}@example.com): took the test alert and its resolution\n"));
+    assert_eq!(run_alert_test(&config), (true, expected.concat()));
     let implicit = config.replace(&format!(":{port}\"\n"), &format!(":{implicit_port}\"\ntls = \"tls\"\n"));
-    assert_eq!(said(&implicit), (true, taken.concat()));
-    // Nothing is sent without a trusted certificate, or if the password is wrong.
-    let (taken, words) = said(&config.replace("roots = \"cert.pem\"\n", ""));
-    assert!(!taken && words.contains("invalid peer certificate"), "{words}");
-    world.write("password", "wrong\n");
-    let (taken, words) = said(&config);
-    assert!(!taken && words.contains("535"), "{words}");
+    assert_eq!(run_alert_test(&implicit), (true, expected.concat()));
+    // Nothing is sent if the certificate is untrusted or the password is wrong.
+    let (succeeded, stdout) = run_alert_test(&config.replace("roots = \"cert.pem\"\n", ""));
+    assert!(!succeeded && stdout.contains("invalid peer certificate"), "{stdout}");
+    fixture.write_file("password", "wrong\n");
+    let (succeeded, stdout) = run_alert_test(&config);
+    assert!(!succeeded && stdout.contains("535"), "{stdout}");
 }

@@ -1,34 +1,34 @@
-//! Compares answers to random questions about random zones with NSD, Knot and BIND: they are the same, or a licence explains the
-//! difference. `STEERDNS_DIFFERENTIAL_ROUNDS` and `STEERDNS_DIFFERENTIAL_SEED` set the length and the seed; `STEERDNS_DIFFERENTIAL_FIRST`
-//! skips rounds.
+//! Compares answers to random queries about random zones with those of NSD, Knot and BIND. They must be
+//! equal, apart from allowed differences. `STEERDNS_DIFFERENTIAL_ROUNDS` and `STEERDNS_DIFFERENTIAL_SEED` set
+//! the length and the seed; `STEERDNS_DIFFERENTIAL_FIRST` skips rounds.
 
 #![allow(unreachable_pub)]
-// Nothing is reachable from a test binary.
-// It asks the clock for what the core is told, and what is not there fails it.
+// No item of a test binary is reachable from outside. The test reads the clock to pass the time to the core,
+// and fails if something is missing.
 
+mod allowed_differences;
 mod chain;
 mod compare;
-mod facts;
-mod faults;
-mod licences;
-mod plot;
-mod sabotage;
-mod worlds;
+mod generator;
+mod mutants;
+mod peer_bugs;
+mod zone_generator;
+mod zone_model;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use crate::support::ask::{Question, at};
-use crate::support::dice::Dice;
-use crate::support::message::Said;
-use crate::support::peers::{Peer, Program, ZoneText};
-use compare::{Case, compare};
-use facts::Facts;
-use faults::{FAULTS, Fault};
-use licences::LICENCES;
-use sabotage::SABOTAGES;
+use crate::support::dns_client::{TestQuery, test_now};
+use crate::support::message::ParsedMessage;
+use crate::support::peers::{PeerKind, PeerServer, ZoneText};
+use crate::support::seeded_rng::SeededRng;
+use allowed_differences::ALLOWED_DIFFERENCES;
+use compare::{ComparisonCase, compare_responses};
+use generator::ZoneSet;
+use mutants::MUTANTS;
+use peer_bugs::{PEER_BUGS, PeerBug};
 use steerdns::dns::wire::name::Name;
 use steerdns::places::geo::location_table::LocationTable;
 use steerdns::serving::answer::respond::respond;
@@ -37,195 +37,222 @@ use steerdns::serving::plan::Plan;
 use steerdns::serving::plan::input::{AuthoritySettings, PlanInput, ZoneInput};
 use steerdns::serving::publisher::Publisher;
 use steerdns::serving::snapshot::Snapshot;
-use worlds::World;
+use zone_model::ZoneModel;
 
-/// The number of worlds served at once.
-const WORLDS: usize = 16;
-/// The number of questions to each.
-const QUESTIONS: usize = 400;
-/// The number of rounds, each with new worlds.
+/// The number of zone sets served at once.
+const ZONE_SETS: usize = 16;
+/// The number of queries per zone set.
+const QUERIES_PER_SET: usize = 400;
+/// The number of rounds, each with new zone sets.
 const ROUNDS: u64 = 4;
-/// The number of rounds with `STEERDNS_LONG`: a million questions.
+/// The number of rounds with `STEERDNS_LONG`: a million queries.
 const ROUNDS_LONG: u64 = 160;
-/// The most errors that are printed.
-const SHOWN: usize = 12;
-/// The other servers.
-const PEERS: [Program; 3] = [Program::Nsd, Program::Knot, Program::Bind];
+/// The maximum number of errors to print.
+const MAX_PRINTED_ERRORS: usize = 12;
+/// The reference servers.
+const PEERS: [PeerKind; 3] = [PeerKind::Nsd, PeerKind::Knot, PeerKind::Bind];
 
-/// The worlds and their servers.
-struct Arena {
-    worlds: Vec<World>,
-    facts: Facts,
+/// Zone sets, and the servers that serve them.
+struct DifferentialFixture {
+    zone_sets: Vec<ZoneSet>,
+    model: ZoneModel,
     ours: Snapshot,
-    peers: Vec<Peer>,
+    peers: Vec<PeerServer>,
 }
 
-impl Arena {
-    fn new(worlds: Vec<World>) -> Option<Arena> {
-        let zones = |of: &dyn Fn(&World) -> bool| -> Vec<ZoneText> {
-            worlds.iter().filter(|world| of(world)).flat_map(|world| world.zones.iter().cloned()).collect()
+impl DifferentialFixture {
+    /// Loads `zone_sets` into steerdns and all peers. Returns `None` if a peer is not installed.
+    fn new(zone_sets: Vec<ZoneSet>) -> Option<DifferentialFixture> {
+        let zones = |include: &dyn Fn(&ZoneSet) -> bool| -> Vec<ZoneText> {
+            zone_sets
+                .iter()
+                .filter(|zone_set| include(zone_set))
+                .flat_map(|zone_set| zone_set.zones.iter().cloned())
+                .collect()
         };
         let peers = PEERS.map(|program| match program {
-            Program::Bind => Peer::start(program, &zones(&World::is_for_bind)),
-            _ => Peer::start(program, &zones(&|_| true)),
+            PeerKind::Bind => PeerServer::start(program, &zones(&ZoneSet::is_loadable_by_bind)),
+            _ => PeerServer::start(program, &zones(&|_| true)),
         });
-        let peers: Option<Vec<Peer>> = peers.into_iter().collect();
-        let parts = worlds.iter().flat_map(|world| world.parts.iter().cloned()).collect();
-        Some(Arena { facts: Facts::new(&worlds), ours: snapshot(parts), peers: peers?, worlds })
+        let peers: Option<Vec<PeerServer>> = peers.into_iter().collect();
+        let parts = zone_sets.iter().flat_map(|zone_set| zone_set.parts.iter().cloned()).collect();
+        Some(DifferentialFixture {
+            model: ZoneModel::new(&zone_sets),
+            ours: build_snapshot(parts),
+            peers: peers?,
+            zone_sets,
+        })
     }
 
-    fn random(seed: u64) -> Option<Arena> {
-        let mut worlds: Vec<World> = Vec::new();
-        for number in 0..WORLDS {
-            let others = worlds.last().map_or(&[][..], |world| &world.names);
-            let world = World::new(seed, number, others);
-            worlds.push(world);
+    fn from_seed(seed: u64) -> Option<DifferentialFixture> {
+        let mut zone_sets: Vec<ZoneSet> = Vec::new();
+        for number in 0..ZONE_SETS {
+            let others = zone_sets.last().map_or(&[][..], |zone_set| &zone_set.names);
+            let zone_set = ZoneSet::generate(seed, number, others);
+            zone_sets.push(zone_set);
         }
-        Arena::new(worlds)
+        DifferentialFixture::new(zone_sets)
     }
 
-    /// Whether the peer has all zones that the answer involves.
-    fn is_asked(&self, peer: &Peer, case: &Case<'_>, ours: &Said) -> bool {
+    /// Returns whether `peer` has all zones that the answer involves.
+    fn has_zones_for(&self, peer: &PeerServer, case: &ComparisonCase<'_>, ours: &ParsedMessage) -> bool {
         let lacks = |name: &Name| {
-            let holds = |world: &&World| world.parts.iter().any(|part| name.is_within(&part.origin));
-            self.worlds.iter().find(holds).is_some_and(|world| !world.is_for_bind())
+            let contains_name =
+                |zone_set: &&ZoneSet| zone_set.parts.iter().any(|part| name.is_within(&part.origin));
+            self.zone_sets.iter().find(contains_name).is_some_and(|zone_set| !zone_set.is_loadable_by_bind())
         };
-        let stream = Question { transport: Transport::Tcp, ..case.question.clone() };
-        let whole = if ours.is("tc") { (case.ask_ours)(&stream) } else { ours.clone() };
-        peer.program != Program::Bind || !chain::names_of(case, &whole, &whole).iter().any(lacks)
+        let tcp_query = TestQuery { transport: Transport::Tcp, ..case.question.clone() };
+        let full = if ours.has_flag("tc") { (case.query_ours)(&tcp_query) } else { ours.clone() };
+        peer.kind != PeerKind::Bind || !chain::chain_names(case, &full, &full).iter().any(lacks)
     }
 
-    /// Compares our answer to one question with those of the peers.
-    fn judge(&self, question: &Question, ask_ours: &dyn Fn(&Question) -> Said) -> Judged {
-        let ours = ask_ours(question);
+    /// Compares our answer to `question` with the answer of each peer.
+    fn compare_with_peers(
+        &self,
+        question: &TestQuery,
+        query_ours: &dyn Fn(&TestQuery) -> ParsedMessage,
+    ) -> QueryComparison {
+        let ours = query_ours(question);
         let name = Name::parse(&question.name, None).unwrap();
-        let verdicts = self.peers.iter().map(|peer| {
-            let ask_theirs = |question: &Question| {
-                let answer = peer.ask(&question.octets(), question.transport);
-                Said::read(&answer).unwrap_or_else(|error| panic!("{:?}: {error}", peer.program))
+        let comparisons = self.peers.iter().map(|peer| {
+            let query_theirs = |question: &TestQuery| {
+                let answer = peer.query(&question.to_bytes(), question.transport);
+                ParsedMessage::parse(&answer).unwrap_or_else(|error| panic!("{:?}: {error}", peer.kind))
             };
             let name = name.clone();
-            let case = Case { question, name, facts: &self.facts, ask_ours, ask_theirs: &ask_theirs };
-            // Knot 3.2 stops answering in about one of fifty rounds: then it is no longer asked. Other servers must answer.
+            let case = ComparisonCase {
+                question,
+                name,
+                model: &self.model,
+                query_ours,
+                query_theirs: &query_theirs,
+            };
+            // Knot 3.2 stops responding in about one round in fifty and is then skipped. Other servers must
+            // respond.
             let is_silent = || {
-                let silent = peer.silent.load(Ordering::Relaxed);
-                assert!(
-                    !silent || peer.program == Program::Knot,
-                    "{:?} is silent: {question:?}",
-                    peer.program
-                );
+                let silent = peer.has_timed_out.load(Ordering::Relaxed);
+                assert!(!silent || peer.kind == PeerKind::Knot, "{:?} is silent: {question:?}", peer.kind);
                 silent
             };
-            if is_silent() || !self.is_asked(peer, &case, &ours) {
-                return Verdict::NotAsked;
+            if is_silent() || !self.has_zones_for(peer, &case, &ours) {
+                return PeerComparison::Skipped;
             }
-            let theirs = ask_theirs(question);
+            let theirs = query_theirs(question);
             if is_silent() {
-                return Verdict::NotAsked;
+                return PeerComparison::Skipped;
             }
-            match compare(&case, &ours, &theirs) {
-                Ok(licences) => Verdict::Agrees(licences),
-                Err(_) if is_silent() => Verdict::NotAsked,
-                Err(how) => {
-                    let is = |fault: &Fault| (fault.is)(&case, &how.ours, &how.theirs);
-                    let known = |fault: &&Fault| fault.program == peer.program && is(fault);
-                    let told = format!("{:?}: {}\n    {theirs}", peer.program, how.what);
-                    Verdict::Differs(FAULTS.iter().find(known).map(|fault| fault.name), told)
+            match compare_responses(&case, &ours, &theirs) {
+                Ok(allowed) => PeerComparison::Agrees(allowed),
+                Err(_) if is_silent() => PeerComparison::Skipped,
+                Err(difference) => {
+                    let matches_bug =
+                        |bug: &PeerBug| (bug.applies)(&case, &difference.ours, &difference.theirs);
+                    let known = |bug: &&PeerBug| bug.program == peer.kind && matches_bug(bug);
+                    let message = format!("{:?}: {}\n    {theirs}", peer.kind, difference.description);
+                    PeerComparison::Differs(PEER_BUGS.iter().find(known).map(|bug| bug.name), message)
                 }
             }
         });
-        Judged { verdicts: verdicts.collect(), ours }
+        QueryComparison { comparisons: comparisons.collect(), ours }
     }
 }
 
-/// A peer's answer compared with ours.
-enum Verdict {
+/// The result of comparing one peer's answer with ours.
+enum PeerComparison {
     /// The peer does not have the zones.
-    NotAsked,
-    /// The answers are equal, once these allowed differences are set aside.
+    Skipped,
+    /// The answers are equal apart from these allowed differences.
     Agrees(Vec<&'static str>),
-    /// Different: because of a known fault of the peer, if any, and how.
+    /// The answers differ. Holds the known peer bug that explains it, if any, and a description.
     Differs(Option<&'static str>, String),
 }
 
-/// The results for one question, by peer.
-struct Judged {
-    verdicts: Vec<Verdict>,
-    ours: Said,
+/// The comparison with each peer for one query.
+struct QueryComparison {
+    comparisons: Vec<PeerComparison>,
+    ours: ParsedMessage,
 }
 
-impl Judged {
-    /// Agreement with one peer is enough, since peers may differ among themselves. If all have known faults, the question shows nothing.
-    fn is_right(&self) -> bool {
-        let agrees = |verdict: &Verdict| matches!(verdict, Verdict::Agrees(_));
-        let known = |verdict: &Verdict| matches!(verdict, Verdict::Differs(Some(_), _) | Verdict::NotAsked);
-        self.verdicts.iter().any(agrees) || self.verdicts.iter().all(known)
+impl QueryComparison {
+    /// Returns whether our answer is acceptable. Agreement with one peer is enough, since peers may differ
+    /// among themselves. A query for which all peers have known bugs proves nothing, and passes.
+    fn is_acceptable(&self) -> bool {
+        let agrees = |comparison: &PeerComparison| matches!(comparison, PeerComparison::Agrees(_));
+        let known = |comparison: &PeerComparison| {
+            matches!(comparison, PeerComparison::Differs(Some(_), _) | PeerComparison::Skipped)
+        };
+        self.comparisons.iter().any(agrees) || self.comparisons.iter().all(known)
     }
 
-    /// Whether a peer differs without a known fault.
-    fn is_open(&self) -> bool {
-        self.verdicts.iter().any(|verdict| matches!(verdict, Verdict::Differs(None, _)))
+    /// Returns whether a peer differs without a known bug.
+    fn has_unexplained_difference(&self) -> bool {
+        self.comparisons.iter().any(|comparison| matches!(comparison, PeerComparison::Differs(None, _)))
     }
 }
 
-/// The counts of a run.
+/// The statistics of a run.
 #[derive(Default)]
-struct Tally {
-    asked: usize,
-    /// The uses of licences and faults, by peer.
+struct ComparisonStats {
+    queries: usize,
+    /// How often each allowed difference and known bug applied, per peer.
     used: BTreeMap<&'static str, [usize; PEERS.len()]>,
-    /// How often we agree with which peers.
+    /// The number of answers per combination of agreeing peers.
     agreed: BTreeMap<[bool; PEERS.len()], usize>,
     wrong: Vec<String>,
-    /// Cases in which one peer agrees and another differs without a known fault.
-    open: Vec<String>,
+    /// Cases in which one peer agrees and another differs without a known bug.
+    unexplained: Vec<String>,
 }
 
-impl Tally {
-    fn count(&mut self, judged: &Judged, question: &Question, round: u64) {
-        self.asked += 1;
-        let mut right = [false; PEERS.len()];
-        for (peer, verdict) in judged.verdicts.iter().enumerate() {
-            right[peer] = matches!(verdict, Verdict::Agrees(_));
-            let names = match verdict {
-                Verdict::NotAsked => &[],
-                Verdict::Agrees(licences) => &licences[..],
-                Verdict::Differs(fault, _) => fault.as_slice(),
+impl ComparisonStats {
+    fn record(&mut self, result: &QueryComparison, question: &TestQuery, round: u64) {
+        self.queries += 1;
+        let mut agrees = [false; PEERS.len()];
+        for (peer, comparison) in result.comparisons.iter().enumerate() {
+            agrees[peer] = matches!(comparison, PeerComparison::Agrees(_));
+            let names = match comparison {
+                PeerComparison::Skipped => &[],
+                PeerComparison::Agrees(allowed) => &allowed[..],
+                PeerComparison::Differs(bug, _) => bug.as_slice(),
             };
             for name in names {
                 self.used.entry(name).or_default()[peer] += 1;
             }
         }
-        *self.agreed.entry(right).or_default() += 1;
-        if judged.is_right() && !judged.is_open() {
+        *self.agreed.entry(agrees).or_default() += 1;
+        if result.is_acceptable() && !result.has_unexplained_difference() {
             return;
         }
-        let mut told = format!("round {round}: {question:?}\n    ours {}", judged.ours);
-        for verdict in &judged.verdicts {
-            if let Verdict::Differs(_, how) = verdict {
-                told += &format!("\n  {how}");
+        let mut message = format!("round {round}: {question:?}\n    ours {}", result.ours);
+        for comparison in &result.comparisons {
+            if let PeerComparison::Differs(_, difference) = comparison {
+                message += &format!("\n  {difference}");
             }
         }
-        if judged.is_right() { self.open.push(told) } else { self.wrong.push(told) }
+        if result.is_acceptable() { self.unexplained.push(message) } else { self.wrong.push(message) }
     }
 
-    fn print(&self) {
-        let reasons = LICENCES.iter().map(|licence| (licence.name, licence.why));
-        let faults = FAULTS.iter().map(|fault| (fault.name, fault.why));
-        let of = |counts: [usize; PEERS.len()]| counts.map(|count| format!("{count:7}")).concat();
+    fn print_summary(&self) {
+        let reasons = ALLOWED_DIFFERENCES
+            .iter()
+            .map(|allowed_difference| (allowed_difference.name, allowed_difference.reason));
+        let bugs = PEER_BUGS.iter().map(|bug| (bug.name, bug.reason));
+        let format_counts = |counts: [usize; PEERS.len()]| counts.map(|count| format!("{count:7}")).concat();
         eprintln!("{}", PEERS.map(|program| format!("{:>7}", format!("{program:?}"))).concat());
-        for (name, why) in reasons.chain(faults) {
-            eprintln!("{}  {name}: {why}", of(self.used.get(name).copied().unwrap_or_default()));
+        for (name, reason) in reasons.chain(bugs) {
+            eprintln!(
+                "{}  {name}: {reason}",
+                format_counts(self.used.get(name).copied().unwrap_or_default())
+            );
         }
-        for (right, count) in &self.agreed {
-            let with = PEERS.iter().zip(right).filter_map(|(program, right)| right.then_some(program));
-            eprintln!("{count:7} answers of {} agree with {:?}", self.asked, with.collect::<Vec<_>>());
+        for (agrees, count) in &self.agreed {
+            let agreeing = PEERS.iter().zip(agrees).filter_map(|(program, agrees)| agrees.then_some(program));
+            eprintln!("{count:7} answers of {} agree with {:?}", self.queries, agreeing.collect::<Vec<_>>());
         }
-        eprintln!("{:7} times one of them differs by no known fault", self.open.len());
+        eprintln!("{:7} times one of them differs by no known fault", self.unexplained.len());
     }
 }
 
-fn snapshot(zones: Vec<ZoneInput>) -> Snapshot {
+fn build_snapshot(zones: Vec<ZoneInput>) -> Snapshot {
     let settings = AuthoritySettings { payload_max: 1232, ..AuthoritySettings::default() };
     let plan = Plan::new(PlanInput { zones, settings, ..PlanInput::default() }, &LocationTable::new_empty())
         .unwrap();
@@ -233,101 +260,122 @@ fn snapshot(zones: Vec<ZoneInput>) -> Snapshot {
     Publisher::new(Arc::new(plan), &[], now).publish(now).0.unwrap()
 }
 
-fn ask(snapshot: &Snapshot, question: &Question) -> Said {
-    let query = question.octets();
+/// Answers `question` from `snapshot` in process, and parses the response.
+fn query_snapshot(snapshot: &Snapshot, question: &TestQuery) -> ParsedMessage {
+    let query = question.to_bytes();
     let mut buf = vec![0xaa; 65_535];
     buf[..query.len()].copy_from_slice(&query);
     let worker = &mut Worker::default();
     let now = Instant::now();
-    match respond(snapshot, worker, at(now), &mut buf, query.len(), question.peer, question.transport) {
+    match respond(snapshot, worker, test_now(now), &mut buf, query.len(), question.peer, question.transport) {
         ReplyAction::Send(len, _) => {
-            Said::read(&buf[..len]).unwrap_or_else(|error| panic!("{question:?}: {error}"))
+            ParsedMessage::parse(&buf[..len]).unwrap_or_else(|error| panic!("{question:?}: {error}"))
         }
         reply => panic!("no answer but {reply:?}"),
     }
 }
 
-fn setting(name: &str, default: u64) -> u64 {
+/// Returns the number in the environment variable `name`, or `default` if it is not set.
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |value| value.parse().unwrap())
 }
 
 #[test]
-fn answers_are_those_of_nsd_knot_and_bind() {
-    let seed = setting("STEERDNS_DIFFERENTIAL_SEED", 1);
-    let mut tally = Tally::default();
+fn answers_match_nsd_knot_and_bind() {
+    let seed = env_number("STEERDNS_DIFFERENTIAL_SEED", 1);
+    let mut stats = ComparisonStats::default();
     let rounds = if std::env::var_os("STEERDNS_LONG").is_some() { ROUNDS_LONG } else { ROUNDS };
-    let first = setting("STEERDNS_DIFFERENTIAL_FIRST", 0);
-    for round in first..first + setting("STEERDNS_DIFFERENTIAL_ROUNDS", rounds) {
-        let Some(arena) = Arena::random(seed * 1000 + round) else { return };
-        let dice = &mut Dice::new(seed ^ round << 32);
-        for world in &arena.worlds {
-            for _ in 0..QUESTIONS {
-                let question = world.question(dice);
-                let judged = arena.judge(&question, &|question| ask(&arena.ours, question));
-                tally.count(&judged, &question, round);
+    let first = env_number("STEERDNS_DIFFERENTIAL_FIRST", 0);
+    for round in first..first + env_number("STEERDNS_DIFFERENTIAL_ROUNDS", rounds) {
+        let Some(fixture) = DifferentialFixture::from_seed(seed * 1000 + round) else { return };
+        let rng = &mut SeededRng::new(seed ^ round << 32);
+        for zone_set in &fixture.zone_sets {
+            for _ in 0..QUERIES_PER_SET {
+                let question = zone_set.random_query(rng);
+                let result = fixture
+                    .compare_with_peers(&question, &|question| query_snapshot(&fixture.ours, question));
+                stats.record(&result, &question, round);
             }
         }
     }
-    tally.print();
-    let shown = |told: &[String]| told.iter().take(SHOWN).cloned().collect::<Vec<_>>().join("\n\n");
-    let Tally { wrong, open, .. } = &tally;
-    assert!(wrong.is_empty(), "{} answers agree with none:\n{}", wrong.len(), shown(wrong));
-    assert!(open.is_empty(), "{} times a peer differs for no known reason:\n{}", open.len(), shown(open));
+    stats.print_summary();
+    let format_errors = |messages: &[String]| {
+        messages.iter().take(MAX_PRINTED_ERRORS).cloned().collect::<Vec<_>>().join("\n\n")
+    };
+    let ComparisonStats { wrong, unexplained, .. } = &stats;
+    assert!(wrong.is_empty(), "{} answers agree with none:\n{}", wrong.len(), format_errors(wrong));
+    assert!(
+        unexplained.is_empty(),
+        "{} times a peer differs for no known reason:\n{}",
+        unexplained.len(),
+        format_errors(unexplained)
+    );
 }
 
-/// Tests the generator and the comparison: every deliberately broken rule is found.
+/// Tests the generator and the comparison: every deliberately broken rule must be detected.
 #[test]
-fn every_broken_rule_is_found() {
-    let Some(arena) = Arena::random(0) else { return };
-    let questions: Vec<Question> = {
-        let dice = &mut Dice::new(0);
-        let of = |world: &World| (0..QUESTIONS).map(|_| world.question(dice)).collect::<Vec<_>>();
-        arena.worlds.iter().flat_map(of).collect()
+fn every_mutant_is_detected_by_the_comparison() {
+    let Some(fixture) = DifferentialFixture::from_seed(0) else { return };
+    let questions: Vec<TestQuery> = {
+        let rng = &mut SeededRng::new(0);
+        let generate_queries =
+            |zone_set: &ZoneSet| (0..QUERIES_PER_SET).map(|_| zone_set.random_query(rng)).collect::<Vec<_>>();
+        fixture.zone_sets.iter().flat_map(generate_queries).collect()
     };
-    let parts = || arena.worlds.iter().flat_map(|world| world.parts.iter().cloned()).collect::<Vec<_>>();
-    let honest = |question: &Question| ask(&arena.ours, question);
-    let mistaken = questions.iter().find(|question| !arena.judge(question, &honest).is_right());
-    assert!(mistaken.is_none(), "something is found where no rule is broken: {mistaken:?}");
+    let parts =
+        || fixture.zone_sets.iter().flat_map(|zone_set| zone_set.parts.iter().cloned()).collect::<Vec<_>>();
+    let query_original = |question: &TestQuery| query_snapshot(&fixture.ours, question);
+    let false_positive = questions
+        .iter()
+        .find(|question| !fixture.compare_with_peers(question, &query_original).is_acceptable());
+    assert!(false_positive.is_none(), "something is found where no rule is broken: {false_positive:?}");
     let mut missed = Vec::new();
-    for sabotage in SABOTAGES {
+    for mutant in MUTANTS {
         let mut parts = parts();
-        (sabotage.records)(&arena.facts, &mut parts);
-        let spoiled = snapshot(parts);
-        let ask_spoiled = |question: &Question| {
-            let mut said = ask(&spoiled, question);
-            (sabotage.view)(&arena.facts, question, &mut said);
-            said
+        (mutant.mutate_records)(&fixture.model, &mut parts);
+        let mutated = build_snapshot(parts);
+        let query_mutant = |question: &TestQuery| {
+            let mut response = query_snapshot(&mutated, question);
+            (mutant.mutate_response)(&fixture.model, question, &mut response);
+            response
         };
-        match questions.iter().position(|question| !arena.judge(question, &ask_spoiled).is_right()) {
-            Some(at) => eprintln!("found by question {:5}: {}", at + 1, sabotage.name),
-            None => missed.push(sabotage.name),
+        match questions
+            .iter()
+            .position(|question| !fixture.compare_with_peers(question, &query_mutant).is_acceptable())
+        {
+            Some(index) => eprintln!("found by question {:5}: {}", index + 1, mutant.name),
+            None => missed.push(mutant.name),
         }
     }
     assert!(missed.is_empty(), "not found: {missed:#?}");
 }
 
-/// Every record type is parsed like the peers parse it, to the octet.
+/// Every record type parses to the same bytes as in the peers.
 #[test]
-fn all_types_are_read_as_nsd_knot_and_bind_read_them() {
+fn all_record_types_parse_as_in_nsd_knot_and_bind() {
     let zones = vec![ZoneText {
         origin: "types.test.".into(),
         text: include_str!("../data/zones/types.zone").into(),
     }];
-    let world = World::of(zones, Vec::new());
-    let Some(arena) = Arena::new(vec![world]) else { return };
-    let mut tally = Tally::default();
-    let world = &arena.worlds[0];
-    for record in &world.parts[0].records {
-        let mut question = Question::new(&record.owner.to_string(), "A");
+    let zone_set = ZoneSet::from_zone_files(zones, Vec::new());
+    let Some(fixture) = DifferentialFixture::new(vec![zone_set]) else { return };
+    let mut stats = ComparisonStats::default();
+    let zone_set = &fixture.zone_sets[0];
+    for record in &zone_set.parts[0].records {
+        let mut question = TestQuery::new(&record.owner.to_string(), "A");
         question.qtype = record.rtype;
         question.edns = Some(1232);
-        tally.count(&arena.judge(&question, &|question| ask(&arena.ours, question)), &question, 0);
+        stats.record(
+            &fixture.compare_with_peers(&question, &|question| query_snapshot(&fixture.ours, question)),
+            &question,
+            0,
+        );
     }
-    assert!(tally.asked > 75, "{}", tally.asked);
+    assert!(stats.queries > 75, "{}", stats.queries);
     assert!(
-        tally.wrong.is_empty() && tally.open.is_empty(),
+        stats.wrong.is_empty() && stats.unexplained.is_empty(),
         "{}\n{}",
-        tally.wrong.join("\n\n"),
-        tally.open.join("\n\n")
+        stats.wrong.join("\n\n"),
+        stats.unexplained.join("\n\n")
     );
 }

@@ -1,11 +1,11 @@
-//! Loads the same zone files with NSD, Knot, BIND and steerdns: all accept or reject them, and parse them alike. Needs nsd-checkzone,
-//! kzonecheck and named-compilezone.
+//! Loads the same zone files with NSD, Knot, BIND and steerdns, and checks that all accept or reject them and
+//! parse them identically. Requires nsd-checkzone, kzonecheck and named-compilezone.
 
-use crate::support::missing;
+use crate::support::report_missing;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::dice::Dice;
+use crate::support::seeded_rng::SeededRng;
 use steerdns::dns::wire::name::Name;
 use steerdns::files::diagnostic::Severity;
 use steerdns::files::zonefile;
@@ -14,22 +14,22 @@ use steerdns::files::zonefile::encoding::decode_zone_file;
 const ORIGIN: &str = "example.com.";
 
 /// The first lines of every short case.
-const HEAD: &str = "$TTL 3600\n@ SOA ns1 host 1 2 3 4 5\n@ NS ns1\nns1 A 192.0.2.1\n";
+const ZONE_HEADER: &str = "$TTL 3600\n@ SOA ns1 host 1 2 3 4 5\n@ NS ns1\nns1 A 192.0.2.1\n";
 
-/// The programs that accept a file.
+/// Which programs accept a zone file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Taken {
-    us: bool,
+struct AcceptedBy {
+    steerdns: bool,
     nsd: bool,
     knot: bool,
     bind: bool,
 }
 
-const ALL: Taken = Taken { us: true, nsd: true, knot: true, bind: true };
-const NONE: Taken = Taken { us: false, nsd: false, knot: false, bind: false };
+const ALL: AcceptedBy = AcceptedBy { steerdns: true, nsd: true, knot: true, bind: true };
+const NONE: AcceptedBy = AcceptedBy { steerdns: false, nsd: false, knot: false, bind: false };
 
-/// Lines after `HEAD` that all accept.
-const TAKEN_BY_ALL: &[&str] = &[
+/// Lines that all programs accept after the zone header.
+const ACCEPTED_BY_ALL: &[&str] = &[
     "a CAA 0 issue ca.example",
     "a IN 60 A 192.0.2.1",
     "a 60 IN A 192.0.2.1",
@@ -130,8 +130,8 @@ const TAKEN_BY_ALL: &[&str] = &[
     "a TXT \\# 3 02 61 62",
 ];
 
-/// Lines after `HEAD` that all reject.
-const REFUSED_BY_ALL: &[&str] = &[
+/// Lines that all programs reject after the zone header.
+const REJECTED_BY_ALL: &[&str] = &[
     "a 60 60 A 192.0.2.1",
     "a IN IN A 192.0.2.1",
     "a CH A 192.0.2.1",
@@ -211,8 +211,9 @@ const REFUSED_BY_ALL: &[&str] = &[
     "$INCLUDE /nonexistent",
 ];
 
-/// Lines on which the four differ: the reason for our behaviour, and who accepts each line.
-const DIFFERENT: &[(&str, &[(&str, &str)])] = &[
+/// Lines on which the four programs differ: the reason for our behavior, and the programs that accept each
+/// line.
+const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
     (
         "names, numbers and addresses are words: RFC 1035 §5.1 quotes character-strings alone; of numbers and addresses we take it as NSD does",
         &[("nsd", "a MX 10 \"mail\""), ("us nsd", "a A \"192.0.2.1\""), ("us nsd", "a MX \"10\" b")],
@@ -389,14 +390,14 @@ const DIFFERENT: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// Lines that a peer accepts but parses differently: the line, the peer, and the reason.
-const READ_OTHERWISE: &[(&str, &str, &str)] = &[(
+const PARSED_DIFFERENTLY: &[(&str, &str, &str)] = &[(
     "a HTTPS 1 . key3=80",
     "NSD",
     "`key3` is the generic form of `port`, so its value is octets (RFC 9460 §2.1); NSD reads a number",
 )];
 
-/// Whether the peers are installed.
-fn peers() -> bool {
+/// Returns whether the peers' zone checkers are installed, and reports those that are missing.
+fn are_checkers_installed() -> bool {
     let absent: Vec<&str> = ["nsd-checkzone", "kzonecheck", "named-compilezone"]
         .into_iter()
         .filter(|program| Command::new(program).arg("-V").output().is_err())
@@ -404,28 +405,33 @@ fn peers() -> bool {
     if absent.is_empty() {
         return true;
     }
-    missing(&format!("{} (Debian: nsd, knot-dnssecutils, bind9-utils)", absent.join(", ")));
+    report_missing(&format!("{} (Debian: nsd, knot-dnssecutils, bind9-utils)", absent.join(", ")));
     false
 }
 
 /// A record in a comparable form: owner, type, TTL, data.
-type Row = (String, u16, u32, Vec<u8>);
+type RecordRow = (String, u16, u32, Vec<u8>);
 
-/// Loads a file with steerdns: whether it is accepted, its records, and the messages.
-fn ours(path: &str, octets: &[u8]) -> (bool, Vec<Row>, String) {
-    let source = |path: &str, octets: &[u8]| Ok(decode_zone_file(path, octets.to_vec())?.0);
-    let (source, mut issues) =
-        (source(path, octets).unwrap_or_else(|what: &str| panic!("{what}")), Vec::new());
-    let mut include = |written: &str, by: &str| {
-        let path = Path::new(by).parent().expect("a file has a folder").join(written);
-        let octets = std::fs::read(&path).map_err(|error| error.to_string())?;
-        Ok(decode_zone_file(&path.to_string_lossy(), octets)?.0)
+/// Parses a zone file with steerdns. Returns whether it is accepted, its sorted records, and the diagnostic
+/// messages.
+fn load_with_steerdns(path: &str, bytes: &[u8]) -> (bool, Vec<RecordRow>, String) {
+    let source = |path: &str, bytes: &[u8]| Ok(decode_zone_file(path, bytes.to_vec())?.0);
+    let (source, mut diagnostics) =
+        (source(path, bytes).unwrap_or_else(|message: &str| panic!("{message}")), Vec::new());
+    let mut include = |included: &str, including_file: &str| {
+        let path = Path::new(including_file).parent().expect("a file has a folder").join(included);
+        let bytes = std::fs::read(&path).map_err(|error| error.to_string())?;
+        Ok(decode_zone_file(&path.to_string_lossy(), bytes)?.0)
     };
-    let zone =
-        zonefile::parse_zone_file(&source, &Name::parse(ORIGIN, None).unwrap(), &mut include, &mut issues);
+    let zone = zonefile::parse_zone_file(
+        &source,
+        &Name::parse(ORIGIN, None).unwrap(),
+        &mut include,
+        &mut diagnostics,
+    );
     assert_eq!(zone.records.len(), zone.spans.len());
-    let taken = !issues.iter().any(|issue| issue.severity == Severity::Error);
-    let mut rows: Vec<Row> = zone
+    let accepted = !diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error);
+    let mut rows: Vec<RecordRow> = zone
         .records
         .iter()
         // The peers print names in RDATA in the case of their first occurrence.
@@ -434,81 +440,102 @@ fn ours(path: &str, octets: &[u8]) -> (bool, Vec<Row>, String) {
         })
         .collect();
     rows.sort();
-    let said = issues.iter().map(|issue| issue.message.clone()).collect::<Vec<_>>().join("\n  ");
-    (taken, rows, said)
+    let messages =
+        diagnostics.iter().map(|diagnostic| diagnostic.message.clone()).collect::<Vec<_>>().join("\n  ");
+    (accepted, rows, messages)
 }
 
-struct Peers {
-    scratch: tempfile::TempDir,
+/// Runs the zone checkers of NSD, Knot and BIND.
+struct ZoneCheckers {
+    dir: tempfile::TempDir,
 }
 
-impl Peers {
-    fn new() -> Option<Peers> {
-        peers().then(|| Peers { scratch: tempfile::tempdir().unwrap() })
+impl ZoneCheckers {
+    fn new() -> Option<ZoneCheckers> {
+        are_checkers_installed().then(|| ZoneCheckers { dir: tempfile::tempdir().unwrap() })
     }
 
-    fn file(&self, text: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.scratch.path().join("example.com.zone");
+    fn write_zone_file(&self, text: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.dir.path().join("example.com.zone");
         std::fs::write(&path, text.as_ref()).unwrap();
         path
     }
 
-    fn nsd(&self, path: &Path) -> Option<String> {
-        run(Command::new("nsd-checkzone").arg("-p").arg(ORIGIN).arg(path))
+    /// Returns NSD's dump of the zone, or `None` if NSD rejects it.
+    fn load_with_nsd(&self, path: &Path) -> Option<String> {
+        run_checker(Command::new("nsd-checkzone").arg("-p").arg(ORIGIN).arg(path))
     }
 
-    fn knot(&self, path: &Path) -> bool {
-        run(Command::new("kzonecheck").args(["-d", "off", "-o", ORIGIN]).arg(path)).is_some()
+    fn is_accepted_by_knot(&self, path: &Path) -> bool {
+        run_checker(Command::new("kzonecheck").args(["-d", "off", "-o", ORIGIN]).arg(path)).is_some()
     }
 
-    fn bind(&self, path: &Path) -> Option<String> {
+    /// Returns BIND's dump of the zone, or `None` if BIND rejects it.
+    fn load_with_bind(&self, path: &Path) -> Option<String> {
         let mut bind = Command::new("named-compilezone");
-        run(bind.args(["-q", "-i", "local", "-k", "ignore", "-o", "-", ORIGIN]).arg(path))
+        run_checker(bind.args(["-q", "-i", "local", "-k", "ignore", "-o", "-", ORIGIN]).arg(path))
     }
 
-    fn judge(&self, path: &Path) -> (Taken, Vec<(&'static str, String)>) {
-        let (nsd, bind) = (self.nsd(path), self.bind(path));
-        let taken = Taken { us: false, nsd: nsd.is_some(), knot: self.knot(path), bind: bind.is_some() };
+    /// Returns which peers accept the file, and the zone dumps of NSD and BIND if they accept it.
+    fn load_with_peers(&self, path: &Path) -> (AcceptedBy, Vec<(&'static str, String)>) {
+        let (nsd, bind) = (self.load_with_nsd(path), self.load_with_bind(path));
+        let accepted = AcceptedBy {
+            steerdns: false,
+            nsd: nsd.is_some(),
+            knot: self.is_accepted_by_knot(path),
+            bind: bind.is_some(),
+        };
         let dumps = [("NSD", nsd), ("BIND", bind)];
-        (taken, dumps.into_iter().filter_map(|(who, dump)| Some((who, dump?))).collect())
+        (accepted, dumps.into_iter().filter_map(|(program, dump)| Some((program, dump?))).collect())
     }
 
-    /// Loads `path` with all programs, and adds each deviation from `expected` and each different record to `wrong`.
-    fn compare(&self, path: &Path, text: &str, expected: Option<Taken>, wrong: &mut Vec<String>) -> Taken {
-        let (us, rows, said) = ours(&path.to_string_lossy(), &std::fs::read(path).unwrap());
-        let even = said.clone();
-        let has_default = text.lines().any(|line| line.to_lowercase().starts_with("$ttl"));
-        let (taken, dumps) = self.judge(path);
-        let taken = Taken { us, ..taken };
-        let shown = text.strip_prefix(HEAD).unwrap_or(text).trim_end();
-        if expected.is_some_and(|expected| expected != taken) {
-            wrong.push(format!("{taken:?}: {shown}\n  {said}"));
+    /// Loads `path` with all programs and returns which of them accept it. Adds each deviation from
+    /// `expected` and each difference in records to `errors`.
+    fn load_and_compare(
+        &self,
+        path: &Path,
+        text: &str,
+        expected: Option<AcceptedBy>,
+        errors: &mut Vec<String>,
+    ) -> AcceptedBy {
+        let (steerdns, rows, messages) =
+            load_with_steerdns(&path.to_string_lossy(), &std::fs::read(path).unwrap());
+        let our_messages = messages.clone();
+        let has_default_ttl = text.lines().any(|line| line.to_lowercase().starts_with("$ttl"));
+        let (accepted, dumps) = self.load_with_peers(path);
+        let accepted = AcceptedBy { steerdns, ..accepted };
+        let snippet = text.strip_prefix(ZONE_HEADER).unwrap_or(text).trim_end();
+        if expected.is_some_and(|expected| expected != accepted) {
+            errors.push(format!("{accepted:?}: {snippet}\n  {messages}"));
         }
-        for (who, dump) in dumps.into_iter().filter(|_| us) {
-            // For several TTLs in an RRset we take the lowest, NSD keeps all, BIND takes one. Without `$TTL` BIND and steerdns follow RFC
-            // 1035 and the SOA, NSD takes an hour.
-            let ttls = !even.contains("have TTLs of")
-                && !even.contains("second time")
-                && (who == "BIND" || has_default);
-            let (read, theirs, said) = ours("dump.zone", dump.as_bytes());
-            if !read {
-                wrong.push(format!("{who}'s print of it is not read: {shown}\n  {said}"));
-            } else if !same(&rows, &theirs, ttls)
-                && !READ_OTHERWISE.iter().any(|(case, by, _)| *case == shown && *by == who)
+        for (program, dump) in dumps.into_iter().filter(|_| steerdns) {
+            // If an RRset has several TTLs, we use the lowest, NSD keeps all, and BIND picks one. Without
+            // `$TTL`, BIND and steerdns follow RFC 1035 and the SOA, while NSD uses one hour.
+            let compare_ttls = !our_messages.contains("have TTLs of")
+                && !our_messages.contains("second time")
+                && (program == "BIND" || has_default_ttl);
+            let (is_parsed, theirs, messages) = load_with_steerdns("dump.zone", dump.as_bytes());
+            if !is_parsed {
+                errors.push(format!("{program}'s print of it is not read: {snippet}\n  {messages}"));
+            } else if !are_records_equal(&rows, &theirs, compare_ttls)
+                && !PARSED_DIFFERENTLY.iter().any(|(case, peer, _)| *case == snippet && *peer == program)
             {
-                let (ours, theirs) = (without(&rows, &theirs), without(&theirs, &rows));
-                wrong.push(format!("{who} reads otherwise: {shown}\n  ours   {ours:?}\n  theirs {theirs:?}"));
+                let (ours, theirs) = (subtract_records(&rows, &theirs), subtract_records(&theirs, &rows));
+                errors.push(format!(
+                    "{program} reads otherwise: {snippet}\n  ours   {ours:?}\n  theirs {theirs:?}"
+                ));
             }
         }
-        taken
+        accepted
     }
 }
 
-/// Equal records. With `ttls` unset, TTLs may differ.
-fn same(ours: &[Row], theirs: &[Row], ttls: bool) -> bool {
-    let row =
-        |(owner, rtype, ttl_s, rdata): &Row| (owner.clone(), *rtype, ttls.then_some(*ttl_s), rdata.clone());
-    let sorted = |rows: &[Row]| {
+/// Returns whether both lists have the same records. TTLs are ignored unless `compare_ttls` is set.
+fn are_records_equal(ours: &[RecordRow], theirs: &[RecordRow], compare_ttls: bool) -> bool {
+    let row = |(owner, rtype, ttl_secs, rdata): &RecordRow| {
+        (owner.clone(), *rtype, compare_ttls.then_some(*ttl_secs), rdata.clone())
+    };
+    let sorted = |rows: &[RecordRow]| {
         let mut rows: Vec<_> = rows.iter().map(row).collect();
         rows.sort();
         rows
@@ -516,64 +543,70 @@ fn same(ours: &[Row], theirs: &[Row], ttls: bool) -> bool {
     sorted(ours) == sorted(theirs)
 }
 
-fn without(these: &[Row], those: &[Row]) -> Vec<Row> {
-    these.iter().filter(|row| !those.contains(row)).cloned().collect()
+fn subtract_records(from: &[RecordRow], excluded: &[RecordRow]) -> Vec<RecordRow> {
+    from.iter().filter(|row| !excluded.contains(row)).cloned().collect()
 }
 
-/// The output of a program; `None` if it fails.
+/// Runs a checker and returns its standard output, or `None` if it fails.
 ///
-/// It runs in the directory of the file, its last argument, where NSD and BIND look for included files.
-fn run(command: &mut Command) -> Option<String> {
+/// The checker runs in the directory of the zone file, its last argument, because NSD and BIND look for
+/// included files there.
+fn run_checker(command: &mut Command) -> Option<String> {
     let path = command.get_args().last().map(|path| Path::new(path).to_path_buf())?;
     let output = command.current_dir(path.parent()?).output().expect("the program is there");
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn under_head(case: &str) -> String {
-    format!("{HEAD}{case}\n")
+fn prepend_header(case: &str) -> String {
+    format!("{ZONE_HEADER}{case}\n")
 }
 
-fn assert_none(wrong: &[String]) {
-    assert!(wrong.is_empty(), "{} differences:\n{}", wrong.len(), wrong.join("\n"));
+fn assert_no_differences(errors: &[String]) {
+    assert!(errors.is_empty(), "{} differences:\n{}", errors.len(), errors.join("\n"));
 }
 
 #[test]
-fn what_all_take_or_refuse_we_do_too() {
-    let Some(peers) = Peers::new() else { return };
-    let mut wrong = Vec::new();
-    for (cases, expected) in [(TAKEN_BY_ALL, ALL), (REFUSED_BY_ALL, NONE)] {
+fn steerdns_accepts_and_rejects_the_same_lines_as_all_peers() {
+    let Some(checkers) = ZoneCheckers::new() else { return };
+    let mut errors = Vec::new();
+    for (cases, expected) in [(ACCEPTED_BY_ALL, ALL), (REJECTED_BY_ALL, NONE)] {
         for case in cases {
-            let text = under_head(case);
-            peers.compare(&peers.file(&text), &text, Some(expected), &mut wrong);
+            let text = prepend_header(case);
+            checkers.load_and_compare(&checkers.write_zone_file(&text), &text, Some(expected), &mut errors);
         }
     }
-    assert_none(&wrong);
+    assert_no_differences(&errors);
 }
 
 #[test]
-fn where_they_differ_is_written_down() {
-    let Some(peers) = Peers::new() else { return };
-    let mut wrong = Vec::new();
-    for (why, cases) in DIFFERENT {
-        assert!(!why.is_empty());
-        for (who, case) in *cases {
-            let takes = |name: &str| who.split(' ').any(|taker| taker == name);
-            let expected =
-                Taken { us: takes("us"), nsd: takes("nsd"), knot: takes("knot"), bind: takes("bind") };
-            let text = under_head(case);
-            peers.compare(&peers.file(&text), &text, Some(expected), &mut wrong);
+fn differences_between_parsers_match_the_known_list() {
+    let Some(checkers) = ZoneCheckers::new() else { return };
+    let mut errors = Vec::new();
+    for (reason, cases) in KNOWN_DIFFERENCES {
+        assert!(!reason.is_empty());
+        for (acceptors, case) in *cases {
+            let accepts = |name: &str| acceptors.split(' ').any(|acceptor| acceptor == name);
+            let expected = AcceptedBy {
+                steerdns: accepts("us"),
+                nsd: accepts("nsd"),
+                knot: accepts("knot"),
+                bind: accepts("bind"),
+            };
+            let text = prepend_header(case);
+            checkers.load_and_compare(&checkers.write_zone_file(&text), &text, Some(expected), &mut errors);
         }
     }
-    assert_none(&wrong);
+    assert_no_differences(&errors);
 }
 
-/// steerdns loads everything that two of NSD, Knot and BIND load, except signatures, and values that are invalid for their type.
+/// steerdns loads everything that two of NSD, Knot and BIND load, except signatures and values that are
+/// invalid for their type.
 #[test]
-fn what_two_of_them_load_we_load_with_few_exceptions() {
-    let exceptions: Vec<&str> = DIFFERENT
+fn lines_accepted_by_two_peers_are_accepted_with_few_exceptions() {
+    let exceptions: Vec<&str> = KNOWN_DIFFERENCES
         .iter()
         .flat_map(|(_, cases)| *cases)
-        .filter(|(who, _)| !who.starts_with("us") && who.contains(' '))
+        .filter(|(acceptors, _)| !acceptors.starts_with("us") && acceptors.contains(' '))
         .map(|(_, case)| case.split(' ').nth(1).unwrap())
         .collect();
     assert_eq!(
@@ -583,44 +616,45 @@ fn what_two_of_them_load_we_load_with_few_exceptions() {
 }
 
 #[test]
-fn whole_files_are_read_as_bind_and_nsd_read_them() {
-    let Some(peers) = Peers::new() else { return };
+fn sample_zone_files_parse_as_in_bind_and_nsd() {
+    let Some(checkers) = ZoneCheckers::new() else { return };
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zones");
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for entry in std::fs::read_dir(&folder).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "zone") {
             continue;
         }
         let text = std::fs::read_to_string(&path).unwrap();
-        let taken = peers.compare(&path, &text, None, &mut wrong);
-        // The first line of a file says who else accepts it.
+        let accepted = checkers.load_and_compare(&path, &text, None, &mut errors);
+        // The first line of a file lists the peers that accept it.
         let others =
             text.lines().next().and_then(|line| line.strip_prefix("; taken by ")).unwrap_or("nsd knot bind");
-        let takes = |name: &str| others.split(' ').any(|taker| taker == name);
-        let expected = Taken { us: true, nsd: takes("nsd"), knot: takes("knot"), bind: takes("bind") };
-        if taken != expected {
-            wrong.push(format!("{}: {taken:?}, expected {expected:?}", path.display()));
+        let accepts = |name: &str| others.split(' ').any(|acceptor| acceptor == name);
+        let expected =
+            AcceptedBy { steerdns: true, nsd: accepts("nsd"), knot: accepts("knot"), bind: accepts("bind") };
+        if accepted != expected {
+            errors.push(format!("{}: {accepted:?}, expected {expected:?}", path.display()));
         }
     }
-    assert_none(&wrong);
+    assert_no_differences(&errors);
 }
 
-/// A random zone with frequent conflicts: few names, and all types that exclude others.
-fn quarrelling_zone(dice: &mut Dice) -> String {
-    let mut zone = HEAD.to_string();
-    for _ in 0..dice.below(8) {
-        let owner = dice.pick(&["a", "b", "x.a", "y.x.a", "*.b", "B", "@", "c.example.com.", "\\097", " "]);
-        let ttl = dice.pick(&["", "60", "1h", "IN", "1d IN", "in 7"]);
-        let target = dice.pick(&["a", "b", "ns1", "x.a", "example.net."]);
-        let data = match dice.below(9) {
+/// Generates a random zone with frequent conflicts: few names, and all types that exclude other types.
+fn random_conflicting_zone(rng: &mut SeededRng) -> String {
+    let mut zone = ZONE_HEADER.to_string();
+    for _ in 0..rng.next_below(8) {
+        let owner = rng.choose(&["a", "b", "x.a", "y.x.a", "*.b", "B", "@", "c.example.com.", "\\097", " "]);
+        let ttl = rng.choose(&["", "60", "1h", "IN", "1d IN", "in 7"]);
+        let target = rng.choose(&["a", "b", "ns1", "x.a", "example.net."]);
+        let data = match rng.next_below(9) {
             0 | 1 => "A 192.0.2.7".to_string(),
             2 => "AAAA 2001:db8::7".to_string(),
             3 => format!("CNAME {target}"),
             4 => format!("NS {target}\nx.a A 192.0.2.9\na A 192.0.2.9\nb A 192.0.2.9"),
             5 => format!("DNAME {target}"),
-            6 => format!("MX {} {target}", dice.below(100)),
-            7 => format!("TXT ( \"{}\"\n  word )", dice.pick(&["", "x", "\\\"", "\\200", ";("])),
+            6 => format!("MX {} {target}", rng.next_below(100)),
+            7 => format!("TXT ( \"{}\"\n  word )", rng.choose(&["", "x", "\\\"", "\\200", ";("])),
             _ => format!("SRV 1 2 3 {target}"),
         };
         zone.push_str(&format!("{owner} {ttl} {data}\n"));
@@ -628,70 +662,79 @@ fn quarrelling_zone(dice: &mut Dice) -> String {
     zone
 }
 
-/// steerdns accepts a random zone if both NSD and Knot do, and parses it alike; it accepts none that both reject.
+/// steerdns accepts a random zone if both NSD and Knot do, and parses it identically. It accepts no zone that
+/// both reject.
 #[test]
-fn random_zones_fare_alike() {
+fn random_zones_are_accepted_and_parsed_as_by_peers() {
     const ZONES: usize = 300;
-    let Some(peers) = Peers::new() else { return };
-    let (mut dice, mut wrong, mut both) = (Dice::new(0x5eed), Vec::new(), [0, 0]);
+    let Some(checkers) = ZoneCheckers::new() else { return };
+    let (mut rng, mut errors, mut counts) = (SeededRng::new(0x5eed), Vec::new(), [0, 0]);
     for _ in 0..ZONES {
-        let text = quarrelling_zone(&mut dice);
-        let taken = peers.compare(&peers.file(&text), &text, None, &mut wrong);
+        let text = random_conflicting_zone(&mut rng);
+        let accepted = checkers.load_and_compare(&checkers.write_zone_file(&text), &text, None, &mut errors);
         // kzonecheck rejects missing glue, which is a warning elsewhere.
-        if (taken.nsd && taken.knot && !taken.us) || (taken.us && !taken.nsd) {
-            wrong.push(format!("{taken:?}: {text}"));
+        if (accepted.nsd && accepted.knot && !accepted.steerdns) || (accepted.steerdns && !accepted.nsd) {
+            errors.push(format!("{accepted:?}: {text}"));
         }
-        both[usize::from(taken.us)] += 1;
+        counts[usize::from(accepted.steerdns)] += 1;
     }
-    assert_none(&wrong);
-    assert!(both.iter().all(|&count| count > ZONES / 10), "refused, taken: {both:?}");
+    assert_no_differences(&errors);
+    assert!(counts.iter().all(|&count| count > ZONES / 10), "refused, taken: {counts:?}");
 }
 
-/// A zone that has grown for twenty years, with lines from Windows, hosting panels and hand editing, some of them in Latin-1.
-fn grown_zone(dice: &mut Dice) -> Vec<u8> {
-    let mut zone = HEAD.as_bytes().to_vec();
-    for _ in 0..dice.below(8) + 1 {
-        let owner = dice.pick(&["a", "b.sub", "\"c\"", "d.example.com", "caf\\233", "*", "E"]);
-        let line = match dice.below(10) {
+/// Generates a zone that looks twenty years old, with lines from Windows, hosting panels and hand editing,
+/// some of them in Latin-1.
+fn random_legacy_zone(rng: &mut SeededRng) -> Vec<u8> {
+    let mut zone = ZONE_HEADER.as_bytes().to_vec();
+    for _ in 0..rng.next_below(8) + 1 {
+        let owner = rng.choose(&["a", "b.sub", "\"c\"", "d.example.com", "caf\\233", "*", "E"]);
+        let line = match rng.next_below(10) {
             0 => format!("; M\u{fc}nchen: {owner}"),
             1 => format!("{owner} TXT \"M\u{fc}nchen; \u{e9}\" \\\u{fc}"),
-            2 => format!("{owner} TXT v=\"{} x\" y", "z".repeat(dice.below(250))),
+            2 => format!("{owner} TXT v=\"{} x\" y", "z".repeat(rng.next_below(250))),
             3 => "ns1.example.net. A 192.0.2.53\n\tA 192.0.2.54".to_owned(),
-            4 => format!("$ORIGIN {}example.com.\n\tA 192.0.2.{}", dice.pick(&["", "lab."]), dice.below(200)),
-            5 => format!("{owner}\t\t3600\tIN\tA\t192.0.2.{}\t; cf_tags=cf-proxied:true", dice.below(200)),
+            4 => format!(
+                "$ORIGIN {}example.com.\n\tA 192.0.2.{}",
+                rng.choose(&["", "lab."]),
+                rng.next_below(200)
+            ),
+            5 => {
+                format!("{owner}\t\t3600\tIN\tA\t192.0.2.{}\t; cf_tags=cf-proxied:true", rng.next_below(200))
+            }
             6 => format!("{owner} SSHFP 4 2 {}", "ab".repeat(32)),
             7 => format!(
                 "{owner} IN WKS 192.0.2.{} tcp ( smtp {} )",
-                dice.below(200),
-                dice.pick(&["53", "http"])
+                rng.next_below(200),
+                rng.choose(&["53", "http"])
             ),
             8 => format!("{owner} RP admin@example.com. ."),
-            _ => format!("{owner} HTTPS 1 . alpn=\"h2,h3\" port={}", dice.below(9000)),
+            _ => format!("{owner} HTTPS 1 . alpn=\"h2,h3\" port={}", rng.next_below(9000)),
         };
-        // All letters above are below U+0100, and become one octet each in Latin-1.
+        // All characters above are below U+0100, so each is one byte in Latin-1.
         zone.extend(line.chars().map(|letter| u8::try_from(u32::from(letter)).unwrap()));
-        zone.extend(dice.pick(&["\n", "\n\n", " ; x\n"]).bytes());
+        zone.extend(rng.choose(&["\n", "\n\n", " ; x\n"]).bytes());
     }
     zone
 }
 
 /// steerdns loads every file that two of NSD, Knot and BIND load, with the same data.
 #[test]
-fn zones_that_grew_for_twenty_years_are_loaded_as_two_of_them_load_them() {
+fn legacy_zones_load_whenever_two_peers_load_them() {
     const ZONES: usize = 300;
-    let Some(peers) = Peers::new() else { return };
-    let (mut dice, mut wrong, mut loaded) = (Dice::new(0x1035), Vec::new(), 0);
+    let Some(checkers) = ZoneCheckers::new() else { return };
+    let (mut rng, mut errors, mut loaded) = (SeededRng::new(0x1035), Vec::new(), 0);
     for _ in 0..ZONES {
-        let zone = grown_zone(&mut dice);
-        let shown = String::from_utf8_lossy(&zone).into_owned();
-        let taken = peers.compare(&peers.file(&zone), &shown, None, &mut wrong);
-        if [taken.nsd, taken.knot, taken.bind].into_iter().filter(|takes| *takes).count() >= 2 {
+        let zone = random_legacy_zone(&mut rng);
+        let snippet = String::from_utf8_lossy(&zone).into_owned();
+        let accepted =
+            checkers.load_and_compare(&checkers.write_zone_file(&zone), &snippet, None, &mut errors);
+        if [accepted.nsd, accepted.knot, accepted.bind].into_iter().filter(|accepts| *accepts).count() >= 2 {
             loaded += 1;
-            if !taken.us {
-                wrong.push(format!("{taken:?}: {shown}"));
+            if !accepted.steerdns {
+                errors.push(format!("{accepted:?}: {snippet}"));
             }
         }
     }
-    assert_none(&wrong);
+    assert_no_differences(&errors);
     assert!(loaded > ZONES / 4, "two of them load {loaded}");
 }

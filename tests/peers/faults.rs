@@ -1,59 +1,60 @@
-//! Measures how long the prober takes to detect faults and repairs of real media servers, for every kind of probe; and that lost packets
-//! kill no node. Its output is in docs/performance.md.
+//! Measures how long each kind of probe takes to detect faults and recoveries of real media servers, and
+//! checks that packet loss does not mark nodes down. The results are in docs/performance.md.
 //!
-//! Needs nginx with its RTMP module, node-media-server, srt-live-transmit, coturn and ffmpeg; for lost packets network
-//! namespaces (root, or users who may make them). `STEERDNS_LONG=1` takes longer; `STEERDNS_SEED=7` lets faults come at other moments.
+//! Requires nginx with its RTMP module, node-media-server, srt-live-transmit, coturn and ffmpeg. Packet loss
+//! also requires network namespaces (root, or unprivileged user namespaces). `STEERDNS_LONG=1` runs longer;
+//! `STEERDNS_SEED=7` changes the timing of the faults.
 #![cfg(target_os = "linux")]
 
-mod farm;
+mod backends;
 mod fault;
+mod injector;
 mod loss;
+mod observer;
 mod record;
 mod relay;
 mod report;
-mod stage;
-mod watch;
 
 use crate::support::nginx;
 use std::env;
 
-use crate::support::chance::Chance;
-use crate::support::home::{Home, Land, within_land};
-use farm::Farm;
-use fault::Fault;
-use stage::Stage;
+use crate::support::netns::{NetNamespace, NetworkMode, run_in_namespaces};
+use crate::support::rng::SplitMix64;
+use backends::MediaBackends;
+use fault::FaultKind;
+use injector::FaultInjector;
 
-/// Whether the long version runs.
-fn long() -> bool {
+/// Returns whether `STEERDNS_LONG=1` is set.
+fn is_long_run() -> bool {
     env::var("STEERDNS_LONG").as_deref() == Ok("1")
 }
 
 #[test]
-fn every_fault_of_a_real_server_is_seen_in_time_and_so_is_its_repair() {
-    within_land("faults::every_fault_of_a_real_server_is_seen_in_time_and_so_is_its_repair", |land| {
-        let home = (land == Land::Namespaces).then(|| Home::new(0));
-        let Some(farm) = Farm::start(home) else { return };
+fn every_fault_and_recovery_of_a_real_server_is_detected_in_time() {
+    run_in_namespaces("faults::every_fault_and_recovery_of_a_real_server_is_detected_in_time", |mode| {
+        let netns = (mode == NetworkMode::Namespaces).then(|| NetNamespace::new(0));
+        let Some(backends) = MediaBackends::start(netns) else { return };
         let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
-        let mut stage = Stage::new(farm, Chance(seed));
-        stage.begin();
-        for _ in 0..if long() { 5 } else { 1 } {
-            for fault in Fault::ALL {
-                if fault != Fault::Dropped || land == Land::Namespaces {
-                    stage.suffer(fault);
+        let mut injector = FaultInjector::new(backends, SplitMix64(seed));
+        injector.wait_for_baseline();
+        for _ in 0..if is_long_run() { 5 } else { 1 } {
+            for fault in FaultKind::ALL {
+                if fault != FaultKind::Dropped || mode == NetworkMode::Namespaces {
+                    injector.run_fault_cycle(fault);
                 }
             }
-            // Prints the results so far, since a round takes two minutes.
-            println!("{}", stage.report);
+            // Print the results so far, since a round takes two minutes.
+            println!("{}", injector.report);
         }
-        stage.report.assert_kept();
+        injector.report.assert_in_time();
     });
 }
 
 #[test]
-fn packets_lost_at_random_hold_no_living_address_dead() {
-    within_land("faults::packets_lost_at_random_hold_no_living_address_dead", |land| {
-        if land == Land::Namespaces && nginx::installed() {
-            loss::prove(long());
+fn packets_lost_at_random_do_not_mark_healthy_addresses_down() {
+    run_in_namespaces("faults::packets_lost_at_random_do_not_mark_healthy_addresses_down", |mode| {
+        if mode == NetworkMode::Namespaces && nginx::is_installed() {
+            loss::measure_false_positives(is_long_run());
         }
     });
 }

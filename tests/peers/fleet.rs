@@ -1,18 +1,20 @@
-//! A bad day of a fleet: five nameservers in three regions, and twelve clusters. Packets between regions take 150 ms, and one of twenty is
-//! lost. Links are cut, some in one direction only; regions part; nameservers are killed, stopped and cut off. Meanwhile clients of all
-//! regions ask all nameservers, and every answer is compared with the right one.
+//! Tests a fleet of five nameservers in three regions, with twelve clusters, under network faults. Packets
+//! between regions take 150 ms, and one in twenty is lost. Links are cut, some in one direction only; regions
+//! are partitioned; nameservers are killed, frozen and isolated. Meanwhile clients in all regions query all
+//! nameservers, and every answer is compared with the expected one.
 //!
-//! Needs network namespaces (root, or users who may make them); all of them end with the test. `STEERDNS_SEED=7` lets other things fail.
+//! Requires network namespaces (root, or unprivileged user namespaces), which are all removed when the test
+//! ends. `STEERDNS_SEED=7` selects other faults.
 //!
-//! With `STEERDNS_OLDER=/path/of/steerdns`, the binary of an earlier release, the same day passes once more while one nameserver still runs
-//! that: servers are upgraded one after another.
+//! If `STEERDNS_OLDER=/path/of/steerdns` names the binary of an earlier release, the scenario runs again with
+//! one nameserver on that release, as in a rolling upgrade.
 #![cfg(target_os = "linux")]
 
 mod clients;
+mod model;
 mod network;
 mod servers;
 mod wan;
-mod world;
 
 use std::env;
 use std::path::PathBuf;
@@ -21,339 +23,367 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clients::{Clients, Wrong, ask};
-use network::Network;
-use servers::{Nameserver, found, subnet};
-use world::{CLUSTERS, Fault, NODES, REGIONS, SERVERS, SPREAD, TTL, Truth, region_of};
+use clients::{AnswerError, SimulatedClients, query_as_clients};
+use model::{
+    CLUSTERS, FleetFault, NODES, PROPAGATION_DEADLINE, REGIONS, SERVERS, StateHistory, TTL, cluster_region,
+};
+use network::FleetNetwork;
+use servers::{FleetServer, client_network, start_fleet};
 
-use crate::support::chance::Chance;
-use crate::support::home::{Land, within_land};
-use crate::support::pulse::Pulse;
-use crate::support::served::until_or;
-use crate::support::skipped;
+use crate::support::netns::{NetworkMode, run_in_namespaces};
+use crate::support::report_skipped;
+use crate::support::rng::SplitMix64;
+use crate::support::server_process::wait_until_with_details;
+use crate::support::stall_detector::StallDetector;
 
-/// The names of the tests.
-const TEST: &str = "fleet::viewers_get_working_nodes_and_overrides_hold_everywhere_whatever_is_cut";
-const MIXED: &str = "fleet::a_fleet_that_is_half_upgraded_passes_the_same_day";
-/// The variable with the path of an earlier release's binary.
-const OLDER: &str = "STEERDNS_OLDER";
-/// Each fault, and each time without one, lasts for longer than nameservers need to notice it and to agree.
-const LASTS: Duration = Duration::from_secs(9);
-/// All answers have been right for this long once nothing changes any more.
-const SETTLED: Duration = Duration::from_secs(2);
-/// The pause between two questions of the story.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The full names of the tests, which rerun themselves in a network namespace.
+const TEST_NAME: &str = "fleet::clients_get_working_nodes_and_overrides_propagate_under_network_faults";
+const MIXED_VERSION_TEST_NAME: &str = "fleet::mixed_version_fleet_passes_the_same_fault_scenario";
+/// The environment variable with the path of an earlier release's binary.
+const OLDER_BINARY_VAR: &str = "STEERDNS_OLDER";
+/// The minimum duration of each phase, with or without faults. It is longer than nameservers need to detect a
+/// change and converge.
+const PHASE_DURATION: Duration = Duration::from_secs(9);
+/// A phase has converged once all answers have been correct for this long.
+const STABLE_PERIOD: Duration = Duration::from_secs(2);
+/// The pause between two queries of the scenario.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[test]
-fn viewers_get_working_nodes_and_overrides_hold_everywhere_whatever_is_cut() {
-    within_land(TEST, |land| {
-        if land == Land::Namespaces {
-            prove(None);
+fn clients_get_working_nodes_and_overrides_propagate_under_network_faults() {
+    run_in_namespaces(TEST_NAME, |mode| {
+        if mode == NetworkMode::Namespaces {
+            run_fleet_test(None);
         }
     });
 }
 
 #[test]
-fn a_fleet_that_is_half_upgraded_passes_the_same_day() {
-    let Some(older) = env::var_os(OLDER) else {
-        return skipped(&format!("{OLDER} does not name the binary of an earlier release"));
+fn mixed_version_fleet_passes_the_same_fault_scenario() {
+    let Some(older) = env::var_os(OLDER_BINARY_VAR) else {
+        return report_skipped(&format!("{OLDER_BINARY_VAR} does not name the binary of an earlier release"));
     };
-    within_land(MIXED, |land| {
-        if land == Land::Namespaces {
-            prove(Some(older.into()));
+    run_in_namespaces(MIXED_VERSION_TEST_NAME, |mode| {
+        if mode == NetworkMode::Namespaces {
+            run_fleet_test(Some(older.into()));
         }
     });
 }
 
-/// `older`: the binary of one of the nameservers.
-fn prove(older: Option<PathBuf>) {
-    let begun = Instant::now();
+/// Runs the scenario and checks all answers. If `older` is given, one nameserver runs that binary.
+fn run_fleet_test(older: Option<PathBuf>) {
+    let start = Instant::now();
     let seed: u64 = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut chance = Chance(seed);
-    let scratch = tempfile::tempdir().unwrap();
-    let network = Network::new(chance.fork());
+    let mut rng = SplitMix64(seed);
+    let dir = tempfile::tempdir().unwrap();
+    let network = FleetNetwork::new(rng.fork());
     let older = older.map(|binary| ((seed % SERVERS.len() as u64) as usize, binary));
     if let Some((server, binary)) = &older {
         println!("ns{} runs {}", server + 1, binary.display());
     }
-    let servers = found(scratch.path(), &network, older);
-    until_or(
+    let servers = start_fleet(dir.path(), &network, older);
+    wait_until_with_details(
         "all nameservers answer",
-        || servers.iter().all(|server| ask(server.address, 0..1)[0].is_some()),
+        || servers.iter().all(|server| query_as_clients(server.address, 0..1)[0].is_some()),
         String::new,
     );
-    let ranked = (0..CLUSTERS.len()).map(|client| servers[0].ranked(&subnet(client))).collect();
-    let truth = Mutex::new(Truth::new());
-    let clients = Clients::new(&truth, servers.iter().map(|server| server.address).collect(), ranked);
-    let over = AtomicBool::new(false);
-    let (clients, over) = (&clients, &over);
-    let (pulse, spread, broken) = (Pulse::start(), Vec::new(), Vec::new());
-    let mut day = Day { network, servers, truth: &truth, clients, chance, pulse, spread, broken };
+    let ranked =
+        (0..CLUSTERS.len()).map(|client| servers[0].ranked_clusters(&client_network(client))).collect();
+    let history = Mutex::new(StateHistory::new());
+    let clients =
+        SimulatedClients::new(&history, servers.iter().map(|server| server.address).collect(), ranked);
+    let stop = AtomicBool::new(false);
+    let (clients, stop) = (&clients, &stop);
+    let (stall_detector, propagation_times, violations) = (StallDetector::start(), Vec::new(), Vec::new());
+    let mut scenario = FleetScenario {
+        network,
+        servers,
+        history: &history,
+        clients,
+        rng,
+        stall_detector,
+        propagation_times,
+        violations,
+    };
     thread::scope(|scope| {
-        // Also if the story panics.
-        let _end = End(over);
-        day.settle("the start");
+        // Stops the clients even if the scenario panics.
+        let _stop_guard = StopGuard(stop);
+        scenario.wait_for_convergence("the start");
         for server in 0..SERVERS.len() {
-            scope.spawn(move || clients.follow(server, over));
+            scope.spawn(move || clients.monitor_server(server, stop));
         }
-        day.pass();
+        scenario.run_all_phases();
     });
-    let Day { mut spread, broken, .. } = day;
-    spread.sort_unstable();
+    let FleetScenario { mut propagation_times, violations, .. } = scenario;
+    propagation_times.sort_unstable();
     println!("{clients}");
     println!(
         "{} overrides in force everywhere after {:?}, at most {:?}; {} s in all; seed {seed}",
-        spread.len(),
-        spread[spread.len() / 2],
-        spread.last().expect("there are some"),
-        begun.elapsed().as_secs()
+        propagation_times.len(),
+        propagation_times[propagation_times.len() / 2],
+        propagation_times.last().expect("there are some"),
+        start.elapsed().as_secs()
     );
-    let is_wrong =
-        [Wrong::Empty, Wrong::Dead, Wrong::Moved].iter().any(|wrong| clients.seconds_of(*wrong) > 0);
-    assert!(broken.is_empty() && !is_wrong, "{}\n{}", clients.record(), broken.join("\n"));
+    let has_errors = [AnswerError::Empty, AnswerError::DownNode, AnswerError::WrongCluster]
+        .iter()
+        .any(|error| clients.seconds_with_error(*error) > 0);
+    assert!(violations.is_empty() && !has_errors, "{}\n{}", clients.format_log(), violations.join("\n"));
 }
 
-/// Says when it is dropped that a story is over, also by a panic: others wait for that.
-pub(crate) struct End<'o>(pub(crate) &'o AtomicBool);
+/// Sets a stop flag on drop, including during a panic, so that threads waiting for the flag exit.
+pub(crate) struct StopGuard<'o>(pub(crate) &'o AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// The story, and its stage.
-struct Day<'d> {
-    network: Network,
-    servers: Vec<Nameserver>,
-    truth: &'d Mutex<Truth>,
-    clients: &'d Clients<'d>,
-    chance: Chance,
-    pulse: Pulse,
-    /// How long each override took until it was in force everywhere.
-    spread: Vec<Duration>,
-    /// The promises that were not kept.
-    broken: Vec<String>,
+/// The fault scenario and everything that it controls.
+struct FleetScenario<'d> {
+    network: FleetNetwork,
+    servers: Vec<FleetServer>,
+    history: &'d Mutex<StateHistory>,
+    clients: &'d SimulatedClients<'d>,
+    rng: SplitMix64,
+    stall_detector: StallDetector,
+    /// How long each override took to become active everywhere.
+    propagation_times: Vec<Duration>,
+    /// Descriptions of the guarantees that were violated.
+    violations: Vec<String>,
 }
 
-impl Day<'_> {
-    fn pass(&mut self) {
-        self.agree();
+impl FleetScenario<'_> {
+    fn run_all_phases(&mut self) {
+        self.wait_until_in_sync();
         for server in 0..SERVERS.len() {
             self.drain_and_clear(server);
         }
-        self.some_links_are_cut();
-        self.a_cluster_dies_and_a_nameserver_is_killed();
-        self.a_nameserver_is_slow();
-        self.a_region_reaches_nothing_but_itself();
-        let contested = self.regions_part_and_contradict_each_other();
-        self.a_nameserver_is_alone_and_comes_back(contested);
-        self.agree();
+        self.cut_links();
+        self.fail_cluster_and_kill_nameserver();
+        self.freeze_nameserver();
+        self.isolate_region();
+        let contested = self.partition_with_conflicting_overrides();
+        self.isolate_and_restart_nameserver(contested);
+        self.wait_until_in_sync();
     }
 
-    /// A region does not reach one of its clusters, a node dies, and one region's nameservers do not hear another's directly.
-    fn some_links_are_cut(&mut self) {
-        let cut = self.any(CLUSTERS.len());
-        let dead = (cut + 1 + self.any(CLUSTERS.len() - 1)) % CLUSTERS.len();
-        let [from, to] = self.two_of(REGIONS.len());
-        let node = self.any(NODES);
-        self.fail(vec![Fault::Cut(region_of(cut), cut), Fault::Dead(dead, node), Fault::OneWay(from, to)]);
-        self.settle("cut links");
-        let giver = SERVERS.iter().position(|region| *region == from).expect("each region has a nameserver");
-        self.drain_and_clear(giver);
-        self.heal("cut links");
+    /// Cuts a region off from one of its clusters, fails a node, and drops direct traffic from one region's
+    /// nameservers to another's.
+    fn cut_links(&mut self) {
+        let cut = self.random_below(CLUSTERS.len());
+        let down = (cut + 1 + self.random_below(CLUSTERS.len() - 1)) % CLUSTERS.len();
+        let [from, to] = self.random_distinct_pair(REGIONS.len());
+        let node = self.random_below(NODES);
+        self.set_faults(vec![
+            FleetFault::LinkCut(cluster_region(cut), cut),
+            FleetFault::NodeDown(down, node),
+            FleetFault::AsymmetricLoss(from, to),
+        ]);
+        self.wait_for_convergence("cut links");
+        let origin = SERVERS.iter().position(|region| *region == from).expect("each region has a nameserver");
+        self.drain_and_clear(origin);
+        self.clear_faults("cut links");
     }
 
-    fn a_cluster_dies_and_a_nameserver_is_killed(&mut self) {
-        let (cluster, killed) = (self.any(CLUSTERS.len()), self.any(SERVERS.len()));
-        let dead = (0..NODES).map(|node| Fault::Dead(cluster, node));
-        self.fail(dead.chain([Fault::Gone(killed)]).collect());
+    fn fail_cluster_and_kill_nameserver(&mut self) {
+        let (cluster, killed) = (self.random_below(CLUSTERS.len()), self.random_below(SERVERS.len()));
+        let down = (0..NODES).map(|node| FleetFault::NodeDown(cluster, node));
+        self.set_faults(down.chain([FleetFault::ServerDown(killed)]).collect());
         self.servers[killed].kill();
-        self.settle("a dead cluster, and a killed nameserver");
+        self.wait_for_convergence("a dead cluster, and a killed nameserver");
         self.servers[killed].start(&self.network, killed);
-        self.heal("a dead cluster, and a killed nameserver");
-        self.agree();
+        self.clear_faults("a dead cluster, and a killed nameserver");
+        self.wait_until_in_sync();
     }
 
-    /// A nameserver stops for so long that the others miss it, and goes on.
-    fn a_nameserver_is_slow(&mut self) {
-        let [slow, other] = self.two_of(SERVERS.len());
-        self.fail(vec![Fault::Gone(slow)]);
-        self.servers[slow].signal("STOP");
-        self.until_shown(other, "1 of 5 nameservers cannot be reached");
-        let cluster = self.any(CLUSTERS.len());
-        self.give(other, "drain", cluster);
-        self.truth.lock().unwrap().drain(&[slow], cluster, true, TTL);
-        self.servers[slow].signal("CONT");
-        self.heal("a slow nameserver");
-        self.give(slow, "clear", cluster);
+    /// Freezes a nameserver until the others report it unreachable, then resumes it.
+    fn freeze_nameserver(&mut self) {
+        let [frozen, other] = self.random_distinct_pair(SERVERS.len());
+        self.set_faults(vec![FleetFault::ServerDown(frozen)]);
+        self.servers[frozen].send_signal("STOP");
+        self.wait_for_fleet_status(other, "1 of 5 nameservers cannot be reached");
+        let cluster = self.random_below(CLUSTERS.len());
+        self.run_override_command(other, "drain", cluster);
+        self.history.lock().unwrap().set_drained(&[frozen], cluster, true, TTL);
+        self.servers[frozen].send_signal("CONT");
+        self.clear_faults("a slow nameserver");
+        self.run_override_command(frozen, "clear", cluster);
     }
 
-    /// Its clients stay in its clusters, although most regions find these down.
-    fn a_region_reaches_nothing_but_itself(&mut self) {
-        let island = self.any(REGIONS.len());
+    /// Cuts all paths between one region and the others that lead to a cluster. The region's clients must
+    /// stay in its clusters, although most regions see those as down.
+    fn isolate_region(&mut self) {
+        let island = self.random_below(REGIONS.len());
         let all =
             (0..REGIONS.len()).flat_map(|region| (0..CLUSTERS.len()).map(move |cluster| (region, cluster)));
-        let cut = all.filter(|(region, cluster)| (*region == island) != (region_of(*cluster) == island));
-        self.fail(cut.map(|(region, cluster)| Fault::Cut(region, cluster)).collect());
-        self.settle("an island");
-        self.heal("an island");
+        let cut = all.filter(|(region, cluster)| (*region == island) != (cluster_region(*cluster) == island));
+        self.set_faults(cut.map(|(region, cluster)| FleetFault::LinkCut(region, cluster)).collect());
+        self.wait_for_convergence("an island");
+        self.clear_faults("an island");
     }
 
-    /// Two nameservers and three do not reach each other, nor the others' clusters. Each side gives another override to one cluster,
-    /// which is returned.
-    fn regions_part_and_contradict_each_other(&mut self) -> usize {
-        self.fail(vec![Fault::Parted]);
-        self.settle("parted regions");
-        let cluster = self.any(CLUSTERS.len());
-        let mut givers = [self.any(2), 2 + self.any(3)];
-        self.chance.shuffle(&mut givers);
-        self.give(givers[0], "drain", cluster);
-        self.give(givers[1], "down", cluster);
-        self.heal("parted regions");
-        self.agree();
+    /// Partitions the fleet into two and three nameservers that reach neither each other nor the other side's
+    /// clusters. Each side sets a different override on the same cluster. Returns that cluster.
+    fn partition_with_conflicting_overrides(&mut self) -> usize {
+        self.set_faults(vec![FleetFault::Partition]);
+        self.wait_for_convergence("parted regions");
+        let cluster = self.random_below(CLUSTERS.len());
+        let mut origins = [self.random_below(2), 2 + self.random_below(3)];
+        self.rng.shuffle(&mut origins);
+        self.run_override_command(origins[0], "drain", cluster);
+        self.run_override_command(origins[1], "down", cluster);
+        self.clear_faults("parted regions");
+        self.wait_until_in_sync();
         for server in &self.servers {
-            let overrides = server.run(&["overrides"]);
+            let overrides = server.run_command(&["overrides"]);
             if !overrides.contains("down") || overrides.contains("drain") {
-                let audit = server.run(&["audit"]);
-                self.broken.push(format!("not the later override at {}: {overrides}{audit}", server.name));
+                let audit = server.run_command(&["audit"]);
+                self.violations
+                    .push(format!("not the later override at {}: {overrides}{audit}", server.name));
             }
         }
-        self.look_up_contradiction(givers, cluster);
-        self.give(givers[0], "clear", cluster);
+        self.check_conflict_logged(origins, cluster);
+        self.run_override_command(origins[0], "clear", cluster);
         cluster
     }
 
-    /// The only nameserver of a region is cut off, gets an override, and is killed. The others get overrides of the same cluster meanwhile.
-    fn a_nameserver_is_alone_and_comes_back(&mut self, contested: usize) {
-        let (alone, other) = (SERVERS.len() - 1, self.any(SERVERS.len() - 1));
-        let first = (contested + 1 + self.any(CLUSTERS.len() - 2)) % CLUSTERS.len();
+    /// Isolates the only nameserver of a region, sets an override on it, and kills it. Meanwhile the others
+    /// get overrides for the same cluster. Avoids the cluster `contested`.
+    fn isolate_and_restart_nameserver(&mut self, contested: usize) {
+        let (isolated, other) = (SERVERS.len() - 1, self.random_below(SERVERS.len() - 1));
+        let first = (contested + 1 + self.random_below(CLUSTERS.len() - 2)) % CLUSTERS.len();
         let second = (first + 1) % CLUSTERS.len();
-        self.fail(vec![Fault::Alone(alone)]);
-        self.until_shown(alone, "this nameserver hears no other, and goes on with its own view");
-        self.give(alone, "drain", first);
-        self.fail(vec![Fault::Alone(alone), Fault::Gone(alone)]);
-        self.servers[alone].kill();
-        self.settle("a nameserver without the others");
-        self.give(other, "down", first);
-        self.give(other, "clear", first);
-        self.give(other, "drain", second);
+        self.set_faults(vec![FleetFault::ServerIsolated(isolated)]);
+        self.wait_for_fleet_status(isolated, "this nameserver hears no other, and goes on with its own view");
+        self.run_override_command(isolated, "drain", first);
+        self.set_faults(vec![FleetFault::ServerIsolated(isolated), FleetFault::ServerDown(isolated)]);
+        self.servers[isolated].kill();
+        self.wait_for_convergence("a nameserver without the others");
+        self.run_override_command(other, "down", first);
+        self.run_override_command(other, "clear", first);
+        self.run_override_command(other, "drain", second);
         {
-            let mut truth = self.truth.lock().unwrap();
-            truth.drain(&[alone], first, false, TTL);
-            truth.drain(&[alone], second, true, TTL);
+            let mut history = self.history.lock().unwrap();
+            history.set_drained(&[isolated], first, false, TTL);
+            history.set_drained(&[isolated], second, true, TTL);
         }
-        self.servers[alone].start(&self.network, alone);
-        self.heal("a nameserver that comes back");
-        self.agree();
-        self.look_up_contradiction([alone, other], first);
-        self.give(alone, "clear", second);
+        self.servers[isolated].start(&self.network, isolated);
+        self.clear_faults("a nameserver that comes back");
+        self.wait_until_in_sync();
+        self.check_conflict_logged([isolated, other], first);
+        self.run_override_command(isolated, "clear", second);
     }
 
-    /// Lets these faults begin, and all others end.
-    fn fail(&self, faults: Vec<Fault>) {
-        self.clients.note(&format!("{faults:?}"));
-        let mut truth = self.truth.lock().unwrap();
-        truth.fail(faults);
-        self.network.fail(truth.now());
+    /// Activates `faults` and ends all other faults.
+    fn set_faults(&self, faults: Vec<FleetFault>) {
+        self.clients.log_line(&format!("{faults:?}"));
+        let mut history = self.history.lock().unwrap();
+        history.set_faults(faults);
+        self.network.apply_faults(history.current());
     }
 
-    fn heal(&mut self, what: &str) {
-        self.fail(Vec::new());
-        self.settle(&format!("the end of {what}"));
+    /// Ends all faults and waits until the answers converge. `phase` names the faults in messages.
+    fn clear_faults(&mut self, phase: &str) {
+        self.set_faults(Vec::new());
+        self.wait_for_convergence(&format!("the end of {phase}"));
     }
 
-    /// Lets the present faults, or their end, last for a while. All answers must be right within a TTL.
-    fn settle(&mut self, what: &str) {
-        let (begun, mut last) = (Instant::now(), (Duration::ZERO, Vec::new()));
-        while begun.elapsed() < LASTS.max(last.0 + SETTLED) {
-            let odd = self.clients.unsettled();
-            if !odd.is_empty() {
-                last = (begun.elapsed(), odd);
+    /// Keeps the current faults for one phase, and records a violation unless all answers are correct within
+    /// one TTL.
+    fn wait_for_convergence(&mut self, phase: &str) {
+        let (start, mut last) = (Instant::now(), (Duration::ZERO, Vec::new()));
+        while start.elapsed() < PHASE_DURATION.max(last.0 + STABLE_PERIOD) {
+            let mismatches = self.clients.find_unconverged_answers();
+            if !mismatches.is_empty() {
+                last = (start.elapsed(), mismatches);
             }
-            if last.0 > TTL + self.pulse.stalled(begun, Instant::now()) {
-                self.broken.push(format!("{what}: after {:.1?} {:#?}", last.0, last.1));
+            if last.0 > TTL + self.stall_detector.stall_time(start, Instant::now()) {
+                self.violations.push(format!("{phase}: after {:.1?} {:#?}", last.0, last.1));
                 break;
             }
-            thread::sleep(10 * PAUSE);
+            thread::sleep(10 * POLL_INTERVAL);
         }
-        println!("{what}: all answers are right after {:.1} s", last.0.as_secs_f64());
+        println!("{phase}: all answers are right after {:.1} s", last.0.as_secs_f64());
     }
 
     fn drain_and_clear(&mut self, server: usize) {
-        let cluster = self.any(CLUSTERS.len());
-        self.give(server, "drain", cluster);
-        self.give(server, "clear", cluster);
+        let cluster = self.random_below(CLUSTERS.len());
+        self.run_override_command(server, "drain", cluster);
+        self.run_override_command(server, "clear", cluster);
     }
 
-    /// Gives or clears an override, and waits until all nameservers that can know it follow it.
-    fn give(&mut self, server: usize, verb: &str, cluster: usize) {
-        let (key, is_out) = (CLUSTERS[cluster].0, verb != "clear");
-        self.clients.note(&format!("{verb} {key} at ns{}", server + 1));
-        let mut truth = self.truth.lock().unwrap();
-        let reached = truth.now().heard(server);
-        truth.drain(&reached, cluster, is_out, SPREAD);
-        drop(truth);
-        let begun = Instant::now();
-        let follows = |server: &usize| {
-            // Often, but not so often that the machine has no time for the fleet.
-            thread::sleep(PAUSE);
-            let answers = ask(self.servers[*server].address, cluster..cluster + 1);
-            answers[0].iter().flatten().any(|(own, _)| *own == cluster) != is_out
+    /// Runs the override command `verb` for `cluster` on `server`, and waits until all reachable nameservers
+    /// apply it.
+    fn run_override_command(&mut self, server: usize, verb: &str, cluster: usize) {
+        let (key, is_drained) = (CLUSTERS[cluster].0, verb != "clear");
+        self.clients.log_line(&format!("{verb} {key} at ns{}", server + 1));
+        let mut history = self.history.lock().unwrap();
+        let reached = history.current().reachable_servers(server);
+        history.set_drained(&reached, cluster, is_drained, PROPAGATION_DEADLINE);
+        drop(history);
+        let start = Instant::now();
+        let has_applied = |server: &usize| {
+            // Poll often, but leave CPU time for the fleet.
+            thread::sleep(POLL_INTERVAL);
+            let answers = query_as_clients(self.servers[*server].address, cluster..cluster + 1);
+            answers[0].iter().flatten().any(|(own, _)| *own == cluster) != is_drained
         };
         let took = thread::scope(|scope| {
-            scope.spawn(|| self.servers[server].run(&[verb, key, "--why", "a test"]));
-            until_or(
+            scope.spawn(|| self.servers[server].run_command(&[verb, key, "--why", "a test"]));
+            wait_until_with_details(
                 &format!("{verb} {key} holds"),
-                || reached.iter().all(follows),
-                || self.clients.record(),
+                || reached.iter().all(has_applied),
+                || self.clients.format_log(),
             );
-            begun.elapsed()
+            start.elapsed()
         });
-        let stalled = self.pulse.stalled(begun, begun + took);
-        if took > SPREAD + stalled {
-            self.broken.push(format!("{verb} {key} at ns{} took {took:.1?}", server + 1));
+        let stalled = self.stall_detector.stall_time(start, start + took);
+        if took > PROPAGATION_DEADLINE + stalled {
+            self.violations.push(format!("{verb} {key} at ns{} took {took:.1?}", server + 1));
         }
-        self.spread.push(took);
+        self.propagation_times.push(took);
     }
 
-    /// Waits until `status --fleet` shows this.
-    fn until_shown(&self, server: usize, what: &str) {
-        let shown = || self.servers[server].run(&["status", "--fleet"]);
-        until_or(what, || shown().contains(what), shown);
+    /// Waits until `status --fleet` on `server` contains `expected`.
+    fn wait_for_fleet_status(&self, server: usize, expected: &str) {
+        let status = || self.servers[server].run_command(&["status", "--fleet"]);
+        wait_until_with_details(expected, || status().contains(expected), status);
     }
 
-    fn agree(&self) {
+    /// Waits until every nameserver reports that the fleet is in sync.
+    fn wait_until_in_sync(&self) {
         for server in 0..SERVERS.len() {
-            self.until_shown(server, "all 5 nameservers have all changes, and agree");
+            self.wait_for_fleet_status(server, "all 5 nameservers have all changes, and agree");
         }
     }
 
-    /// Looks for the one line on a contradiction in the audit log of both nameservers that got the overrides.
-    fn look_up_contradiction(&mut self, givers: [usize; 2], cluster: usize) {
-        for server in givers {
-            let audit = self.servers[server].run(&["audit", "--last", "1000"]);
-            let is_it = |line: &str| {
+    /// Records a violation unless both `origins`, the nameservers on which the overrides were set, have
+    /// exactly one audit log line about the conflict.
+    fn check_conflict_logged(&mut self, origins: [usize; 2], cluster: usize) {
+        for server in origins {
+            let audit = self.servers[server].run_command(&["audit", "--last", "1000"]);
+            let is_conflict_line = |line: &str| {
                 line.contains("contradiction")
                     && line.contains(CLUSTERS[cluster].0)
-                    && givers.iter().all(|giver| line.contains(&self.servers[*giver].name))
+                    && origins.iter().all(|origin| line.contains(&self.servers[*origin].name))
             };
-            let count = audit.lines().filter(|line| is_it(line)).count();
+            let count = audit.lines().filter(|line| is_conflict_line(line)).count();
             if count != 1 {
                 let name = &self.servers[server].name;
-                self.broken
+                self.violations
                     .push(format!("{count} lines on one contradiction in the audit log of {name}:\n{audit}"));
             }
         }
     }
 
-    fn any(&mut self, count: usize) -> usize {
-        self.chance.below(count as u64) as usize
+    fn random_below(&mut self, count: usize) -> usize {
+        self.rng.next_below(count as u64) as usize
     }
 
-    /// Two different numbers below `count`.
-    fn two_of(&mut self, count: usize) -> [usize; 2] {
-        let first = self.any(count);
-        [first, (first + 1 + self.any(count - 1)) % count]
+    /// Returns two distinct random numbers below `count`.
+    fn random_distinct_pair(&mut self, count: usize) -> [usize; 2] {
+        let first = self.random_below(count);
+        [first, (first + 1 + self.random_below(count - 1)) % count]
     }
 }

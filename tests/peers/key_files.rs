@@ -1,90 +1,101 @@
-//! Keys in the files that the tools of BIND and Knot write.
+//! Tests reading TSIG and DNSSEC key files written by the tools of BIND and Knot.
 
 use std::fs;
 use std::process::Command;
 
 use steerdns::files::diagnostic::Severity::Note;
 
-use crate::support::missing;
-use crate::support::saved::Saved;
-use crate::support::served::{Served, steerdns};
+use crate::support::config_dir::ConfigDir;
+use crate::support::report_missing;
+use crate::support::server_process::{ServerProcess, run_steerdns};
 
-/// What a program prints; `None`: it is not installed.
-fn output(program: &str, words: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(words).output().inspect_err(|_| missing(program)).ok()?;
+/// Runs a program, asserts that it succeeds, and returns its standard output. Returns `None` if it is not
+/// installed.
+fn run_tool(program: &str, args: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(args).output().inspect_err(|_| report_missing(program)).ok()?;
     assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
     Some(String::from_utf8(output.stdout).unwrap())
 }
 
-/// A world whose zone is transferred to those who sign with the key `xfr`; `more` are further keys of its table.
-fn with_tsig(more: &str) -> Saved {
-    Saved::new(&format!(
-        "state = \"state\"\n[transfer]\nallow = [{{ key = \"xfr\" }}]\n[key.xfr]\nsecret_file = \"xfr.key\"\n{more}"
+/// Creates a configuration that allows transfers signed with the key `xfr`. `extra` holds additional lines
+/// for that key's table.
+fn tsig_config(extra: &str) -> ConfigDir {
+    ConfigDir::new(&format!(
+        "state = \"state\"\n[transfer]\nallow = [{{ key = \"xfr\" }}]\n[key.xfr]\nsecret_file = \"xfr.key\"\n{extra}"
     ))
 }
 
 #[test]
-fn a_transfer_is_signed_with_the_algorithm_that_the_file_of_the_key_names() {
-    let Some(other) = output("tsig-keygen", &["other"]) else { return };
-    let Some(knot) = output("keymgr", &["-t", "xfr", "hmac-sha384"]) else { return };
-    let bind = output("tsig-keygen", &["-a", "hmac-sha512", "xfr"]).unwrap();
-    let of_bind = format!("hmac-sha512:xfr:{}", bind.split('"').nth(3).unwrap());
-    let of_knot = knot.lines().next().unwrap().trim_start_matches("# ");
-    for (file, key) in
-        [(&*bind, &*of_bind), (&format!("{other}{bind}"), &of_bind), (&knot, of_knot), (of_knot, of_knot)]
-    {
-        let saved = with_tsig("");
-        saved.put("xfr.key", file).says_nothing();
-        let served = Served::start(&saved.path("steerdns.toml"));
-        let port = served.addresses[0].port().to_string();
-        let Some(zone) = output("dig", &["-y", key, "@127.0.0.1", "-p", &port, "example.com", "AXFR"]) else {
+fn transfers_use_the_algorithm_named_in_the_key_file() {
+    let Some(other) = run_tool("tsig-keygen", &["other"]) else { return };
+    let Some(knot) = run_tool("keymgr", &["-t", "xfr", "hmac-sha384"]) else { return };
+    let bind = run_tool("tsig-keygen", &["-a", "hmac-sha512", "xfr"]).unwrap();
+    let bind_key = format!("hmac-sha512:xfr:{}", bind.split('"').nth(3).unwrap());
+    let knot_key = knot.lines().next().unwrap().trim_start_matches("# ");
+    for (file, key) in [
+        (&*bind, &*bind_key),
+        (&format!("{other}{bind}"), &bind_key),
+        (&knot, knot_key),
+        (knot_key, knot_key),
+    ] {
+        let config = tsig_config("");
+        config.write_file("xfr.key", file).assert_no_diagnostics();
+        let server = ServerProcess::start(&config.path("steerdns.toml"));
+        let port = server.addresses[0].port().to_string();
+        let Some(zone) = run_tool("dig", &["-y", key, "@127.0.0.1", "-p", &port, "example.com", "AXFR"])
+        else {
             return;
         };
         assert!(zone.contains("XFR size: 3 records"), "{zone}");
     }
-    with_tsig("algorithm = \"hmac-sha256\"\n")
-        .put("xfr.key", &bind)
-        .says(Note, "names `hmac-sha512`, but the key is used with `hmac-sha256`");
-    with_tsig("")
-        .put("xfr.key", output("tsig-keygen", &["-a", "hmac-sha1", "xfr"]).unwrap())
-        .says(Note, "make a new key");
-    with_tsig("").put("xfr.key", &other).says(Note, "the key is `xfr.` here, and `other.` in `xfr.key`");
+    tsig_config("algorithm = \"hmac-sha256\"\n")
+        .write_file("xfr.key", &bind)
+        .assert_diagnostic(Note, "names `hmac-sha512`, but the key is used with `hmac-sha256`");
+    tsig_config("")
+        .write_file("xfr.key", run_tool("tsig-keygen", &["-a", "hmac-sha1", "xfr"]).unwrap())
+        .assert_diagnostic(Note, "make a new key");
+    tsig_config("")
+        .write_file("xfr.key", &other)
+        .assert_diagnostic(Note, "the key is `xfr.` here, and `other.` in `xfr.key`");
 }
 
 #[test]
-fn a_zone_moves_in_with_the_keys_of_knot() {
+fn dnssec_keys_are_imported_from_knot() {
     for algorithm in ["ecdsap256sha256", "ed25519"] {
-        let saved = Saved::new("state = \"state\"\n");
-        saved.put("zones/example.com.toml", "[dnssec]\nsign = true\nparent = [\"127.0.0.1:9\"]\n");
-        let (kasp, algorithm) = (saved.path("kasp").display().to_string(), format!("algorithm={algorithm}"));
+        let config = ConfigDir::new("state = \"state\"\n");
+        config.write_file("zones/example.com.toml", "[dnssec]\nsign = true\nparent = [\"127.0.0.1:9\"]\n");
+        let (kasp, algorithm) = (config.path("kasp").display().to_string(), format!("algorithm={algorithm}"));
         fs::create_dir(&kasp).unwrap();
-        let keymgr = |words: &[&str]| output("keymgr", &[&["-D", &*kasp], words].concat());
-        let Some(entry) = keymgr(&["example.com", "generate", &algorithm, "ksk=yes"]) else { return };
-        let data = keymgr(&["example.com", "generate", &algorithm]).unwrap();
+        let keymgr = |args: &[&str]| run_tool("keymgr", &[&["-D", &*kasp], args].concat());
+        let Some(ksk) = keymgr(&["example.com", "generate", &algorithm, "ksk=yes"]) else { return };
+        let zsk = keymgr(&["example.com", "generate", &algorithm]).unwrap();
         let foreign = keymgr(&["example.org", "generate", "algorithm=ecdsap384sha384"]).unwrap();
-        let records = [&entry, &data].map(|id| keymgr(&["example.com", "dnskey", id.trim()]).unwrap());
-        saved.put(
+        let records = [&ksk, &zsk].map(|id| keymgr(&["example.com", "dnskey", id.trim()]).unwrap());
+        config.write_file(
             "dnskey.txt",
             records.concat() + "example.com. 60 IN RRSIG DNSKEY 13 2 60 1 2 3 example.com. QUJD\n",
         );
-        let [entry, data, foreign] =
-            [entry, data, foreign].map(|id| format!("{kasp}/keys/{}.pem", id.trim()));
-        let key = |words: &[&str]| {
-            let said = steerdns(&[&["key"], words].concat(), &saved.path("steerdns.toml"));
-            (said.status.success(), String::from_utf8([said.stdout, said.stderr].concat()).unwrap())
+        let [ksk, zsk, foreign] = [ksk, zsk, foreign].map(|id| format!("{kasp}/keys/{}.pem", id.trim()));
+        let run_key_command = |args: &[&str]| {
+            let output = run_steerdns(&[&["key"], args].concat(), &config.path("steerdns.toml"));
+            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
         };
-        let says = |words: &[&str], succeeds: bool, wanted: &str| {
-            let said = key(words);
-            assert!(said.0 == succeeds && said.1.contains(wanted), "{words:?}: {}", said.1);
+        let assert_output = |args: &[&str], succeeds: bool, expected: &str| {
+            let output = run_key_command(args);
+            assert!(output.0 == succeeds && output.1.contains(expected), "{args:?}: {}", output.1);
         };
-        let dnskey = saved.path("dnskey.txt").display().to_string();
-        says(&["import", &entry], false, "is a PEM file");
-        says(&["import", "--dnskey", &dnskey, &entry], false, "none of these files has the private half");
-        says(&["ds"], false, "has no keys here yet");
-        says(&["import", "--dnskey", &dnskey, &entry, &data, &foreign], true, "left out 1 of 3 files");
+        let dnskey = config.path("dnskey.txt").display().to_string();
+        assert_output(&["import", &ksk], false, "is a PEM file");
+        assert_output(
+            &["import", "--dnskey", &dnskey, &ksk],
+            false,
+            "none of these files has the private half",
+        );
+        assert_output(&["ds"], false, "has no keys here yet");
+        assert_output(&["import", "--dnskey", &dnskey, &ksk, &zsk, &foreign], true, "left out 1 of 3 files");
         let ds = keymgr(&["example.com", "ds"]).unwrap().to_ascii_uppercase();
-        let of_sha256 = ds.lines().find(|line| line.split(' ').nth(4) == Some("2")).unwrap();
-        says(&["ds"], true, of_sha256.split_once(" DS ").unwrap().1);
-        says(&["list"], true, " data ");
+        let sha256_ds = ds.lines().find(|line| line.split(' ').nth(4) == Some("2")).unwrap();
+        assert_output(&["ds"], true, sha256_ds.split_once(" DS ").unwrap().1);
+        assert_output(&["list"], true, " data ");
     }
 }

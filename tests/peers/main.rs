@@ -1,7 +1,9 @@
-//! steerdns beside real servers, clients and tools: NSD, Knot, BIND, resolvers, nginx, media servers, Prometheus, a browser and others.
+//! Interoperability tests with real servers, clients and tools: NSD, Knot, BIND, resolvers, nginx, media
+//! servers, Prometheus, a browser and others.
 //!
-//! A plain `cargo test` does not build this target: `./check peers --install` installs what it needs and runs it. What is not installed is
-//! skipped with a line on standard error; with `STEERDNS_REQUIRE_PEERS=1` it fails.
+//! A plain `cargo test` does not build this target; `./check peers --install` installs its dependencies and
+//! runs it. A test whose dependency is missing is skipped with a message on standard error, or fails if
+//! `STEERDNS_REQUIRE_PEERS=1` is set.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 #![allow(clippy::disallowed_methods, reason = "tests have clocks, sockets, files and programs of their own")]
 
@@ -9,13 +11,16 @@
 mod support;
 
 mod acme;
+mod acme_update;
 mod alerts;
-mod bad_night;
+mod cargo_install;
 mod cdn;
-mod challenges;
+mod chaos;
+mod ci_workflows;
+mod cookies;
 #[cfg(target_os = "linux")]
 mod daemons;
-mod deaths;
+mod dashboard_browser;
 mod differential;
 mod differential_load;
 mod dnssec;
@@ -25,25 +30,22 @@ mod dual_stack;
 #[cfg(target_os = "linux")]
 mod dynamic;
 mod encrypted;
+mod failover;
 mod faults;
 mod fleet;
 mod flood;
-mod import_peers;
-mod installing;
-mod interop;
+mod importers;
+mod init_checks;
 mod key_files;
 mod learn;
 mod listeners;
 mod media_servers;
 mod packaging;
-mod page_browser;
 mod probing;
 mod prometheus;
-mod pushes;
-mod review;
+mod publish;
 mod secondaries;
-mod secondaries_night;
-mod starter_checks;
-mod typed_zones;
+mod secondaries_chaos;
 #[cfg(target_os = "linux")]
 mod xdp;
+mod zonefile_typos;

@@ -1,5 +1,5 @@
-//! Probes of real media servers: nginx with its RTMP module (HLS), node-media-server (HTTP-FLV), aiortc (ICE behind WHIP) and gRPC's own
-//! server, with the faults that they really have.
+//! Probes real media servers and their real failure modes: nginx with its RTMP module (HLS),
+//! node-media-server (HTTP-FLV), aiortc (ICE behind WHIP) and the reference gRPC server.
 
 use crate::support::media;
 use crate::support::web;
@@ -7,144 +7,155 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::support::ports::free_port;
-use crate::support::programs::{Program, found, node_module, python_module};
-use crate::support::web::Prober;
+use crate::support::programs::{ChildProcess, are_installed, find_node_module, find_python_with_module};
+use crate::support::web::TestProber;
 use steerdns::health::check::CheckKind;
 use steerdns::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 use tempfile::TempDir;
 
-/// The time for a server to start and have its first segment.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time that a server may take to start and produce its first segment.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn at(path: &str) -> HttpResource {
+fn http_resource(path: &str) -> HttpResource {
     HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
 }
 
-/// Probes until the outcome is the wanted one.
-async fn until(prober: &Prober, wanted: impl Fn(&str) -> bool) -> String {
-    let began = Instant::now();
+/// Probes until `is_expected` accepts the result, and returns that result.
+async fn probe_until(prober: &TestProber, is_expected: impl Fn(&str) -> bool) -> String {
+    let start = Instant::now();
     loop {
-        let outcome = prober.outcome().await;
-        if wanted(&outcome) {
-            return outcome;
+        let result = prober.probe_result().await;
+        if is_expected(&result) {
+            return result;
         }
-        assert!(began.elapsed() < PATIENCE, "still: {outcome}");
+        assert!(start.elapsed() < STARTUP_TIMEOUT, "still: {result}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-fn succeeded(outcome: &str) -> bool {
-    outcome == "succeeded"
+fn is_success(result: &str) -> bool {
+    result == "succeeded"
 }
 
-fn publish(to: SocketAddr, stream: &str) -> Program {
-    Program::run(media::publisher(to, stream))
+fn start_publisher(addr: SocketAddr, stream: &str) -> ChildProcess {
+    ChildProcess::from_argv(media::ffmpeg_publish_command(addr, stream))
 }
 
-/// An nginx that takes streams by RTMP and serves them as HLS, with both addresses, for tests that push by ffmpeg; `None`: something is missing.
-async fn nginx() -> Option<((Program, TempDir), SocketAddr, SocketAddr)> {
-    if !found(&[media::NGINX, media::RTMP_MODULE, "/usr/bin/ffmpeg"]) {
+/// Starts an nginx that ingests RTMP and serves HLS, for tests that publish with ffmpeg. Returns its guards
+/// and its RTMP and HTTP addresses, or `None` if a program is missing.
+async fn start_hls_nginx() -> Option<((ChildProcess, TempDir), SocketAddr, SocketAddr)> {
+    if !are_installed(&[media::NGINX_BINARY, media::RTMP_MODULE, "/usr/bin/ffmpeg"]) {
         return None;
     }
-    let scratch = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let [rtmp, http] = [(); 2].map(|()| free_port());
-    let nginx = Program::run(media::nginx(scratch.path(), rtmp, http));
-    rtmp_listens(rtmp).await;
-    Some(((nginx, scratch), rtmp, http))
+    let nginx = ChildProcess::from_argv(media::nginx_command(dir.path(), rtmp, http));
+    wait_for_rtmp(rtmp).await;
+    Some(((nginx, dir), rtmp, http))
 }
 
-/// The example of docs/https.md: the address comes from HTTPDNS, and the server still hears the name.
+/// The example in docs/https.md: the address comes from HTTPDNS, and the server still receives the host name.
 #[tokio::test]
-async fn an_encoder_pushes_to_an_address_that_it_was_told() {
-    let Some((_nginx, rtmp, http)) = nginx().await else { return };
+async fn encoder_publishes_to_an_address_from_httpdns() {
+    let Some((_nginx, rtmp, http)) = start_hls_nginx().await else { return };
     let example =
         include_str!("../../docs/https.md").lines().find(|line| line.starts_with("ffmpeg ")).unwrap();
-    let (_, end) = example.split_once(" -f flv ").unwrap();
-    let end = end.replace("192.0.2.11", &rtmp.to_string()).replace('"', "");
-    assert!(end.starts_with("-rtmp_tcurl rtmp://ingest.live.example.com/"), "{end}");
-    let mut words = media::publisher(rtmp, "");
-    words.pop();
-    words.extend(end.split_whitespace().map(String::from));
-    let _encoder = Program::run(words);
-    let stream = HlsCheck { resource: at("/hls/KEY.m3u8"), live: true, max_age: None };
-    until(&Prober::new(CheckKind::Hls(stream), http).within(Duration::from_secs(2)), succeeded).await;
+    let (_, tail) = example.split_once(" -f flv ").unwrap();
+    let tail = tail.replace("192.0.2.11", &rtmp.to_string()).replace('"', "");
+    assert!(tail.starts_with("-rtmp_tcurl rtmp://ingest.live.example.com/"), "{tail}");
+    let mut args = media::ffmpeg_publish_command(rtmp, "");
+    args.pop();
+    args.extend(tail.split_whitespace().map(String::from));
+    let _encoder = ChildProcess::from_argv(args);
+    let stream = HlsCheck { resource: http_resource("/hls/KEY.m3u8"), live: true, max_age: None };
+    probe_until(
+        &TestProber::new(CheckKind::Hls(stream), http).with_timeout(Duration::from_secs(2)),
+        is_success,
+    )
+    .await;
 }
 
 #[tokio::test]
-async fn a_playlist_of_nginx_advances_while_somebody_publishes_and_stands_still_when_nobody_does() {
-    let Some((_nginx, rtmp, http)) = nginx().await else { return };
-    let hls = |live| HlsCheck { resource: at("/hls/show.m3u8"), live, max_age: Some(Duration::from_secs(8)) };
-    let prober = Prober::new(CheckKind::Hls(hls(true)), http).within(Duration::from_secs(2));
-    assert_eq!(prober.outcome().await, "status: 404 for `/hls/show.m3u8`");
+async fn hls_probe_of_nginx_succeeds_only_while_a_publisher_is_active() {
+    let Some((_nginx, rtmp, http)) = start_hls_nginx().await else { return };
+    let hls = |live| HlsCheck {
+        resource: http_resource("/hls/show.m3u8"),
+        live,
+        max_age: Some(Duration::from_secs(8)),
+    };
+    let prober = TestProber::new(CheckKind::Hls(hls(true)), http).with_timeout(Duration::from_secs(2));
+    assert_eq!(prober.probe_result().await, "status: 404 for `/hls/show.m3u8`");
 
-    let publisher = publish(rtmp, "show");
-    until(&prober, succeeded).await;
-    // The stream stays good for longer than `max_age`.
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(10) {
-        assert_eq!(prober.outcome().await, "succeeded");
+    let publisher = start_publisher(rtmp, "show");
+    probe_until(&prober, is_success).await;
+    // The probe keeps succeeding for longer than `max_age`.
+    let start = Instant::now();
+    while start.elapsed() < Duration::from_secs(10) {
+        assert_eq!(prober.probe_result().await, "succeeded");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 
-    // A stopped publisher: its connection stays, but sends nothing.
-    publisher.signal("STOP");
-    let told = until(&prober, |outcome| !succeeded(outcome)).await;
-    assert!(told.starts_with("playlist: has not advanced for "), "{told}");
-    publisher.signal("CONT");
-    until(&prober, succeeded).await;
+    // A frozen publisher keeps its connection open, but sends nothing.
+    publisher.send_signal("STOP");
+    let result = probe_until(&prober, |result| !is_success(result)).await;
+    assert!(result.starts_with("playlist: has not advanced for "), "{result}");
+    publisher.send_signal("CONT");
+    probe_until(&prober, is_success).await;
 
-    // A dead publisher: nginx keeps serving the last playlist with status 200.
+    // After the publisher is killed, nginx keeps serving the last playlist with status 200.
     drop(publisher);
-    let told = until(&prober, |outcome| !succeeded(outcome)).await;
-    assert!(told.starts_with("playlist: "), "{told}");
-    let recorded = Prober::new(CheckKind::Hls(hls(false)), http).within(Duration::from_secs(2));
-    assert_eq!(recorded.outcome().await, "succeeded");
+    let result = probe_until(&prober, |result| !is_success(result)).await;
+    assert!(result.starts_with("playlist: "), "{result}");
+    let recorded = TestProber::new(CheckKind::Hls(hls(false)), http).with_timeout(Duration::from_secs(2));
+    assert_eq!(recorded.probe_result().await, "succeeded");
 }
 
-async fn rtmp_listens(at: SocketAddr) {
+async fn wait_for_rtmp(addr: SocketAddr) {
     let rtmp =
         steerdns::health::check::RtmpCheck { app: "live".into(), host: None, play: None, publish: None };
-    until(&Prober::new(CheckKind::Rtmp(rtmp), at), succeeded).await;
+    probe_until(&TestProber::new(CheckKind::Rtmp(rtmp), addr), is_success).await;
 }
 
-/// node-media-server answers 200 for a stream without a publisher, and sends nothing: an http check would accept that.
+/// For a stream without a publisher, node-media-server responds 200 and sends nothing. An `http` check would
+/// accept that.
 #[tokio::test]
-async fn node_media_server_says_200_for_a_stream_that_is_not_there_and_is_not_believed() {
-    let Some(modules) = node_module("node-media-server") else { return };
-    if !found(&["/usr/bin/ffmpeg"]) {
+async fn flv_probe_fails_when_node_media_server_returns_200_without_a_stream() {
+    let Some(modules) = find_node_module("node-media-server") else { return };
+    if !are_installed(&["/usr/bin/ffmpeg"]) {
         return;
     }
     let [rtmp, http] = [(); 2].map(|()| free_port());
-    let words = media::node_media_server(rtmp, http);
-    let _server = Program::start_in(&words[0], &words[1..], &modules);
-    rtmp_listens(rtmp).await;
-    let flv = |tags, patience| {
-        let kind = CheckKind::Flv(FlvCheck { resource: at("/live/show.flv"), min_tags: tags });
-        Prober::new(kind, http).within(Duration::from_secs(patience))
+    let args = media::node_media_server_command(rtmp, http);
+    let _server = ChildProcess::start_in(&args[0], &args[1..], &modules);
+    wait_for_rtmp(rtmp).await;
+    let flv = |tags, timeout_secs| {
+        let kind = CheckKind::Flv(FlvCheck { resource: http_resource("/live/show.flv"), min_tags: tags });
+        TestProber::new(kind, http).with_timeout(Duration::from_secs(timeout_secs))
     };
-    let one = flv(1, 1);
-    let told = until(&one, |outcome| !outcome.starts_with("connect: ")).await;
-    assert!(told.starts_with("media: ") && told.ends_with(" within 1000 ms"), "{told}");
-    println!("node-media-server without a stream: {told}");
+    let one_tag = flv(1, 1);
+    let result = probe_until(&one_tag, |result| !result.starts_with("connect: ")).await;
+    assert!(result.starts_with("media: ") && result.ends_with(" within 1000 ms"), "{result}");
+    println!("node-media-server without a stream: {result}");
 
-    let publisher = publish(rtmp, "show");
-    until(&one, succeeded).await;
-    // It caches a second of media, some fifty tags, and sends it for stopped streams, too: the check must require more.
-    let more = flv(150, 6);
-    until(&more, succeeded).await;
-    publisher.signal("STOP");
-    let told = until(&more, |outcome| !succeeded(outcome)).await;
-    assert!(told.contains(" of 150 tags of audio or video within 6000 ms"), "{told}");
-    println!("node-media-server with a stream that stands still: {told}");
-    publisher.signal("CONT");
-    until(&more, succeeded).await;
+    let publisher = start_publisher(rtmp, "show");
+    probe_until(&one_tag, is_success).await;
+    // The server caches one second of media, about fifty tags, and sends it even for frozen streams, so the
+    // check must require more.
+    let many_tags = flv(150, 6);
+    probe_until(&many_tags, is_success).await;
+    publisher.send_signal("STOP");
+    let result = probe_until(&many_tags, |result| !is_success(result)).await;
+    assert!(result.contains(" of 150 tags of audio or video within 6000 ms"), "{result}");
+    println!("node-media-server with a stream that stands still: {result}");
+    publisher.send_signal("CONT");
+    probe_until(&many_tags, is_success).await;
 
     drop(publisher);
-    until(&one, |outcome| outcome.starts_with("media: ")).await;
+    probe_until(&one_tag, |result| result.starts_with("media: ")).await;
 }
 
 /// The gRPC project's own server (C core), with a health service that knows two services.
-const HEALTH: &str = r#"
+const GRPC_SERVER_SCRIPT: &str = r#"
 import sys, grpc
 from concurrent import futures
 known = {b'': 1, b'up': 1, b'down': 2}
@@ -163,31 +174,33 @@ server.wait_for_termination()
 "#;
 
 #[tokio::test]
-async fn grpcs_own_server_is_understood() {
-    let Some(python) = python_module("grpc") else { return };
+async fn grpc_probe_works_with_the_reference_server() {
+    let Some(python) = find_python_with_module("grpc") else { return };
     let [healthy, bare] = [(); 2].map(|()| free_port());
-    let _one = Program::start(python, &["-c", HEALTH, &healthy.to_string(), "health"]);
-    let _two = Program::start(python, &["-c", HEALTH, &bare.to_string(), "none"]);
+    let _one = ChildProcess::start(python, &["-c", GRPC_SERVER_SCRIPT, &healthy.to_string(), "health"]);
+    let _two = ChildProcess::start(python, &["-c", GRPC_SERVER_SCRIPT, &bare.to_string(), "none"]);
     let grpc = |service: &str| {
-        let at = at("/grpc.health.v1.Health/Check");
-        CheckKind::Grpc(GrpcCheck { resource: at, service: service.into() })
+        let resource = http_resource("/grpc.health.v1.Health/Check");
+        CheckKind::Grpc(GrpcCheck { resource, service: service.into() })
     };
-    let of = |service: &str, to| Prober::new(grpc(service), to).within(Duration::from_secs(2));
-    until(&of("", healthy), succeeded).await;
+    let prober =
+        |service: &str, addr| TestProber::new(grpc(service), addr).with_timeout(Duration::from_secs(2));
+    probe_until(&prober("", healthy), is_success).await;
     let cases = [
         ("up", "succeeded"),
         ("down", "application: `down` is NOT_SERVING"),
         ("other", "application: NOT_FOUND: `other` is not known to its health service"),
     ];
-    for (service, told) in cases {
-        assert_eq!(of(service, healthy).outcome().await, told);
+    for (service, expected) in cases {
+        assert_eq!(prober(service, healthy).probe_result().await, expected);
     }
-    let told = until(&of("", bare), |outcome| !outcome.starts_with("connect: ")).await;
-    assert_eq!(told, "application: UNIMPLEMENTED: there is no health service (grpc.health.v1)");
+    let result = probe_until(&prober("", bare), |result| !result.starts_with("connect: ")).await;
+    assert_eq!(result, "application: UNIMPLEMENTED: there is no health service (grpc.health.v1)");
 }
 
-/// A WHIP server with aiortc's ICE: it answers, counts its sessions at `/count`, and ends them on DELETE.
-const WHIP: &str = r#"
+/// A WHIP server with aiortc's ICE. It answers offers, reports its session count at `/count`, and ends
+/// sessions on DELETE.
+const WHIP_SERVER_SCRIPT: &str = r#"
 import sys
 from aiohttp import web
 from aiortc import RTCPeerConnection, RTCSessionDescription
@@ -213,33 +226,39 @@ web.run_app(app, host='127.0.0.1', port=int(sys.argv[1]), print=None)
 "#;
 
 #[tokio::test]
-async fn aiortcs_ice_is_met_behind_whip_and_no_session_stays() {
-    let Some(python) = python_module("aiortc") else { return };
-    if python_module("aiohttp").is_none() {
+async fn whip_probe_completes_ice_with_aiortc_and_leaves_no_session() {
+    let Some(python) = find_python_with_module("aiortc") else { return };
+    if find_python_with_module("aiohttp").is_none() {
         return;
     }
-    let to = free_port();
-    let _server = Program::start(python, &["-c", WHIP, &to.port().to_string()]);
-    let whip = |post| CheckKind::Whip(WhipCheck { resource: at("/whip"), post, token: None });
-    let options = Prober::new(whip(false), to).within(Duration::from_secs(2));
-    until(&options, succeeded).await;
-    let sessions = |wanted: f64| {
-        let json = vec![("/sessions".to_owned(), steerdns::health::check::ExpectedJsonValue::Number(wanted))];
-        let http = steerdns::health::check::HttpCheck { path: "/count".into(), json, ..web::http() };
-        Prober::new(CheckKind::Http(http), to)
+    let addr = free_port();
+    let _server = ChildProcess::start(python, &["-c", WHIP_SERVER_SCRIPT, &addr.port().to_string()]);
+    let whip = |post| CheckKind::Whip(WhipCheck { resource: http_resource("/whip"), post, token: None });
+    let options = TestProber::new(whip(false), addr).with_timeout(Duration::from_secs(2));
+    probe_until(&options, is_success).await;
+    let sessions = |expected: f64| {
+        let json =
+            vec![("/sessions".to_owned(), steerdns::health::check::ExpectedJsonValue::Number(expected))];
+        let http =
+            steerdns::health::check::HttpCheck { path: "/count".into(), json, ..web::default_http_check() };
+        TestProber::new(CheckKind::Http(http), addr)
     };
-    // aiortc offers only this machine's non-loopback addresses: the probe fails with that reason, and ends the session.
-    let at_loopback = Prober::new(whip(true), to).within(Duration::from_secs(10));
-    let told = at_loopback.outcome().await;
-    assert!(told.starts_with("ice: no UDP candidate at 127.0.0.1; the answer has: "), "{told}");
-    until(&sessions(0.0), succeeded).await;
-    // A node whose answers have such an address, but which is probed at loopback, is reached there.
-    let candidate = told.rsplit_once(": ").unwrap().1.split(", ").next().unwrap().to_owned();
+    // aiortc offers only this machine's non-loopback addresses, so the probe fails with that reason and ends
+    // the session.
+    let at_loopback = TestProber::new(whip(true), addr).with_timeout(Duration::from_secs(10));
+    let result = at_loopback.probe_result().await;
+    assert!(result.starts_with("ice: no UDP candidate at 127.0.0.1; the answer has: "), "{result}");
+    probe_until(&sessions(0.0), is_success).await;
+    // If the node's published address is such an address but the node is probed on loopback, ICE reaches it
+    // at the published address.
+    let candidate = result.rsplit_once(": ").unwrap().1.split(", ").next().unwrap().to_owned();
     let Ok(candidate) = candidate.parse::<SocketAddr>() else {
         println!("this machine has no address beside loopback, so ICE is not tried");
         return;
     };
-    let met = Prober::new(whip(true), to).within(Duration::from_secs(10)).of(candidate.ip());
-    assert_eq!(met.outcome().await, "succeeded");
-    until(&sessions(0.0), succeeded).await;
+    let at_candidate = TestProber::new(whip(true), addr)
+        .with_timeout(Duration::from_secs(10))
+        .with_node_address(candidate.ip());
+    assert_eq!(at_candidate.probe_result().await, "succeeded");
+    probe_until(&sessions(0.0), is_success).await;
 }

@@ -1,18 +1,19 @@
-//! Validates shipped files with systemd, with kustomize and the schemas of Kubernetes, and with its API server.
+//! Validates the shipped packaging files with systemd, kustomize, the Kubernetes schemas and a Kubernetes API
+//! server.
 
 use std::fs;
 use std::process::Command;
 
-use crate::support::programs::{CONDA, assert_succeeds, found, found_from_conda};
+use crate::support::programs::{CONDA_BIN_DIR, are_installed, assert_succeeds, find_conda_programs};
 
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging");
-/// The validator of manifests, from `./check peers --install`.
+/// The manifest validator that `./check peers --install` installs.
 const KUBERNETES_VALIDATE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers/python/bin/kubernetes-validate");
 
 #[test]
-fn systemd_reads_every_line_of_the_unit_and_finds_it_shut() {
-    if !found(&["/usr/bin/systemd-analyze"]) {
+fn systemd_accepts_the_unit_and_rates_it_as_hardened() {
+    if !are_installed(&["/usr/bin/systemd-analyze"]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -21,26 +22,26 @@ fn systemd_reads_every_line_of_the_unit_and_finds_it_shut() {
     // The program and its manual are not installed on this machine.
     let text = text.replace("/usr/bin/steerdns", "/bin/true").replace("Documentation=", "# ");
     fs::write(&unit, text).unwrap();
-    let analyze = |words: &[&str]| {
-        let output = Command::new("systemd-analyze").args(words).arg(&unit).output().unwrap();
-        let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-        (output.status.success(), said)
+    let analyze = |args: &[&str]| {
+        let output = Command::new("systemd-analyze").args(args).arg(&unit).output().unwrap();
+        let report = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+        (output.status.success(), report)
     };
-    let (_, said) = analyze(&["verify"]);
-    let strange: Vec<_> = said
+    let (_, report) = analyze(&["verify"]);
+    let warnings: Vec<_> = report
         .lines()
         .filter(|line| line.contains("steerdns.service"))
         .filter(|line| !["notify-reload", "ReloadSignal"].iter().any(|newer| line.contains(newer)))
         .collect();
-    assert!(strange.is_empty(), "{strange:#?}");
-    // The exposure score goes from 0 (safe) to 100; most services have 96.
-    let (is_shut, said) = analyze(&["security", "--offline=yes", "--threshold=20", "--no-pager"]);
-    assert!(is_shut, "{said}");
+    assert!(warnings.is_empty(), "{warnings:#?}");
+    // The exposure score ranges from 0 (safe) to 100; most services score 96.
+    let (is_hardened, report) = analyze(&["security", "--offline=yes", "--threshold=20", "--no-pager"]);
+    assert!(is_hardened, "{report}");
 }
 
 #[test]
-fn kubernetes_takes_the_manifests() {
-    if !found(&[KUBERNETES_VALIDATE]) {
+fn manifests_match_the_kubernetes_schemas() {
+    if !are_installed(&[KUBERNETES_VALIDATE]) {
         return;
     }
     let manifests = ["namespace", "daemonset", "service"]
@@ -50,9 +51,9 @@ fn kubernetes_takes_the_manifests() {
 }
 
 #[test]
-fn kustomize_renders_each_variant_as_the_schemas_want_it() {
-    let Some([kustomize]) = found_from_conda(["kustomize"]) else { return };
-    if !found(&[KUBERNETES_VALIDATE]) {
+fn kustomize_renders_valid_manifests_for_each_variant() {
+    let Some([kustomize]) = find_conda_programs(["kustomize"]) else { return };
+    if !are_installed(&[KUBERNETES_VALIDATE]) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -80,12 +81,13 @@ fn kustomize_renders_each_variant_as_the_schemas_want_it() {
     assert!(include_str!("../../docs/install.md").contains("```sh\nkubectl label node ns1 ns2 steerdns=\n"));
 }
 
-/// `./check peers --install` leaves the programs of this test out, since they take 700 MB. To run it:
-/// `micromamba install --prefix "$PWD/target/peers/conda" --channel conda-forge etcd kubernetes-server kubernetes-client`.
+/// `./check peers --install` omits this test's programs, since they take 700 MB. To install them, run
+/// `micromamba install --prefix "$PWD/target/peers/conda" --channel conda-forge etcd kubernetes-server
+/// kubernetes-client`.
 #[test]
-fn an_api_server_creates_pods_from_the_commands_as_they_are_printed() {
-    if found_from_conda(["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"]).is_some() {
+fn api_server_creates_pods_from_the_documented_commands() {
+    if find_conda_programs(["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"]).is_some() {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/peers/api_server.py");
-        assert_succeeds(Command::new("python3").args([script, CONDA]));
+        assert_succeeds(Command::new("python3").args([script, CONDA_BIN_DIR]));
     }
 }

@@ -1,84 +1,95 @@
-//! Attacks on the program itself. After each one, the same process answers an honest client's SOA query at once.
+//! Denial-of-service tests against the running server. After each attack, the same process must promptly
+//! answer a legitimate SOA query.
 //!
-//! Attacks by single packets are in `conformance` and `mutations`, those on sockets in `server`.
+//! Single-packet attacks are in `conformance` and `malformed_queries`; attacks on sockets are in
+//! `transports`.
 
-use crate::support::site;
+use crate::support::fixture;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::ask::Question;
-use crate::support::message::{Said, options};
-use crate::support::pulse::Pulse;
-use crate::support::served::{PATIENCE, Served, client, exchange, until};
-use crate::support::site::{SERVER, World};
-use crate::support::skipped;
+use crate::support::dns_client::TestQuery;
+use crate::support::fixture::{SERVER_TOML, ServerFixture};
+use crate::support::message::{ParsedMessage, parse_edns_options};
+use crate::support::report_skipped;
+use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until};
+use crate::support::stall_detector::StallDetector;
 use socket2::{Domain, Socket, Type};
 use steerdns::dns::wire::name;
 
 const ZONE: &str = "live.example.com.";
-/// The time within which an honest client must have its answer: stub resolvers wait so long.
-const SOON: Duration = Duration::from_secs(5);
-/// Half-open and slow TCP clients.
-const HELD: usize = 10_000;
-/// The most memory of a connection, in KiB: an incomplete message (64), unread answers (80), and its own state.
-const CONNECTION_KIB: usize = 148;
-/// The default limit of connections.
-const CONNECTIONS: usize = 1024;
+/// How soon a legitimate client must get its response: the timeout of stub resolvers.
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(5);
+/// Number of half-open and slow TCP clients.
+const HELD_CONNECTIONS: usize = 10_000;
+/// Maximum memory per connection, in KiB: an incomplete message (64), unread responses (80), and the
+/// connection state.
+const MAX_CONNECTION_KIB: usize = 148;
+/// The default connection limit.
+const MAX_CONNECTIONS: usize = 1024;
 
-/// A world with `[rrl]` and more, which also limits loopback addresses; by default they are exempt.
-fn limited(more: &str) -> World {
-    let world = World::new();
-    world.write("steerdns.toml", &format!("{SERVER}{more}"));
-    world
+/// Creates a fixture with `rrl_config` appended to steerdns.toml. To limit loopback clients, which are exempt
+/// by default, it must set `allow = []`.
+fn fixture_with_rrl(rrl_config: &str) -> ServerFixture {
+    let fixture = ServerFixture::new();
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{rrl_config}"));
+    fixture
 }
 
-/// A socket of that address.
-fn from(address: [u8; 4], server: SocketAddr) -> UdpSocket {
-    let socket = UdpSocket::bind((Ipv4Addr::from(address), 0)).unwrap();
+/// Returns a UDP socket that is bound to `source` and connected to `server`.
+fn udp_client_from(source: [u8; 4], server: SocketAddr) -> UdpSocket {
+    let socket = UdpSocket::bind((Ipv4Addr::from(source), 0)).unwrap();
     socket.connect(server).unwrap();
-    socket.set_read_timeout(Some(SOON)).unwrap();
+    socket.set_read_timeout(Some(RESPONSE_DEADLINE)).unwrap();
     socket
 }
 
-fn soa() -> Vec<u8> {
-    Question::new(ZONE, "SOA").octets()
+fn soa_query() -> Vec<u8> {
+    TestQuery::new(ZONE, "SOA").to_bytes()
 }
 
-/// Checks that an honest client gets answers over UDP and TCP.
-fn is_well(served: &Served) {
-    let server = served.addresses[0];
-    let (pulse, begun) = (Pulse::start(), Instant::now());
-    let socket = from([127, 9, 9, 9], server);
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let answer = exchange(&socket, &soa()).unwrap();
-    assert_eq!(Said::read(&answer).unwrap().answer.len(), 1);
-    let mut stream = connect([127, 9, 9, 8], server);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(Said::read(&over(&mut stream, &soa()).unwrap()).unwrap().answer.len(), 1);
-    // On a machine that is out of processor time, nobody is in time.
-    let (took, stalled) = (begun.elapsed(), pulse.stalled(begun, Instant::now()));
-    assert!(took < SOON + stalled, "{took:?}, of which the machine stood still for {stalled:?}");
+/// Asserts that a legitimate client gets timely responses over UDP and TCP.
+fn assert_responsive(process: &ServerProcess) {
+    let server = process.addresses[0];
+    let (detector, started) = (StallDetector::start(), Instant::now());
+    let socket = udp_client_from([127, 9, 9, 9], server);
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    let answer = udp_exchange(&socket, &soa_query()).unwrap();
+    assert_eq!(ParsedMessage::parse(&answer).unwrap().answer.len(), 1);
+    let mut stream = connect_from([127, 9, 9, 8], server);
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    assert_eq!(
+        ParsedMessage::parse(&exchange_tcp(&mut stream, &soa_query()).unwrap()).unwrap().answer.len(),
+        1
+    );
+    // Extend the deadline by the time that the machine was starved of CPU.
+    let (elapsed, stalled) = (started.elapsed(), detector.stall_time(started, Instant::now()));
+    assert!(
+        elapsed < RESPONSE_DEADLINE + stalled,
+        "{elapsed:?}, of which the machine stood still for {stalled:?}"
+    );
 }
 
-/// A connection from that address.
-fn connect(address: [u8; 4], server: SocketAddr) -> TcpStream {
+/// Opens a TCP connection from `source` to `server`.
+fn connect_from(source: [u8; 4], server: SocketAddr) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::from((address, 0)).into()).unwrap();
+    socket.bind(&SocketAddr::from((source, 0)).into()).unwrap();
     socket.connect(&server.into()).unwrap();
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(RESPONSE_DEADLINE)).unwrap();
     stream
 }
 
-fn framed(message: &[u8]) -> Vec<u8> {
+/// Prepends the two-byte length prefix of DNS over TCP.
+fn frame_message(message: &[u8]) -> Vec<u8> {
     [&(message.len() as u16).to_be_bytes()[..], message].concat()
 }
 
-/// Asks over a connection.
-fn over(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<Vec<u8>> {
-    stream.write_all(&framed(message))?;
+/// Sends a DNS message over TCP and reads one response.
+fn exchange_tcp(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<Vec<u8>> {
+    stream.write_all(&frame_message(message))?;
     let mut len = [0; 2];
     stream.read_exact(&mut len)?;
     let mut answer = vec![0; usize::from(u16::from_be_bytes(len))];
@@ -86,237 +97,270 @@ fn over(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// All datagrams that arrive until there is a pause.
-fn received(socket: &UdpSocket) -> Vec<Vec<u8>> {
+/// Returns all datagrams that arrive until the socket has been idle for 300 ms.
+fn receive_until_idle(socket: &UdpSocket) -> Vec<Vec<u8>> {
     socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     let mut buf = [0; 4096];
     std::iter::from_fn(|| socket.recv(&mut buf).ok().map(|len| buf[..len].to_vec())).collect()
 }
 
-/// The resident memory of the process, in KiB.
-pub(crate) fn memory_kib(served: &Served) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", served.id())).unwrap();
+/// Returns the resident memory of the server process, in KiB.
+pub(crate) fn resident_memory_kib(process: &ServerProcess) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process.pid())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
     line.trim().trim_end_matches(" kB").parse().unwrap()
 }
 
-/// CVE-2000-0333, CVE-2015-1868, CVE-2015-5311: compression loops, long chains of pointers, and invalid label types.
+/// CVE-2000-0333, CVE-2015-1868, CVE-2015-5311: compression loops, long pointer chains, and invalid label
+/// types.
 #[test]
-fn names_that_never_end() {
-    let served = World::new().serve();
-    let pointer = |to: usize| [0xc0 | (to >> 8) as u8, to as u8];
-    let chain: Vec<u8> = (0..120).flat_map(|at| pointer(14 + 2 * at)).collect();
+fn malformed_names_get_formerr() {
+    let process = ServerFixture::new().start_server();
+    let pointer = |offset: usize| [0xc0 | (offset >> 8) as u8, offset as u8];
+    let chain: Vec<u8> = (0..120).flat_map(|i| pointer(14 + 2 * i)).collect();
     let names: [&[u8]; 6] =
         [&pointer(12), &pointer(14), &[1, b'a', 0xc0, 12], &[0xc0, 14, 0xc0, 12], &chain, &[0x41, 1, 0]];
     for name in names {
         let question = [&[0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], name, &[0, 1, 0, 1]].concat();
-        // Puts the malformed name into the owner of a record, behind a valid question.
+        // Use the malformed name as the owner of a record that follows a valid question.
         let owner =
-            [&Question::new(ZONE, "SOA").octets()[..], name, &[0, 41, 4, 208, 0, 0, 0, 0, 0, 0]].concat();
+            [&TestQuery::new(ZONE, "SOA").to_bytes()[..], name, &[0, 41, 4, 208, 0, 0, 0, 0, 0, 0]].concat();
         for mut packet in [question, owner] {
             packet[11] = u8::from(packet.len() > 60);
-            let answer = exchange(&client(served.addresses[0]), &packet).unwrap();
+            let answer = udp_exchange(&connect_udp(process.addresses[0]), &packet).unwrap();
             assert_eq!(answer[3] & 15, 1, "FORMERR: {packet:02x?}");
         }
     }
-    is_well(&served);
+    assert_responsive(&process);
 }
 
-/// CVE-2012-0206, CVE-2024-2169: servers that answer responses would answer each other for ever.
+/// CVE-2012-0206, CVE-2024-2169: two servers that reply to responses would loop forever.
 #[test]
-fn answers_are_not_answered() {
-    let served = World::new().serve();
-    let socket = from([127, 0, 0, 1], served.addresses[0]);
+fn responses_are_dropped() {
+    let process = ServerFixture::new().start_server();
+    let socket = udp_client_from([127, 0, 0, 1], process.addresses[0]);
     for flags in [0x80, 0x84, 0xff] {
-        let mut packet = soa();
+        let mut packet = soa_query();
         packet[2] = flags;
         socket.send(&packet).unwrap();
     }
-    assert_eq!(received(&socket).len(), 0);
-    until("they are counted", || served.total("steerdns_dns_dropped_total") >= 3.0);
-    is_well(&served);
+    assert_eq!(receive_until_idle(&socket).len(), 0);
+    wait_until("they are counted", || process.metric_sum("steerdns_dns_dropped_total") >= 3.0);
+    assert_responsive(&process);
 }
 
-/// CVE-2018-5744, CVE-2016-7068, CVE-2015-5477, CVE-2024-1975: many options, many records, TKEY and SIG(0) do not increase memory.
+/// CVE-2018-5744, CVE-2016-7068, CVE-2015-5477, CVE-2024-1975: messages with many options, many records, TKEY
+/// or SIG(0) do not leak memory.
 #[test]
-fn floods_within_a_message_leave_no_memory_behind() {
-    let served = World::new().serve();
+fn messages_with_many_options_or_records_do_not_leak_memory() {
+    let process = ServerFixture::new().start_server();
     let options: Vec<u8> = (0..20).flat_map(|_| [0, 3, 0, 4, 1, 2, 3, 4]).collect();
     let opt = [&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, options.len() as u8], &options[..]].concat();
-    let with = |count: u16, records: Vec<u8>| {
-        let mut packet = [soa(), records].concat();
+    let with_additional = |count: u16, with_txt_records: Vec<u8>| {
+        let mut packet = [soa_query(), with_txt_records].concat();
         packet[10..12].copy_from_slice(&count.to_be_bytes());
         packet
     };
     let record = |rtype: u8| [0, 0, rtype, 0, 255, 0, 0, 0, 0, 0, 0];
-    let records = |count: u16| with(count, (0..count).flat_map(|_| record(16)).collect());
-    let packets = [with(1, opt), records(100), with(1, record(249).to_vec()), with(1, record(24).to_vec())];
-    let socket = from([127, 0, 0, 1], served.addresses[0]);
+    let with_txt_records = |count: u16| with_additional(count, (0..count).flat_map(|_| record(16)).collect());
+    let packets = [
+        with_additional(1, opt),
+        with_txt_records(100),
+        with_additional(1, record(249).to_vec()),
+        with_additional(1, record(24).to_vec()),
+    ];
+    let socket = udp_client_from([127, 0, 0, 1], process.addresses[0]);
     let flood = |rounds: usize| {
         for _ in 0..rounds {
             packets.iter().for_each(|packet| _ = socket.send(packet));
-            // There is an answer to each question.
+            // Every query gets a response.
             (0..packets.len()).for_each(|_| _ = socket.recv(&mut [0; 2048]).unwrap());
         }
     };
-    let mut stream = connect([127, 0, 0, 2], served.addresses[0]);
-    let mut round = || {
-        let before = memory_kib(&served);
+    let mut stream = connect_from([127, 0, 0, 2], process.addresses[0]);
+    let mut measure_round = || {
+        let before = resident_memory_kib(&process);
         flood(6000);
-        (0..500).for_each(|_| assert_eq!(over(&mut stream, &records(300)).unwrap()[3] & 15, 1));
-        memory_kib(&served).saturating_sub(before)
+        (0..500)
+            .for_each(|_| assert_eq!(exchange_tcp(&mut stream, &with_txt_records(300)).unwrap()[3] & 15, 1));
+        resident_memory_kib(&process).saturating_sub(before)
     };
-    // A leak grows in each round, by 250 KiB if ten octets of each message remain; memory that is only touched for the first time grows
-    // once.
-    let grown = [round(), round(), round(), round(), round()];
-    assert!(grown[1..].iter().min() < Some(&128), "{grown:?} KiB");
-    is_well(&served);
+    // A leak shows in every round: 250 KiB if ten bytes of each message are retained. Memory that is touched
+    // for the first time grows only once.
+    let growth_kib = [measure_round(), measure_round(), measure_round(), measure_round(), measure_round()];
+    assert!(growth_kib[1..].iter().min() < Some(&128), "{growth_kib:?} KiB");
+    assert_responsive(&process);
 }
 
-/// CVE-2019-10163, CVE-2016-9131: thousands of NOTIFY and UPDATE messages are refused, and the zone does not change.
+/// CVE-2019-10163, CVE-2016-9131: thousands of NOTIFY and UPDATE messages are rejected, and the zone does not
+/// change.
 #[test]
 fn bursts_of_notify_and_update_change_nothing() {
-    let world = World::new();
-    world.write("steerdns.toml", &format!("{SERVER}[transfer]\nallow = [\"127.0.0.0/8\"]\n"));
-    let served = world.serve_warm();
+    let fixture = ServerFixture::new();
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[transfer]\nallow = [\"127.0.0.0/8\"]\n"));
+    let process = fixture.start_warm_server();
     let axfr = || {
-        let mut question = Question::new(ZONE, "SOA");
+        let mut question = TestQuery::new(ZONE, "SOA");
         question.qtype = 252;
-        over(&mut connect([127, 0, 0, 1], served.addresses[0]), &question.octets()).unwrap()
+        exchange_tcp(&mut connect_from([127, 0, 0, 1], process.addresses[0]), &question.to_bytes()).unwrap()
     };
     let before = axfr();
-    let socket = from([127, 0, 0, 1], served.addresses[0]);
+    let socket = udp_client_from([127, 0, 0, 1], process.addresses[0]);
     let mut delete = Vec::new();
     name::encode_name(b"ns1.live.example.com.", None, &mut delete).unwrap();
-    let update = [&soa()[..], &delete, &[0, 1, 0, 255, 0, 0, 0, 0, 0, 0]].concat();
-    for at in 0..2000 {
-        let (mut packet, opcode) = if at % 2 == 0 { (soa(), 4) } else { (update.clone(), 5) };
+    let update = [&soa_query()[..], &delete, &[0, 1, 0, 255, 0, 0, 0, 0, 0, 0]].concat();
+    for i in 0..2000 {
+        let (mut packet, opcode) = if i % 2 == 0 { (soa_query(), 4) } else { (update.clone(), 5) };
         packet[2] = opcode << 3;
         packet[9] = u8::from(opcode == 5);
-        let answer = exchange(&socket, &packet).unwrap();
+        let answer = udp_exchange(&socket, &packet).unwrap();
         assert_eq!(answer[3] & 15, 4, "NOTIMP");
     }
     assert_eq!(axfr(), before);
-    is_well(&served);
+    assert_responsive(&process);
 }
 
-/// BCP 140: a network that exceeds the limit gets a limited number of answers, then empty ones with TC and silence; others get all of
-/// theirs.
+/// BCP 140: a network that exceeds the limit gets a limited number of full responses; the rest are truncated
+/// (TC) or dropped. Other networks are not affected.
 #[test]
-fn response_rate_limiting_holds_a_network_to_its_limit() {
-    let served = limited("[rrl]\nrate = 50\nslip = 2\nallow = []\n").serve();
-    let attacker = from([127, 1, 1, 1], served.addresses[0]);
-    let beside = from([127, 1, 1, 200], served.addresses[0]);
-    let honest = from([127, 2, 2, 2], served.addresses[0]);
-    let begun = Instant::now();
-    for at in 0..2000 {
-        [&attacker, &beside][at % 2].send(&soa()).unwrap();
-        if at % 200 == 0 {
-            assert_eq!(Said::read(&exchange(&honest, &soa()).unwrap()).unwrap().answer.len(), 1);
+fn rrl_limits_only_the_network_that_exceeds_the_rate() {
+    let process = fixture_with_rrl("[rrl]\nrate = 50\nslip = 2\nallow = []\n").start_server();
+    let attacker = udp_client_from([127, 1, 1, 1], process.addresses[0]);
+    let same_subnet = udp_client_from([127, 1, 1, 200], process.addresses[0]);
+    let legitimate = udp_client_from([127, 2, 2, 2], process.addresses[0]);
+    let started = Instant::now();
+    for i in 0..2000 {
+        [&attacker, &same_subnet][i % 2].send(&soa_query()).unwrap();
+        if i % 200 == 0 {
+            assert_eq!(
+                ParsedMessage::parse(&udp_exchange(&legitimate, &soa_query()).unwrap()).unwrap().answer.len(),
+                1
+            );
         }
     }
-    let answers = [received(&attacker), received(&beside)].concat();
-    let seconds = begun.elapsed().as_secs() as usize + 2;
-    let (empty, full): (Vec<_>, Vec<_>) =
-        answers.iter().map(|answer| Said::read(answer).unwrap()).partition(|said| said.answer.is_empty());
-    // Each thread gives its share, with some random deviation (docs/limits.md).
+    let answers = [receive_until_idle(&attacker), receive_until_idle(&same_subnet)].concat();
+    let seconds = started.elapsed().as_secs() as usize + 2;
+    let (empty, full): (Vec<_>, Vec<_>) = answers
+        .iter()
+        .map(|answer| ParsedMessage::parse(answer).unwrap())
+        .partition(|response| response.answer.is_empty());
+    // Each thread allows its share of the rate, with some random deviation (docs/limits.md).
     assert!((25..=100 * seconds).contains(&full.len()), "{} full answers in {seconds} s", full.len());
-    assert!(empty.iter().all(|said| said.is("tc") && said.rcode == 0));
-    // Every second excess query that arrived: a flood also fills the queues of both sockets.
-    let (limited, slipped) =
-        (served.total("steerdns_rate_limited_total"), served.total("steerdns_rate_slipped_total"));
+    assert!(empty.iter().all(|response| response.has_flag("tc") && response.rcode == 0));
+    // Every second excess query slips. Count only those that arrived, because a flood also overflows the
+    // queues of both sockets.
+    let (limited, slipped) = (
+        process.metric_sum("steerdns_rate_limited_total"),
+        process.metric_sum("steerdns_rate_slipped_total"),
+    );
     assert!((100..=slipped as usize).contains(&empty.len()), "{} empty, {slipped} slipped", empty.len());
     assert!((slipped - limited).abs() <= 8.0, "{limited} limited, {slipped} slipped");
-    // Over TCP, nobody is limited.
-    let mut stream = connect([127, 1, 1, 1], served.addresses[0]);
+    // TCP is not rate limited.
+    let mut stream = connect_from([127, 1, 1, 1], process.addresses[0]);
     for _ in 0..200 {
-        assert_eq!(Said::read(&over(&mut stream, &soa()).unwrap()).unwrap().answer.len(), 1);
+        assert_eq!(
+            ParsedMessage::parse(&exchange_tcp(&mut stream, &soa_query()).unwrap()).unwrap().answer.len(),
+            1
+        );
     }
-    is_well(&served);
+    assert_responsive(&process);
 }
 
-/// RFC 7873 §5.2.3: a client with a client cookie gets BADCOOKIE instead of silence, and with the server cookie in it all answers.
+/// RFC 7873 §5.2.3: a rate-limited query with a client cookie gets BADCOOKIE instead of being dropped. With
+/// that server cookie, every query is answered.
 #[test]
-fn with_a_cookie_nobody_is_limited() {
-    let served = limited("[rrl]\nrate = 10\nslip = 1\nallow = []\n").serve();
-    let socket = from([127, 1, 1, 1], served.addresses[0]);
-    let with = |cookie: &[u8]| {
+fn valid_server_cookie_bypasses_rrl() {
+    let process = fixture_with_rrl("[rrl]\nrate = 10\nslip = 1\nallow = []\n").start_server();
+    let socket = udp_client_from([127, 1, 1, 1], process.addresses[0]);
+    let query_with_cookie = |cookie: &[u8]| {
         let len = cookie.len() as u8;
         let opt = [&[0, 0, 41, 4, 208, 0, 0, 0, 0, 0, len + 4, 0, 10, 0, len], cookie].concat();
-        let mut packet = [soa(), opt].concat();
+        let mut packet = [soa_query(), opt].concat();
         packet[11] = 1;
         packet
     };
     let mut cookie = vec![7; 8];
-    let limited = (0..1000).any(|_| {
-        let answer = exchange(&socket, &with(&[7; 8])).unwrap();
-        cookie = options(&answer)[0].1.clone();
-        Said::read(&answer).unwrap().rcode == 23
+    let was_limited = (0..1000).any(|_| {
+        let answer = udp_exchange(&socket, &query_with_cookie(&[7; 8])).unwrap();
+        cookie = parse_edns_options(&answer)[0].1.clone();
+        ParsedMessage::parse(&answer).unwrap().rcode == 23
     });
-    assert!(limited && cookie.len() == 24);
+    assert!(was_limited && cookie.len() == 24);
     for _ in 0..500 {
-        assert_eq!(Said::read(&exchange(&socket, &with(&cookie)).unwrap()).unwrap().answer.len(), 1);
+        assert_eq!(
+            ParsedMessage::parse(&udp_exchange(&socket, &query_with_cookie(&cookie)).unwrap())
+                .unwrap()
+                .answer
+                .len(),
+            1
+        );
     }
 }
 
-/// CVE-2018-5743, CVE-2020-8620, slowloris: ten thousand connections from many addresses that send nothing, or an octet now and then.
+/// CVE-2018-5743, CVE-2020-8620, slowloris: ten thousand connections from many addresses send nothing, or an
+/// occasional byte.
 #[test]
-fn ten_thousand_held_connections_stop_nobody() {
-    let most = rlimit::increase_nofile_limit(HELD as u64 + 2000).unwrap();
-    if most < HELD as u64 + 1000 {
-        return skipped(&format!("at most {most} files may be open here"));
+fn ten_thousand_idle_connections_do_not_block_other_clients() {
+    let max_files = rlimit::increase_nofile_limit(HELD_CONNECTIONS as u64 + 2000).unwrap();
+    if max_files < HELD_CONNECTIONS as u64 + 1000 {
+        return report_skipped(&format!("at most {max_files} files may be open here"));
     }
-    let served = World::new().serve();
-    let server = served.addresses[0];
-    let before = memory_kib(&served);
-    let query = framed(&soa());
+    let process = ServerFixture::new().start_server();
+    let server = process.addresses[0];
+    let before = resident_memory_kib(&process);
+    let query = frame_message(&soa_query());
     let mut held = Vec::new();
-    for at in 0..HELD {
-        let address = [127, 3, (at / 200) as u8, (at % 200) as u8 + 1];
-        let mut stream = connect(address, server);
-        // Half of them send nothing; the others have each sent another part of a message, some of one of 64 KiB.
-        match at % 4 {
+    for i in 0..HELD_CONNECTIONS {
+        let address = [127, 3, (i / 200) as u8, (i % 200) as u8 + 1];
+        let mut stream = connect_from(address, server);
+        // Half of the clients send nothing. The others send partial messages of varying length, some
+        // announced as 64 KiB.
+        match i % 4 {
             0 | 1 => {}
-            2 => _ = stream.write_all(&query[..at % query.len()]),
-            _ => _ = stream.write_all(&[&[0xff, 0xff][..], &vec![0; at % 60_000]].concat()),
+            2 => _ = stream.write_all(&query[..i % query.len()]),
+            _ => _ = stream.write_all(&[&[0xff, 0xff][..], &vec![0; i % 60_000]].concat()),
         }
         held.push(stream);
-        if at % 1000 == 999 {
+        if i % 1000 == 999 {
             for stream in held.iter_mut().skip(2).step_by(4) {
                 // Writing fails on connections that the server has closed.
                 let _ = stream.write(&[0]);
             }
-            is_well(&served);
+            assert_responsive(&process);
         }
     }
-    let (now, open) = (memory_kib(&served), served.total("steerdns_tcp_connections"));
-    assert!(open <= CONNECTIONS as f64, "{open}");
-    assert!(now < before + CONNECTIONS * CONNECTION_KIB, "{before} KiB, then {now} KiB");
-    eprintln!("{HELD} connections held: {open} seated, {} KiB more than before", now.saturating_sub(before));
-    assert!(served.total("steerdns_tcp_closed_total") >= (HELD - CONNECTIONS) as f64);
-    is_well(&served);
+    let (after, open) = (resident_memory_kib(&process), process.metric_sum("steerdns_tcp_connections"));
+    assert!(open <= MAX_CONNECTIONS as f64, "{open}");
+    assert!(after < before + MAX_CONNECTIONS * MAX_CONNECTION_KIB, "{before} KiB, then {after} KiB");
+    eprintln!(
+        "{HELD_CONNECTIONS} connections held: {open} seated, {} KiB more than before",
+        after.saturating_sub(before)
+    );
+    assert!(process.metric_sum("steerdns_tcp_closed_total") >= (HELD_CONNECTIONS - MAX_CONNECTIONS) as f64);
+    assert_responsive(&process);
 }
 
-/// CVE-2024-0760: from a client that sends queries but reads no answers the server stops reading, and its memory is bounded.
+/// CVE-2024-0760: the server stops reading from a client that sends queries but reads no responses, so memory
+/// stays bounded.
 #[test]
-fn who_never_reads_is_held_to_a_bound() {
-    let served = World::new().serve();
-    let before = memory_kib(&served);
-    let many: Vec<u8> = framed(&soa()).repeat(2000);
+fn client_that_never_reads_uses_bounded_memory() {
+    let process = ServerFixture::new().start_server();
+    let before = resident_memory_kib(&process);
+    let queries: Vec<u8> = frame_message(&soa_query()).repeat(2000);
     let mut streams: Vec<TcpStream> =
-        (0..50).map(|at| connect([127, 4, 0, at + 1], served.addresses[0])).collect();
+        (0..50).map(|i| connect_from([127, 4, 0, i + 1], process.addresses[0])).collect();
     for stream in &mut streams {
         stream.set_nonblocking(true).unwrap();
-        // Sends until all buffers are full.
-        let mut stuck = 0;
-        while stuck < 20 {
-            match stream.write(&many) {
-                Ok(_) => stuck = 0,
+        // Send until all buffers are full.
+        let mut blocked_writes = 0;
+        while blocked_writes < 20 {
+            match stream.write(&queries) {
+                Ok(_) => blocked_writes = 0,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    stuck += 1;
+                    blocked_writes += 1;
                     thread::sleep(Duration::from_millis(1));
                 }
-                // Slow machines take longer for this than the server waits for a reader.
+                // On a slow machine, the server can time out the connection before the buffers fill.
                 Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {
                     break;
                 }
@@ -324,66 +368,67 @@ fn who_never_reads_is_held_to_a_bound() {
             }
         }
     }
-    is_well(&served);
-    let now = memory_kib(&served);
-    assert!(now < before + streams.len() * CONNECTION_KIB + 4096, "{before} KiB, then {now} KiB");
+    assert_responsive(&process);
+    let after = resident_memory_kib(&process);
+    assert!(after < before + streams.len() * MAX_CONNECTION_KIB + 4096, "{before} KiB, then {after} KiB");
 }
 
-/// RFC 5936: secondaries that request transfers but do not read are held at their TCP window, and others get the whole zone.
+/// RFC 5936: secondaries that request transfers but do not read are throttled by their TCP window. Other
+/// secondaries get the full zone.
 #[test]
-fn transfers_that_nobody_reads_are_held_back() {
-    let world = World::new();
-    world.write("steerdns.toml", &format!("{SERVER}[transfer]\nallow = [\"127.0.0.0/8\"]\n"));
-    let many: String = (0..50_000).map(|at| format!("n{at} TXT \"{}\"\n", "x".repeat(100))).collect();
-    world.write("zones/live.example.com.zone", &(site::ZONE.to_owned() + &many));
-    let served = world.serve_warm();
-    let mut question = Question::new(ZONE, "SOA");
+fn unread_zone_transfers_use_bounded_memory() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[transfer]\nallow = [\"127.0.0.0/8\"]\n"));
+    let records: String = (0..50_000).map(|i| format!("n{i} TXT \"{}\"\n", "x".repeat(100))).collect();
+    fixture.write_file("zones/live.example.com.zone", &(fixture::ZONE_TEXT.to_owned() + &records));
+    let process = fixture.start_warm_server();
+    let mut question = TestQuery::new(ZONE, "SOA");
     question.qtype = 252;
-    let packet = framed(&question.octets());
-    let before = memory_kib(&served);
-    let stuck: Vec<TcpStream> = (0..40)
-        .map(|at| {
-            let mut stream = connect([127, 5, 0, at + 1], served.addresses[0]);
+    let packet = frame_message(&question.to_bytes());
+    let before = resident_memory_kib(&process);
+    let stalled: Vec<TcpStream> = (0..40)
+        .map(|i| {
+            let mut stream = connect_from([127, 5, 0, i + 1], process.addresses[0]);
             stream.write_all(&packet).unwrap();
             stream
         })
         .collect();
-    is_well(&served);
-    let mut whole = connect([127, 6, 0, 1], served.addresses[0]);
-    whole.set_read_timeout(Some(PATIENCE)).unwrap();
-    whole.write_all(&packet).unwrap();
-    let (mut octets, mut len) = (0, [0; 2]);
-    while octets < many.len() {
-        whole.read_exact(&mut len).unwrap();
+    assert_responsive(&process);
+    let mut reader = connect_from([127, 6, 0, 1], process.addresses[0]);
+    reader.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    reader.write_all(&packet).unwrap();
+    let (mut received_bytes, mut len) = (0, [0; 2]);
+    while received_bytes < records.len() {
+        reader.read_exact(&mut len).unwrap();
         let mut message = vec![0; usize::from(u16::from_be_bytes(len))];
-        whole.read_exact(&mut message).unwrap();
-        octets += message.len();
+        reader.read_exact(&mut message).unwrap();
+        received_bytes += message.len();
     }
-    let now = memory_kib(&served);
-    assert!(now < before + stuck.len() * CONNECTION_KIB + 4096, "{before} KiB, then {now} KiB");
-    is_well(&served);
+    let after = resident_memory_kib(&process);
+    assert!(after < before + stalled.len() * MAX_CONNECTION_KIB + 4096, "{before} KiB, then {after} KiB");
+    assert_responsive(&process);
 }
 
-/// CVE-2016-7072, CVE-2023-3341: many connections to the admin listener, and garbage on them, do not stop DNS.
+/// CVE-2016-7072, CVE-2023-3341: many connections and garbage input on the admin listener do not stop DNS.
 #[test]
-fn the_admin_listener_is_no_way_to_stop_dns() {
-    let served = World::new().serve();
-    let admin = served.admin.unwrap();
+fn flooding_the_admin_listener_does_not_stop_dns() {
+    let process = ServerFixture::new().start_server();
+    let admin = process.admin.unwrap();
     let mut held = Vec::new();
-    // It has 64 seats.
-    for at in 0..HELD / 20 {
+    // The admin listener has 64 connection slots.
+    for i in 0..HELD_CONNECTIONS / 20 {
         let Ok(mut stream) = TcpStream::connect_timeout(&admin, Duration::from_millis(200)) else { break };
-        let _ = stream.write_all(&b"GET / HTTP/1.1\r\nX: "[..at % 19]);
+        let _ = stream.write_all(&b"GET / HTTP/1.1\r\nX: "[..i % 19]);
         held.push(stream);
     }
-    is_well(&served);
-    for nonsense in [&b"\0\0\0\0\r\n\r\n"[..], b"GET \xff HTTP/9.9\r\n\r\n", &[b'A'; 100_000]] {
+    assert_responsive(&process);
+    for garbage in [&b"\0\0\0\0\r\n\r\n"[..], b"GET \xff HTTP/9.9\r\n\r\n", &[b'A'; 100_000]] {
         if let Some(stream) = held.last_mut() {
-            let _ = stream.write_all(nonsense);
+            let _ = stream.write_all(garbage);
         }
         held.pop();
     }
-    is_well(&served);
+    assert_responsive(&process);
     drop(held);
-    until("metrics come again", || served.get("/metrics").contains("steerdns_"));
+    wait_until("metrics come again", || process.admin_get("/metrics").contains("steerdns_"));
 }

@@ -1,18 +1,19 @@
-//! Tests that everything released versions offered and stored still works: tests/compat/README.md describes the kit.
+//! Tests backward compatibility with the interfaces and stored state of released versions. See
+//! tests/compat/README.md.
 
 use std::process::Command;
 
-use crate::support::missing;
+use crate::support::report_missing;
 
 #[test]
-fn what_was_released_keeps_working_and_what_was_stored_opens() {
+fn released_interfaces_and_stored_state_still_work() {
     for program in ["python3", "git"] {
         if Command::new(program).arg("--version").output().is_err() {
-            return missing(program);
+            return report_missing(program);
         }
     }
-    let kit = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/compat-check");
-    let checked = Command::new("python3").args([kit, env!("CARGO_BIN_EXE_steerdns")]).output().unwrap();
-    let said = String::from_utf8_lossy(&[&checked.stdout[..], &checked.stderr].concat()).into_owned();
-    assert!(checked.status.success(), "broken promises, a line each:\n{said}");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/compat-check");
+    let output = Command::new("python3").args([script, env!("CARGO_BIN_EXE_steerdns")]).output().unwrap();
+    let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "broken promises, a line each:\n{text}");
 }

@@ -1,7 +1,7 @@
-//! `steerdns diff` reports what a change does to clients: between commits and between directories, compared with the real answers of both
-//! versions.
+//! Tests `steerdns diff`, which reports how a change affects clients. Compares commits and directories, and
+//! checks the report against the real responses of both versions.
 
-use crate::support::{countries, skipped};
+use crate::support::{countries, report_skipped};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use crate::support::dice::Dice;
+use crate::support::seeded_rng::SeededRng;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
 use steerdns::dns::wire::edns::ClientSubnet;
@@ -21,8 +21,9 @@ use steerdns::serving::plan::Plan;
 use steerdns::serving::snapshot::Snapshot;
 use tempfile::TempDir;
 
-/// The example in a temporary directory, with the country table, which loads faster.
-fn example() -> TempDir {
+/// Copies the example configuration to a temporary directory, and selects the country table, which loads
+/// faster.
+fn copy_example() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for part in ["zones", "geoip"] {
@@ -38,107 +39,115 @@ fn example() -> TempDir {
     for file in files {
         fs::copy(root.join(file), directory.path().join(file)).unwrap();
     }
-    edit(directory.path(), "steerdns.toml", "builtin = \"regions\"", "builtin = \"countries\"");
+    replace_in_file(directory.path(), "steerdns.toml", "builtin = \"regions\"", "builtin = \"countries\"");
     directory
 }
 
-fn edit(directory: &Path, file: &str, from: &str, to: &str) {
+/// Replaces `from` with `to` in `file`. Panics if `from` does not occur.
+fn replace_in_file(directory: &Path, file: &str, from: &str, to: &str) {
     let text = fs::read_to_string(directory.join(file)).unwrap();
     assert!(text.contains(from), "{file} has no `{from}`");
     fs::write(directory.join(file), text.replace(from, to)).unwrap();
 }
 
-fn git(directory: &Path, words: &[&str]) {
+fn run_git(directory: &Path, args: &[&str]) {
     let identity =
         ["-c", "user.name=Operator", "-c", "user.email=operator@example.com", "-c", "commit.gpgsign=false"];
-    let run = Command::new("git").arg("-C").arg(directory).args(identity).args(words).output().unwrap();
-    assert!(run.status.success(), "git {words:?}: {}", String::from_utf8_lossy(&run.stderr));
+    let output = Command::new("git").arg("-C").arg(directory).args(identity).args(args).output().unwrap();
+    assert!(output.status.success(), "git {args:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The example with a small GeoIP database, committed: ten times faster, for tests in which the number of clients does not matter.
-fn small() -> TempDir {
-    committed(of_few_countries(example()))
+/// Returns a repository of the example with a small GeoIP database. It is ten times faster, for tests where
+/// the number of clients does not matter.
+fn small_example_repo() -> TempDir {
+    init_repo(with_small_geoip(copy_example()))
 }
 
-/// Gives files a small GeoIP database.
-fn of_few_countries(directory: TempDir) -> TempDir {
-    fs::write(directory.path().join("geoip/small.mmdb"), countries::database()).unwrap();
+/// Switches the configuration in `directory` to a small GeoIP database.
+fn with_small_geoip(directory: TempDir) -> TempDir {
+    fs::write(directory.path().join("geoip/small.mmdb"), countries::build_database()).unwrap();
     let server = fs::read_to_string(directory.path().join("steerdns.toml")).unwrap();
     let server = server.replace("builtin = \"countries\"", "databases = [\"geoip/small.mmdb\"]");
     fs::write(directory.path().join("steerdns.toml"), server).unwrap();
     directory
 }
 
-/// The example, committed.
-fn repository() -> TempDir {
-    committed(example())
+/// Returns a Git repository of the example configuration.
+fn example_repo() -> TempDir {
+    init_repo(copy_example())
 }
 
-fn committed(directory: TempDir) -> TempDir {
-    git(directory.path(), &["init", "--quiet"]);
-    git(directory.path(), &["add", "."]);
-    git(directory.path(), &["commit", "--quiet", "-m", "as it was"]);
+/// Creates a Git repository in `directory` and commits all files.
+fn init_repo(directory: TempDir) -> TempDir {
+    run_git(directory.path(), &["init", "--quiet"]);
+    run_git(directory.path(), &["add", "."]);
+    run_git(directory.path(), &["commit", "--quiet", "-m", "as it was"]);
     directory
 }
 
-fn diff(directory: &Path, words: &[&str]) -> Output {
+fn run_diff(directory: &Path, args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_steerdns"))
         .current_dir(directory)
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
         .arg("diff")
-        .args(words)
+        .args(args)
         .output()
         .unwrap()
 }
 
-fn text_of(output: &Output) -> String {
+fn stdout_text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-const CLUSTERS: &str = "zones/clusters.toml";
-const ZONE: &str = "zones/live.example.com.zone";
-const SERVICES: &str = "zones/live.example.com.toml";
-const EXPECTED: &str = "zones/live.example.com.expect.toml";
-const OTHER: &str = "zones/other.example.com.zone";
+const CLUSTERS_FILE: &str = "zones/clusters.toml";
+const ZONE_FILE: &str = "zones/live.example.com.zone";
+const SERVICES_FILE: &str = "zones/live.example.com.toml";
+const EXPECTATIONS_FILE: &str = "zones/live.example.com.expect.toml";
+const OTHER_ZONE_FILE: &str = "zones/other.example.com.zone";
 
 #[test]
-fn a_zone_that_is_signed_from_now_on_is_told() {
-    let home = small();
-    let services = home.path().join(SERVICES);
-    let plain = fs::read_to_string(&services).unwrap();
-    fs::write(&services, format!("{plain}\n[dnssec]\nsign = true\n")).unwrap();
-    let told = text_of(&diff(home.path(), &[]));
-    assert!(told.starts_with("nobody changes the cluster; 1 zone is signed in another way\n"), "{told}");
+fn dnssec_changes_are_reported() {
+    let repo = small_example_repo();
+    let services = repo.path().join(SERVICES_FILE);
+    let unsigned = fs::read_to_string(&services).unwrap();
+    fs::write(&services, format!("{unsigned}\n[dnssec]\nsign = true\n")).unwrap();
+    let report = stdout_text(&run_diff(repo.path(), &[]));
+    assert!(report.starts_with("nobody changes the cluster; 1 zone is signed in another way\n"), "{report}");
     assert!(
-        told.contains("~ live.example.com.: signed, algorithm ecdsa-p256, keys one, proof nsec\n"),
-        "{told}"
+        report.contains("~ live.example.com.: signed, algorithm ecdsa-p256, keys one, proof nsec\n"),
+        "{report}"
     );
-    git(home.path(), &["commit", "--quiet", "-a", "-m", "signed"]);
-    fs::write(&services, format!("{plain}\n[dnssec]\nsign = true\nproof = \"nsec3\"\n")).unwrap();
-    let told = text_of(&diff(home.path(), &[]));
-    assert!(told.contains("~ live.example.com.: proof nsec -> proof nsec3\n"), "{told}");
-    fs::write(&services, plain).unwrap();
-    let told: Value = serde_json::from_slice(&diff(home.path(), &["--format", "json"]).stdout).unwrap();
-    assert_eq!(told["signing"][0]["was"][0], "signed", "{told}");
+    run_git(repo.path(), &["commit", "--quiet", "-a", "-m", "signed"]);
+    fs::write(&services, format!("{unsigned}\n[dnssec]\nsign = true\nproof = \"nsec3\"\n")).unwrap();
+    let report = stdout_text(&run_diff(repo.path(), &[]));
+    assert!(report.contains("~ live.example.com.: proof nsec -> proof nsec3\n"), "{report}");
+    fs::write(&services, unsigned).unwrap();
+    let report: Value = serde_json::from_slice(&run_diff(repo.path(), &["--format", "json"]).stdout).unwrap();
+    assert_eq!(report["signing"][0]["was"][0], "signed", "{report}");
 }
 
 #[test]
-fn an_edit_is_held_against_the_last_commit() {
-    let home = small();
-    let at = home.path();
-    assert_eq!(text_of(&diff(at, &[])), "nobody changes the cluster\n");
-    // Jakarta is taken out, a name server moves, a service's answers may be kept for longer.
-    edit(
-        at,
-        CLUSTERS,
+fn uncommitted_edit_is_compared_with_the_last_commit() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    assert_eq!(stdout_text(&run_diff(dir, &[])), "nobody changes the cluster\n");
+    // Force Jakarta down, change a nameserver's address, and raise a service's TTL.
+    replace_in_file(
+        dir,
+        CLUSTERS_FILE,
         "[cluster.jkt]                # Jakarta\n",
         "[cluster.jkt]\noverride = { verdict = \"down\", why = \"moving\" }\n",
     );
-    edit(at, ZONE, "ns1       A      192.0.2.53", "ns1       A      192.0.2.54\nnew A 192.0.2.99");
-    edit(at, SERVICES, "ttl = \"20s\"                 # how", "ttl = \"30s\"   # how");
-    let run = diff(at, &[]);
-    let told = text_of(&run);
-    assert!(run.status.success());
+    replace_in_file(
+        dir,
+        ZONE_FILE,
+        "ns1       A      192.0.2.53",
+        "ns1       A      192.0.2.54\nnew A 192.0.2.99",
+    );
+    replace_in_file(dir, SERVICES_FILE, "ttl = \"20s\"                 # how", "ttl = \"30s\"   # how");
+    let output = run_diff(dir, &[]);
+    let report = stdout_text(&output);
+    assert!(output.status.success());
     let lines = [
         "ingest.live.example.com. play.live.example.com. A and AAAA (policy `everywhere`)",
         "jkt -> sin",
@@ -148,379 +157,396 @@ fn an_edit_is_held_against_the_last_commit() {
         "  ~ ingest.live.example.com.: ttl 20 s -> ttl 30 s",
         "  ~ jkt: override down",
     ];
-    lines.iter().for_each(|line| assert!(told.contains(line), "`{line}` is not in:\n{told}"));
-    // A comparison of two commits, and one with a directory, report what the uncommitted edit did.
-    git(at, &["commit", "--quiet", "-am", "Jakarta moves"]);
-    assert_eq!(text_of(&diff(at, &["HEAD~1", "HEAD"])), told);
-    let old = of_few_countries(example());
-    assert_eq!(text_of(&diff(at, &[old.path().to_str().unwrap(), "."])), told);
-    let back = text_of(&diff(at, &["HEAD", "HEAD~1"]));
+    lines.iter().for_each(|line| assert!(report.contains(line), "`{line}` is not in:\n{report}"));
+    // Comparing two commits, or two directories, gives the same report as the uncommitted edit.
+    run_git(dir, &["commit", "--quiet", "-am", "Jakarta moves"]);
+    assert_eq!(stdout_text(&run_diff(dir, &["HEAD~1", "HEAD"])), report);
+    let old = with_small_geoip(copy_example());
+    assert_eq!(stdout_text(&run_diff(dir, &[old.path().to_str().unwrap(), "."])), report);
+    let reverse = stdout_text(&run_diff(dir, &["HEAD", "HEAD~1"]));
     assert!(
-        back.contains("sin -> jkt") && back.contains("  - new.live.example.com. A: 3600 192.0.2.99"),
-        "{back}"
+        reverse.contains("sin -> jkt") && reverse.contains("  - new.live.example.com. A: 3600 192.0.2.99"),
+        "{reverse}"
     );
 }
 
 #[test]
-fn thresholds_decide_the_exit_status_and_promises_are_named() {
-    let home = small();
-    let at = home.path();
-    edit(
-        at,
-        CLUSTERS,
+fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    replace_in_file(
+        dir,
+        CLUSTERS_FILE,
         "[cluster.jkt]                # Jakarta\n",
         "[cluster.jkt]\noverride = { verdict = \"down\", why = \"moving\" }\n",
     );
-    let run = diff(at, &["--fail-if-moved", "0.1%", "--format", "json"]);
-    assert_eq!(run.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&run.stderr).into_owned();
+    let output = run_diff(dir, &["--fail-if-moved", "0.1%", "--format", "json"]);
+    assert_eq!(output.status.code(), Some(1));
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        said.contains(
+        stderr.contains(
             "% of the clients of ingest.live.example.com. and 1 more change the cluster, more than 0.1 %"
         ),
-        "{said}"
+        "{stderr}"
     );
-    let json: Value = serde_json::from_slice(&run.stdout).unwrap();
+    let json: Value = serde_json::from_slice(&output.stdout).unwrap();
     let moved = json["moved"].as_f64().unwrap();
     assert!(moved > 0.001 && moved < 0.5, "{json:#}");
     assert_eq!(json["moves"][0]["moves"][0]["from"], "jkt");
-    let run = diff(at, &["--format", "markdown", "--fail-if-moved", "50%"]);
-    let markdown = text_of(&run);
+    let output = run_diff(dir, &["--format", "markdown", "--fail-if-moved", "50%"]);
+    let markdown = stdout_text(&output);
     assert!(
-        run.status.success() && markdown.starts_with("### ") && markdown.contains("| jkt | sin |"),
+        output.status.success() && markdown.starts_with("### ") && markdown.contains("| jkt | sin |"),
         "{markdown}"
     );
-    // Frankfurt has less capacity: the failure of a neighbour would fill it now.
-    git(at, &["checkout", "--quiet", "."]);
+    // Reduce Frankfurt's capacity, so that the failure of a neighbor would overload it.
+    run_git(dir, &["checkout", "--quiet", "."]);
     let fra = "region = \"europe\"\ncapacity = 60_000";
-    edit(at, CLUSTERS, fra, "region = \"europe\"\ncapacity = 6_000");
-    edit(
-        at,
-        SERVICES,
+    replace_in_file(dir, CLUSTERS_FILE, fra, "region = \"europe\"\ncapacity = 6_000");
+    replace_in_file(
+        dir,
+        SERVICES_FILE,
         "ttl = \"20s\"                 # how",
         "ttl = \"2s\"\ndetect_within = \"20s\"   # how",
     );
-    let run = diff(at, &["--fail-if-broken"]);
-    assert_eq!(run.status.code(), Some(1));
-    let told = text_of(&run);
-    assert!(told.contains("down, fra carries ") && told.contains(" of its capacity ("), "{told}");
-    assert!(told.contains("a silent death at ingest.live.example.com. may go unseen for "), "{told}");
-    assert!(told.contains("longer than its TTL of 2 s"), "{told}");
-    // An unchanged problem is not reported.
-    git(at, &["commit", "--quiet", "-am", "it is so"]);
-    assert_eq!(text_of(&diff(at, &["--fail-if-broken"])), "nobody changes the cluster\n");
+    let output = run_diff(dir, &["--fail-if-broken"]);
+    assert_eq!(output.status.code(), Some(1));
+    let report = stdout_text(&output);
+    assert!(report.contains("down, fra carries ") && report.contains(" of its capacity ("), "{report}");
+    assert!(report.contains("a silent death at ingest.live.example.com. may go unseen for "), "{report}");
+    assert!(report.contains("longer than its TTL of 2 s"), "{report}");
+    // A problem that already existed is not reported.
+    run_git(dir, &["commit", "--quiet", "-am", "it is so"]);
+    assert_eq!(stdout_text(&run_diff(dir, &["--fail-if-broken"])), "nobody changes the cluster\n");
 }
 
-/// Options for the gate of a pull request.
-const GATE: [&str; 3] = ["--fail-if-moved", "5%", "--fail-if-broken"];
+/// Flags that gate a pull request.
+const GATE_FLAGS: [&str; 3] = ["--fail-if-moved", "5%", "--fail-if-broken"];
 
-/// The new contents of files; `None`: deleted.
-type Edits<'e> = &'e [(&'e str, Option<String>)];
+/// Paths and new contents of files; `None` deletes the file.
+type FileEdits<'e> = &'e [(&'e str, Option<String>)];
 
-/// Clients without any answer are worse off than clients with another cluster.
+/// Getting no answer is worse for a client than moving to another cluster.
 #[test]
-fn who_is_answered_no_more_fails_the_gate_and_stands_in_the_first_line() {
-    let home = small();
-    let at = home.path();
+fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
+    let repo = small_example_repo();
+    let dir = repo.path();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    fs::copy(root.join("zones/live.example.com.expect.toml"), at.join(EXPECTED)).unwrap();
-    fs::write(at.join(OTHER), "@ 1h SOA ns1 hostmaster 1 1h 15m 2w 5m\n@ 1h NS ns1\nns1 1h A 192.0.2.53\n")
-        .unwrap();
-    git(at, &["add", "."]);
-    git(at, &["commit", "--quiet", "-m", "another zone, and what is expected"]);
-    let text = |file: &str| fs::read_to_string(at.join(file)).unwrap();
-    let (clusters, services) = (text(CLUSTERS), text(SERVICES));
-    let down = |line: &str| match line.starts_with("[cluster.") && !line.contains(".node]") {
+    fs::copy(root.join("zones/live.example.com.expect.toml"), dir.join(EXPECTATIONS_FILE)).unwrap();
+    fs::write(
+        dir.join(OTHER_ZONE_FILE),
+        "@ 1h SOA ns1 hostmaster 1 1h 15m 2w 5m\n@ 1h NS ns1\nns1 1h A 192.0.2.53\n",
+    )
+    .unwrap();
+    run_git(dir, &["add", "."]);
+    run_git(dir, &["commit", "--quiet", "-m", "another zone, and what is expected"]);
+    let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap();
+    let (clusters, services) = (read(CLUSTERS_FILE), read(SERVICES_FILE));
+    let force_down = |line: &str| match line.starts_with("[cluster.") && !line.contains(".node]") {
         true => format!("{line}\noverride = {{ verdict = \"down\", why = \"moving\" }}\n"),
         false => format!("{line}\n"),
     };
-    let all_down: String = clusters.lines().map(down).collect();
-    let more =
+    let all_down: String = clusters.lines().map(force_down).collect();
+    let services_with =
         |key: &str| services.replace("policy = \"everywhere\"", &format!("policy = \"everywhere\"\n{key}"));
     let without_play = services.split("[service.play]").next().unwrap().to_owned();
-    let cases: [(Edits<'_>, &str); 5] = [
+    let cases: [(FileEdits<'_>, &str); 5] = [
         (
             &[
-                (CLUSTERS, Some(all_down)),
-                (SERVICES, Some(more("all_down = \"servfail\""))),
-                (EXPECTED, None),
+                (CLUSTERS_FILE, Some(all_down)),
+                (SERVICES_FILE, Some(services_with("all_down = \"servfail\""))),
+                (EXPECTATIONS_FILE, None),
             ],
             "100.0 % of the clients of ingest.live.example.com. and 1 more are NOT ANSWERED",
         ),
-        (&[(SERVICES, Some(without_play)), (EXPECTED, None)], "play.live.example.com. is ANSWERED NO MORE"),
         (
-            &[(SERVICES, Some(more("ipv6 = \"off\"")))],
+            &[(SERVICES_FILE, Some(without_play)), (EXPECTATIONS_FILE, None)],
+            "play.live.example.com. is ANSWERED NO MORE",
+        ),
+        (
+            &[(SERVICES_FILE, Some(services_with("ipv6 = \"off\"")))],
             "ingest.live.example.com. AAAA and 1 more are ANSWERED NO MORE",
         ),
-        (&[(OTHER, None)], "zone other.example.com. is ANSWERED NO MORE"),
-        (&[(EXPECTED, None)], "nobody changes the cluster; 2 promises BROKEN"),
+        (&[(OTHER_ZONE_FILE, None)], "zone other.example.com. is ANSWERED NO MORE"),
+        (&[(EXPECTATIONS_FILE, None)], "nobody changes the cluster; 2 promises BROKEN"),
     ];
-    for (edits, first) in cases {
+    for (edits, headline) in cases {
         for (file, text) in edits {
             match text {
-                Some(text) => fs::write(at.join(file), text).unwrap(),
-                None => fs::remove_file(at.join(file)).unwrap(),
+                Some(text) => fs::write(dir.join(file), text).unwrap(),
+                None => fs::remove_file(dir.join(file)).unwrap(),
             }
         }
-        let run = diff(at, &GATE);
-        let told = text_of(&run);
-        assert_eq!(run.status.code(), Some(1), "{first}:\n{told}");
-        assert!(told.lines().next().unwrap().contains(first), "`{first}` does not stand above:\n{told}");
-        git(at, &["checkout", "--quiet", "."]);
+        let output = run_diff(dir, &GATE_FLAGS);
+        let report = stdout_text(&output);
+        assert_eq!(output.status.code(), Some(1), "{headline}:\n{report}");
+        assert!(
+            report.lines().next().unwrap().contains(headline),
+            "`{headline}` does not stand above:\n{report}"
+        );
+        run_git(dir, &["checkout", "--quiet", "."]);
     }
-    fs::remove_file(at.join(OTHER)).unwrap();
-    let first = "zone other.example.com. is ANSWERED NO MORE";
-    let markdown = text_of(&diff(at, &["--format", "markdown"]));
-    assert!(markdown.starts_with(&format!("### {first}")), "{markdown}");
-    let json: Value = serde_json::from_slice(&diff(at, &["--format", "json"]).stdout).unwrap();
-    assert!(json["summary"].as_str().unwrap().starts_with(first), "{json:#}");
+    fs::remove_file(dir.join(OTHER_ZONE_FILE)).unwrap();
+    let headline = "zone other.example.com. is ANSWERED NO MORE";
+    let markdown = stdout_text(&run_diff(dir, &["--format", "markdown"]));
+    assert!(markdown.starts_with(&format!("### {headline}")), "{markdown}");
+    let json: Value = serde_json::from_slice(&run_diff(dir, &["--format", "json"]).stdout).unwrap();
+    assert!(json["summary"].as_str().unwrap().starts_with(headline), "{json:#}");
 }
 
 #[test]
-fn a_name_that_a_wildcard_answers_from_now_on_is_not_gone() {
-    let home = small();
-    let at = home.path();
-    edit(at, SERVICES, "[service.play]", "[service.\"*\"]");
-    let run = diff(at, &GATE);
-    assert!(!text_of(&run).contains("ANSWERED NO MORE"), "{}", text_of(&run));
+fn name_now_covered_by_a_wildcard_is_not_reported_as_removed() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    replace_in_file(dir, SERVICES_FILE, "[service.play]", "[service.\"*\"]");
+    let output = run_diff(dir, &GATE_FLAGS);
+    assert!(!stdout_text(&output).contains("ANSWERED NO MORE"), "{}", stdout_text(&output));
 }
 
 /// A service whose clients all move is not hidden by services whose clients stay.
 #[test]
-fn the_service_of_which_most_clients_move_is_the_one_that_is_judged() {
-    let home = of_few_countries(example());
-    let at = home.path();
+fn threshold_applies_to_the_service_with_the_largest_moved_share() {
+    let repo = with_small_geoip(copy_example());
+    let dir = repo.path();
     let others = (0..24).fold(String::new(), |text, number| {
         text + &format!("[service.s{number}]\npolicy = \"everywhere\"\ncheck = \"edge\"\n")
     });
-    let services = |cluster: &str| {
+    let write_services = |cluster: &str| {
         let play = format!(
             "[service.play]\npolicy = \"own\"\ncheck = \"edge\"\n[policy.own]\nclusters = [\"{cluster}\"]\n"
         );
-        fs::write(at.join(SERVICES), format!("{others}{play}")).unwrap();
+        fs::write(dir.join(SERVICES_FILE), format!("{others}{play}")).unwrap();
     };
-    services("sin");
-    git(at, &["init", "--quiet"]);
-    git(at, &["add", "."]);
-    git(at, &["commit", "--quiet", "-m", "from Singapore"]);
-    services("fra");
-    let run = diff(at, &GATE[..2]);
-    let said = String::from_utf8_lossy(&run.stderr).into_owned();
-    let told = "100.0 % of the clients of play.live.example.com. change the cluster";
-    assert_eq!(run.status.code(), Some(1), "{}", text_of(&run));
-    assert!(said.contains(&format!("{told}, more than 5.0 %")), "{said}");
-    assert!(text_of(&run).starts_with(told), "{}", text_of(&run));
+    write_services("sin");
+    run_git(dir, &["init", "--quiet"]);
+    run_git(dir, &["add", "."]);
+    run_git(dir, &["commit", "--quiet", "-m", "from Singapore"]);
+    write_services("fra");
+    let output = run_diff(dir, &GATE_FLAGS[..2]);
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let expected = "100.0 % of the clients of play.live.example.com. change the cluster";
+    assert_eq!(output.status.code(), Some(1), "{}", stdout_text(&output));
+    assert!(stderr.contains(&format!("{expected}, more than 5.0 %")), "{stderr}");
+    assert!(stdout_text(&output).starts_with(expected), "{}", stdout_text(&output));
 }
 
-/// Frankfurt has wrong coordinates: its clients get worse, though the new files consider it better.
+/// With wrong coordinates for Frankfurt, its clients get higher latency, although the new configuration
+/// estimates a lower one.
 #[test]
-fn what_a_move_adds_is_held_against_what_it_cost_before() {
-    let home = repository();
-    let at = home.path();
-    edit(at, CLUSTERS, "place = [50.11, 8.68]", "place = [1.35, 103.83]");
-    let told = text_of(&diff(at, &[]));
-    assert!(!told.contains("+-") && !told.contains("  <0.1 %"), "{told}");
-    assert!(told.contains(" more, each less than 0.1 %"), "{told}");
-    let json: Value = serde_json::from_slice(&diff(at, &["--format", "json"]).stdout).unwrap();
+fn added_latency_is_relative_to_the_previous_cost() {
+    let repo = example_repo();
+    let dir = repo.path();
+    replace_in_file(dir, CLUSTERS_FILE, "place = [50.11, 8.68]", "place = [1.35, 103.83]");
+    let report = stdout_text(&run_diff(dir, &[]));
+    assert!(!report.contains("+-") && !report.contains("  <0.1 %"), "{report}");
+    assert!(report.contains(" more, each less than 0.1 %"), "{report}");
+    let json: Value = serde_json::from_slice(&run_diff(dir, &["--format", "json"]).stdout).unwrap();
     let moves = json["moves"][0]["moves"].as_array().unwrap();
-    let leave = moves.iter().find(|of| of["from"] == "fra").unwrap();
-    assert!(leave["added_ms"]["median"].as_f64().unwrap() > 0.0, "{leave:#}");
+    let from_fra = moves.iter().find(|entry| entry["from"] == "fra").unwrap();
+    assert!(from_fra["added_ms"]["median"].as_f64().unwrap() > 0.0, "{from_fra:#}");
 
-    // A rule puts Frankfurt first for Japan, which does not bring it nearer.
-    git(at, &["checkout", "--quiet", "."]);
+    // A rule that prefers Frankfurt for Japan does not make it any closer.
+    run_git(dir, &["checkout", "--quiet", "."]);
     let rule = "[[policy.everywhere.rule]]\n";
     let detour = format!("{rule}from = {{ country = [\"JP\"] }}\nprefer = [\"fra\"]\n{rule}");
-    let clusters = fs::read_to_string(at.join(CLUSTERS)).unwrap().replacen(rule, &detour, 1);
-    fs::write(at.join(CLUSTERS), clusters).unwrap();
-    let json: Value = serde_json::from_slice(&diff(at, &["--format", "json"]).stdout).unwrap();
+    let clusters = fs::read_to_string(dir.join(CLUSTERS_FILE)).unwrap().replacen(rule, &detour, 1);
+    fs::write(dir.join(CLUSTERS_FILE), clusters).unwrap();
+    let json: Value = serde_json::from_slice(&run_diff(dir, &["--format", "json"]).stdout).unwrap();
     let detour = &json["moves"][0]["moves"][0];
     assert_eq!((&detour["to"], &detour["countries"][0]["name"]), (&json!("fra"), &json!("JP")));
     assert!(detour["added_ms"]["median"].as_f64().unwrap() > 100.0, "{detour:#}");
 }
 
-/// The files are reached through a symbolic link, or the zones' directory is one.
+/// The configuration refers to its files through a symlink, or the zones directory is a symlink.
 #[test]
-fn links_on_the_way_to_the_files_are_followed_in_a_commit_too() {
-    let home = small();
-    let at = home.path();
-    // steerdns.toml refers to its files through a link to the repository.
-    let beside = tempfile::tempdir().unwrap();
-    let link = beside.path().join("etc");
-    symlink(at, &link).unwrap();
-    let server = fs::read_to_string(at.join("steerdns.toml")).unwrap();
-    let through = server.replace("zones = \"zones\"", &format!("zones = {:?}", link.join("zones")));
-    assert_ne!(through, server);
-    fs::write(at.join("steerdns.toml"), through).unwrap();
-    git(at, &["commit", "--quiet", "-am", "by a link"]);
-    edit(at, ZONE, "192.0.2.80", "192.0.2.81");
-    git(at, &["commit", "--quiet", "-am", "another address"]);
-    let told = text_of(&diff(at, &["HEAD~1", "HEAD"]));
-    assert!(told.contains("192.0.2.80 -> 3600 192.0.2.81"), "{told}");
-    // Now the directory is a link within the repository.
-    fs::write(at.join("steerdns.toml"), server).unwrap();
-    git(at, &["mv", "zones", "of-2026"]);
-    symlink("of-2026", at.join("zones")).unwrap();
-    git(at, &["add", "--all"]);
-    git(at, &["commit", "--quiet", "-m", "a link"]);
-    edit(at, "of-2026/live.example.com.zone", "192.0.2.81", "192.0.2.82");
-    git(at, &["commit", "--quiet", "-am", "a third address"]);
-    let run = diff(at, &["HEAD~1", "HEAD"]);
-    assert!(text_of(&run).contains("192.0.2.81 -> 3600 192.0.2.82"), "{run:?}");
+fn symlinks_in_config_paths_are_followed_within_a_commit() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    // steerdns.toml refers to the zones through a symlink to the repository.
+    let external = tempfile::tempdir().unwrap();
+    let link = external.path().join("etc");
+    symlink(dir, &link).unwrap();
+    let server = fs::read_to_string(dir.join("steerdns.toml")).unwrap();
+    let via_link = server.replace("zones = \"zones\"", &format!("zones = {:?}", link.join("zones")));
+    assert_ne!(via_link, server);
+    fs::write(dir.join("steerdns.toml"), via_link).unwrap();
+    run_git(dir, &["commit", "--quiet", "-am", "by a link"]);
+    replace_in_file(dir, ZONE_FILE, "192.0.2.80", "192.0.2.81");
+    run_git(dir, &["commit", "--quiet", "-am", "another address"]);
+    let report = stdout_text(&run_diff(dir, &["HEAD~1", "HEAD"]));
+    assert!(report.contains("192.0.2.80 -> 3600 192.0.2.81"), "{report}");
+    // Now the zones directory is a symlink inside the repository.
+    fs::write(dir.join("steerdns.toml"), server).unwrap();
+    run_git(dir, &["mv", "zones", "of-2026"]);
+    symlink("of-2026", dir.join("zones")).unwrap();
+    run_git(dir, &["add", "--all"]);
+    run_git(dir, &["commit", "--quiet", "-m", "a link"]);
+    replace_in_file(dir, "of-2026/live.example.com.zone", "192.0.2.81", "192.0.2.82");
+    run_git(dir, &["commit", "--quiet", "-am", "a third address"]);
+    let output = run_diff(dir, &["HEAD~1", "HEAD"]);
+    assert!(stdout_text(&output).contains("192.0.2.81 -> 3600 192.0.2.82"), "{output:?}");
 }
 
 #[test]
-fn a_link_of_a_commit_that_leads_out_of_it_is_read_from_the_disk() {
-    let home = small();
-    let at = home.path();
-    let beside = tempfile::tempdir().unwrap();
-    let own = beside.path().join("own.csv");
-    fs::write(&own, "11.0.0.0/12,SG,,,\n").unwrap();
-    symlink(&own, at.join("own.csv")).unwrap();
-    edit(at, "steerdns.toml", "\n[geoip]\n", "\n[geoip]\ngeofeeds = [\"own.csv\"]\n");
-    git(at, &["add", "--all"]);
-    git(at, &["commit", "--quiet", "-m", "our own networks"]);
-    edit(at, ZONE, "192.0.2.80", "192.0.2.81");
-    let run = diff(at, &["HEAD"]);
-    assert!(text_of(&run).contains("192.0.2.80 -> 3600 192.0.2.81"), "{run:?}");
+fn symlink_that_leaves_the_repository_is_read_from_disk() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    let external = tempfile::tempdir().unwrap();
+    let geofeed = external.path().join("own.csv");
+    fs::write(&geofeed, "11.0.0.0/12,SG,,,\n").unwrap();
+    symlink(&geofeed, dir.join("own.csv")).unwrap();
+    replace_in_file(dir, "steerdns.toml", "\n[geoip]\n", "\n[geoip]\ngeofeeds = [\"own.csv\"]\n");
+    run_git(dir, &["add", "--all"]);
+    run_git(dir, &["commit", "--quiet", "-m", "our own networks"]);
+    replace_in_file(dir, ZONE_FILE, "192.0.2.80", "192.0.2.81");
+    let output = run_diff(dir, &["HEAD"]);
+    assert!(stdout_text(&output).contains("192.0.2.80 -> 3600 192.0.2.81"), "{output:?}");
 }
 
-/// Git runs commands from a repository's settings: another user's repository must not run them as us.
+/// Git runs commands named in a repository's configuration. Another user's repository must not run them with
+/// our privileges.
 #[test]
-fn in_a_repository_of_somebody_else_no_command_of_his_is_run() {
+fn repository_owned_by_another_user_is_rejected() {
     if !Uid::effective().is_root() {
-        skipped("only root gives a repository away");
+        report_skipped("only root gives a repository away");
         return;
     }
-    let home = small();
-    let at = home.path();
+    let repo = small_example_repo();
+    let dir = repo.path();
     let owner = nix::unistd::User::from_name("nobody").unwrap().unwrap();
-    for entry in [at.to_owned(), at.join(".git"), at.join(".git/config")] {
+    for entry in [dir.to_owned(), dir.join(".git"), dir.join(".git/config")] {
         std::os::unix::fs::chown(entry, Some(owner.uid.as_raw()), None).unwrap();
     }
-    let run = diff(at, &[]);
-    let said = String::from_utf8_lossy(&run.stderr).into_owned();
-    assert_eq!(run.status.code(), Some(1), "{said}");
-    assert!(said.contains("belongs to another user") && said.contains("safe.directory"), "{said}");
+    let output = run_diff(dir, &[]);
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("belongs to another user") && stderr.contains("safe.directory"), "{stderr}");
 }
 
 #[test]
-fn what_does_not_load_is_told_with_all_its_mistakes() {
-    let home = small();
-    let at = home.path();
-    let refused = |words: &[&str]| {
-        let run = diff(at, words);
-        assert_eq!(run.status.code(), Some(1), "{words:?}");
-        String::from_utf8(run.stderr).unwrap()
+fn config_that_fails_to_load_is_reported_with_its_errors() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    let expect_failure = |args: &[&str]| {
+        let output = run_diff(dir, args);
+        assert_eq!(output.status.code(), Some(1), "{args:?}");
+        String::from_utf8(output.stderr).unwrap()
     };
-    assert!(refused(&["nothing-such"]).contains("`nothing-such` is neither a directory nor a commit of "));
-    edit(at, SERVICES, "policy = \"everywhere\"", "policy = \"nowhere\"");
-    let said = refused(&[]);
-    assert!(said.contains("nowhere") && said.contains("live.example.com.toml"), "{said}");
-    git(at, &["commit", "--quiet", "-am", "a mistake"]);
-    git(at, &["checkout", "--quiet", "HEAD~1", "--", "."]);
-    let said = refused(&["HEAD"]);
-    assert!(said.contains(" does not load:") && said.contains("nowhere"), "{said}");
-    // Ignored files are read from the disk.
-    fs::write(at.join(".gitignore"), "geoip/rtt.csv\n").unwrap();
-    git(at, &["rm", "--quiet", "--cached", "geoip/rtt.csv"]);
-    git(at, &["add", "."]);
-    git(at, &["commit", "--quiet", "-m", "measured elsewhere"]);
-    assert_eq!(text_of(&diff(at, &["HEAD"])), "nobody changes the cluster\n");
-    let alone = tempfile::tempdir().unwrap();
-    let run = diff(alone.path(), &[]);
-    assert!(String::from_utf8_lossy(&run.stderr).contains("here is no git repository"));
+    assert!(
+        expect_failure(&["nothing-such"]).contains("`nothing-such` is neither a directory nor a commit of ")
+    );
+    replace_in_file(dir, SERVICES_FILE, "policy = \"everywhere\"", "policy = \"nowhere\"");
+    let stderr = expect_failure(&[]);
+    assert!(stderr.contains("nowhere") && stderr.contains("live.example.com.toml"), "{stderr}");
+    run_git(dir, &["commit", "--quiet", "-am", "a mistake"]);
+    run_git(dir, &["checkout", "--quiet", "HEAD~1", "--", "."]);
+    let stderr = expect_failure(&["HEAD"]);
+    assert!(stderr.contains(" does not load:") && stderr.contains("nowhere"), "{stderr}");
+    // Files that Git ignores are read from disk.
+    fs::write(dir.join(".gitignore"), "geoip/rtt.csv\n").unwrap();
+    run_git(dir, &["rm", "--quiet", "--cached", "geoip/rtt.csv"]);
+    run_git(dir, &["add", "."]);
+    run_git(dir, &["commit", "--quiet", "-m", "measured elsewhere"]);
+    assert_eq!(stdout_text(&run_diff(dir, &["HEAD"])), "nobody changes the cluster\n");
+    let not_a_repo = tempfile::tempdir().unwrap();
+    let output = run_diff(not_a_repo.path(), &[]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("here is no git repository"));
 }
 
 #[test]
-fn a_zone_with_secondaries_whose_serial_stays_is_a_broken_promise() {
-    let home = small();
-    let at = home.path();
+fn unchanged_serial_of_a_zone_with_secondaries_is_reported() {
+    let repo = small_example_repo();
+    let dir = repo.path();
     let transfers = "[transfer]\nallow = [\"192.0.2.0/24\"]\n";
-    let services = fs::read_to_string(at.join(SERVICES)).unwrap();
-    fs::write(at.join(SERVICES), format!("{transfers}{services}")).unwrap();
-    if !diff(at, &[".", "."]).status.success() {
-        panic!("{}", String::from_utf8_lossy(&diff(at, &[".", "."]).stderr));
+    let services = fs::read_to_string(dir.join(SERVICES_FILE)).unwrap();
+    fs::write(dir.join(SERVICES_FILE), format!("{transfers}{services}")).unwrap();
+    if !run_diff(dir, &[".", "."]).status.success() {
+        panic!("{}", String::from_utf8_lossy(&run_diff(dir, &[".", "."]).stderr));
     }
-    git(at, &["commit", "--quiet", "-am", "secondaries"]);
-    edit(at, ZONE, "192.0.2.80", "192.0.2.81");
-    let told = text_of(&diff(at, &[]));
-    assert!(told.contains("! the serial of live.example.com. is 2025010101, and was 2025010101"), "{told}");
-    edit(at, ZONE, "2025010101", "2025010102");
-    let told = text_of(&diff(at, &[]));
-    assert!(!told.contains("serial") && told.contains("*.docs.live.example.com. A"), "{told}");
+    run_git(dir, &["commit", "--quiet", "-am", "secondaries"]);
+    replace_in_file(dir, ZONE_FILE, "192.0.2.80", "192.0.2.81");
+    let report = stdout_text(&run_diff(dir, &[]));
+    assert!(
+        report.contains("! the serial of live.example.com. is 2025010101, and was 2025010101"),
+        "{report}"
+    );
+    replace_in_file(dir, ZONE_FILE, "2025010101", "2025010102");
+    let report = stdout_text(&run_diff(dir, &[]));
+    assert!(!report.contains("serial") && report.contains("*.docs.live.example.com. A"), "{report}");
 }
 
 #[test]
-fn switching_to_the_region_table_shows_who_moves() {
-    let [old, new] = [example(), example()];
-    edit(new.path(), "steerdns.toml", "builtin = \"countries\"", "builtin = \"regions\"");
+fn switching_to_the_region_table_reports_moved_clients() {
+    let [old, new] = [copy_example(), copy_example()];
+    replace_in_file(new.path(), "steerdns.toml", "builtin = \"countries\"", "builtin = \"regions\"");
     let [old_path, new_path] = [&old, &new].map(|directory| directory.path().to_str().unwrap());
     let json: Value =
-        serde_json::from_slice(&diff(new.path(), &[old_path, new_path, "--format", "json"]).stdout).unwrap();
+        serde_json::from_slice(&run_diff(new.path(), &[old_path, new_path, "--format", "json"]).stdout)
+            .unwrap();
     let moves = json["moves"][0]["moves"].as_array().unwrap();
-    let west = moves.iter().find(|of| of["to"] == "pdx").unwrap();
+    let west = moves.iter().find(|entry| entry["to"] == "pdx").unwrap();
     assert_eq!(west["countries"][0]["name"], "US", "{west:#}");
 }
 
 /// The reported share is the share of clients whose answers differ.
 #[test]
-fn shares_are_those_of_the_answers() {
-    let [old, new] = [example(), example()];
-    let at = new.path();
-    edit(at, CLUSTERS, "place = [50.11, 8.68]", "place = [1.35, 103.83]");
-    edit(
-        at,
-        CLUSTERS,
+fn reported_shares_match_the_real_answers() {
+    let [old, new] = [copy_example(), copy_example()];
+    let dir = new.path();
+    replace_in_file(dir, CLUSTERS_FILE, "place = [50.11, 8.68]", "place = [1.35, 103.83]");
+    replace_in_file(
+        dir,
+        CLUSTERS_FILE,
         "from = { country = [\"ID\"] }\nprefer = [\"jkt\", \"sin\"]",
         "from = { country = [\"US\"] }\nprefer = [\"gru\"]",
     );
-    let worlds = [old.path(), at].map(|directory| {
+    let configs = [old.path(), dir].map(|directory| {
         let loaded = ConfigLoader::new(&directory.join("steerdns.toml")).load().unwrap();
         (Arc::new(loaded.plan), loaded.geo_data.build_location_table())
     });
-    let snapshots = [0, 1].map(|at| Snapshot::all_up(Arc::clone(&worlds[at].0)));
-    let side = |at: usize| DiffSide {
-        snapshot: &snapshots[at],
-        locations: &worlds[at].1,
+    let snapshots = [0, 1].map(|i| Snapshot::all_up(Arc::clone(&configs[i].0)));
+    let side = |i: usize| DiffSide {
+        snapshot: &snapshots[i],
+        locations: &configs[i].1,
         zones: &[],
         format_record: &render::format_record,
     };
     let change = ChangeReport::new(&side(0), &side(1), None);
-    let of = change.moves.iter().find(|of| of.types.contains(&"A")).unwrap();
-    let (mut asked, mut moved) = (0.0, 0.0);
-    let mut dice = Dice::new(17);
-    while asked < 40_000.0 {
-        let address = Ipv4Addr::from(dice.next() as u32);
-        if !is_client(address, &worlds[1].1) {
+    let service_moves = change.moves.iter().find(|service_moves| service_moves.types.contains(&"A")).unwrap();
+    let (mut sampled, mut moved) = (0.0, 0.0);
+    let mut rng = SeededRng::new(17);
+    while sampled < 40_000.0 {
+        let address = Ipv4Addr::from(rng.next_u64() as u32);
+        if !is_client(address, &configs[1].1) {
             continue;
         }
-        let [was, is] = [0, 1].map(|at| answers(&snapshots[at], address));
-        asked += 1.0;
-        moved += if was == is { 0.0 } else { 1.0 };
+        let [old_cluster, new_cluster] = [0, 1].map(|i| chosen_cluster(&snapshots[i], address));
+        sampled += 1.0;
+        moved += if old_cluster == new_cluster { 0.0 } else { 1.0 };
     }
-    let seen = moved / asked;
+    let observed = moved / sampled;
     assert!(
-        seen > 0.02 && (seen - of.moved.ipv4).abs() < 0.01,
-        "{seen} of the answers, told {}",
-        of.moved.ipv4
+        observed > 0.02 && (observed - service_moves.moved.ipv4).abs() < 0.01,
+        "{observed} of the answers, told {}",
+        service_moves.moved.ipv4
     );
-    let sum: f64 = of.moves.iter().map(|of| of.part.ipv4).sum();
-    assert!((sum - of.moved.ipv4).abs() < 1e-9);
+    let sum: f64 = service_moves.moves.iter().map(|entry| entry.part.ipv4).sum();
+    assert!((sum - service_moves.moved.ipv4).abs() < 1e-9);
 }
 
-/// Whether an address counts as a client: public, with a known place.
-fn is_client(address: Ipv4Addr, places: &LocationTable) -> bool {
+/// Returns whether `address` counts as a client: it is public and has a known location.
+fn is_client(address: Ipv4Addr, locations: &LocationTable) -> bool {
     let [first, ..] = address.octets();
     let special = address.is_private()
         || address.is_loopback()
         || address.is_link_local()
         || first == 0
         || first >= 224;
-    !special && places.lookup(IpAddr::V4(address)).country.is_some()
+    !special && locations.lookup(IpAddr::V4(address)).country.is_some()
 }
 
-/// The key of the cluster that answers.
-fn answers(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
+/// Returns the key of the cluster that serves a client at `address`.
+fn chosen_cluster(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
     let plan: &Plan = &snapshot.plan;
     let route =
         plan.routes.iter().find(|route| route.family == steerdns::places::cluster::IpFamily::V4).unwrap();
@@ -531,33 +557,35 @@ fn answers(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
 }
 
 #[test]
-fn a_shallow_clone_is_told_how_to_get_the_commit_that_it_lacks() {
-    let home = small();
-    git(home.path(), &["branch", "base"]);
-    git(home.path(), &["commit", "--quiet", "--allow-empty", "-m", "later"]);
+fn shallow_clone_error_explains_how_to_fetch_the_missing_commit() {
+    let repo = small_example_repo();
+    run_git(repo.path(), &["branch", "base"]);
+    run_git(repo.path(), &["commit", "--quiet", "--allow-empty", "-m", "later"]);
     let clone = tempfile::tempdir().unwrap();
-    let at = clone.path();
-    git(at, &["clone", "--quiet", "--depth=1", &format!("file://{}", home.path().display()), "."]);
-    let refusal = |name: &str| String::from_utf8(diff(at, &[name]).stderr).unwrap();
-    let said = refusal("origin/base");
-    assert!(said.contains("a shallow clone") && said.contains("`fetch-depth: 0`"), "{said}");
-    assert!(refusal("HEAD^").contains("a shallow clone"));
+    let dir = clone.path();
+    run_git(dir, &["clone", "--quiet", "--depth=1", &format!("file://{}", repo.path().display()), "."]);
+    let diff_stderr = |name: &str| String::from_utf8(run_diff(dir, &[name]).stderr).unwrap();
+    let stderr = diff_stderr("origin/base");
+    assert!(stderr.contains("a shallow clone") && stderr.contains("`fetch-depth: 0`"), "{stderr}");
+    assert!(diff_stderr("HEAD^").contains("a shallow clone"));
 
-    let remedy = said.split('`').find(|words| words.starts_with("git fetch")).unwrap();
-    assert!(Command::new("sh").args(["-c", remedy]).current_dir(at).output().unwrap().status.success());
-    assert!(diff(at, &["origin/base"]).status.success());
-    assert!(refusal("base").ends_with("(there is an `origin/base`)\n"), "{}", refusal("base"));
-    assert!(!refusal("nothing-such").contains("shallow"));
+    let fetch_command = stderr.split('`').find(|span| span.starts_with("git fetch")).unwrap();
+    assert!(
+        Command::new("sh").args(["-c", fetch_command]).current_dir(dir).output().unwrap().status.success()
+    );
+    assert!(run_diff(dir, &["origin/base"]).status.success());
+    assert!(diff_stderr("base").ends_with("(there is an `origin/base`)\n"), "{}", diff_stderr("base"));
+    assert!(!diff_stderr("nothing-such").contains("shallow"));
 }
 
 #[test]
-fn a_name_with_signs_of_markdown_stays_text_in_a_pull_request() {
-    let home = small();
-    let at = home.path();
-    edit(at, SERVICES, "[service.play]", "[service.\"a|<b>_@c\"]");
-    git(at, &["commit", "--quiet", "--all", "-m", "an odd name"]);
-    edit(at, SERVICES, "[service.\"a|<b>_@c\"]", "[service.play]");
-    let markdown = text_of(&diff(at, &["--format", "markdown"]));
+fn markdown_characters_in_names_are_escaped() {
+    let repo = small_example_repo();
+    let dir = repo.path();
+    replace_in_file(dir, SERVICES_FILE, "[service.play]", "[service.\"a|<b>_@c\"]");
+    run_git(dir, &["commit", "--quiet", "--all", "-m", "an odd name"]);
+    replace_in_file(dir, SERVICES_FILE, "[service.\"a|<b>_@c\"]", "[service.play]");
+    let markdown = stdout_text(&run_diff(dir, &["--format", "markdown"]));
     let name = r"a\|\<b>\_\\@&#8203;c.live.example.com.";
     assert!(markdown.starts_with(&format!("### {name} is ANSWERED NO MORE")), "{markdown}");
     assert!(markdown.contains(&format!("\n- {name} is answered no more\n")), "{markdown}");

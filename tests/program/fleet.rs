@@ -1,4 +1,4 @@
-//! A fleet of nameservers on loopback: what is said at one of them, what one of them sees, and who is let in.
+//! Tests a fleet of nameservers on loopback: command replication, shared health status, and membership.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -9,41 +9,43 @@ use serde_json::{Value, json};
 use steerdns::insight::alert::message::format_rfc3339;
 use steerdns::io::clock::unix_now;
 
-use crate::support::ask::Question;
-use crate::support::hook::Hook;
-use crate::support::lacks_ipv6;
+use crate::support::dns_client::TestQuery;
+use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};
+use crate::support::mock_webhook::MockWebhook;
 use crate::support::ports::free_port;
-use crate::support::served::{Served, steerdns, until, until_or};
-use crate::support::signed::SILENT;
-use crate::support::site::{SERVICES, SINGAPORE, World, played, status};
+use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
+use crate::support::signed_zone::UNREACHABLE_PARENT;
+use crate::support::skip_without_ipv6;
 
-/// Several nameservers of one world.
-struct Fleet {
-    world: World,
-    ports: Vec<SocketAddr>,
-    servers: Vec<Served>,
+/// Several nameservers that share one fixture.
+struct TestFleet {
+    fixture: ServerFixture,
+    fleet_addrs: Vec<SocketAddr>,
+    servers: Vec<ServerProcess>,
 }
 
-impl Fleet {
-    /// Makes a fleet as an operator does, and waits until all hear all.
-    fn start(count: usize, more: &str) -> Fleet {
-        let world = World::new();
-        world.write("zones/live.example.com.toml", &format!("{SERVICES}[challenge.play]\n"));
-        let ports: Vec<SocketAddr> = (0..count).map(|_| free_port()).collect();
-        for (number, port) in (1..).zip(&ports) {
-            std::fs::create_dir(world.path(&format!("ns{number}"))).unwrap();
-            let peers = if number == 1 { String::new() } else { format!("peers = [\"{}\"]\n", ports[0]) };
+impl TestFleet {
+    /// Creates a fleet of `count` servers with the `fleet` commands, and waits until it has converged.
+    /// `extra_config` is appended to each steerdns.toml.
+    fn start(count: usize, extra_config: &str) -> TestFleet {
+        let fixture = ServerFixture::new();
+        fixture.write_file("zones/live.example.com.toml", &format!("{SERVICES_TOML}[challenge.play]\n"));
+        let fleet_addrs: Vec<SocketAddr> = (0..count).map(|_| free_port()).collect();
+        for (number, port) in (1..).zip(&fleet_addrs) {
+            std::fs::create_dir(fixture.path(&format!("ns{number}"))).unwrap();
+            let peers =
+                if number == 1 { String::new() } else { format!("peers = [\"{}\"]\n", fleet_addrs[0]) };
             let config = format!(
                 "listen = [\"127.0.0.1:0\"]\nnsid = \"ns{number}\"\nzones = \"../zones\"\n\
                  [geoip]\ndatabases = [\"../countries.mmdb\"]\ngeofeeds = [\"../own.csv\"]\n\
                  [admin]\nlisten = \"127.0.0.1:0\"\n\
-                 [fleet]\nname = \"ns{number}\"\nlisten = \"{port}\"\n{peers}{more}"
+                 [fleet]\nname = \"ns{number}\"\nlisten = \"{port}\"\n{peers}{extra_config}"
             );
-            world.write(&format!("ns{number}/steerdns.toml"), &config);
+            fixture.write_file(&format!("ns{number}/steerdns.toml"), &config);
         }
-        let mut fleet = Fleet { world, ports, servers: Vec::new() };
-        let run = |words: &[&str], number| {
-            let output = steerdns(words, &fleet.config(number));
+        let mut fleet = TestFleet { fixture, fleet_addrs, servers: Vec::new() };
+        let run = |args: &[&str], number| {
+            let output = run_steerdns(args, &fleet.config_path(number));
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             String::from_utf8(output.stdout).unwrap()
         };
@@ -52,394 +54,417 @@ impl Fleet {
             let line = run(&["fleet", "add", &format!("ns{number}")], 1);
             run(&["fleet", "join", line.trim()], number);
         }
-        fleet.servers = (1..=count).map(|number| Served::start(&fleet.config(number))).collect();
-        fleet.until_all_hear_all();
+        fleet.servers = (1..=count).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+        fleet.wait_until_converged();
         fleet
     }
 
-    fn config(&self, number: usize) -> std::path::PathBuf {
-        self.world.path(&format!("ns{number}/steerdns.toml"))
+    /// Returns the path of the steerdns.toml of server `number`, counted from 1.
+    fn config_path(&self, number: usize) -> std::path::PathBuf {
+        self.fixture.path(&format!("ns{number}/steerdns.toml"))
     }
 
-    fn until_all_hear_all(&self) {
-        let hears_all = |served: &Served| {
-            let status = status(served);
+    /// Waits until every server is in contact with all others and lacks none of their commands.
+    fn wait_until_converged(&self) {
+        let is_converged = |server: &ServerProcess| {
+            let status = fetch_status(server);
             let servers = status["fleet"]["servers"].as_array().cloned().unwrap_or_default();
-            let is_whole = |server: &Value| server["heard"] == true && server["lacks"] == 0;
-            servers.len() == self.servers.len() && servers.iter().all(is_whole)
+            let is_in_sync = |peer: &Value| peer["heard"] == true && peer["lacks"] == 0;
+            servers.len() == self.servers.len() && servers.iter().all(is_in_sync)
         };
-        let tell = || self.servers.iter().map(|served| status(served)["fleet"].to_string() + "\n").collect();
-        until_or("all hear all", || self.servers.iter().all(hears_all), tell);
+        let describe =
+            || self.servers.iter().map(|server| fetch_status(server)["fleet"].to_string() + "\n").collect();
+        wait_until_with_details("all hear all", || self.servers.iter().all(is_converged), describe);
     }
 
-    /// What a viewer in Singapore gets from each server.
-    fn played(&self) -> Vec<Vec<String>> {
-        self.servers.iter().map(|served| played(served, SINGAPORE)).collect()
+    /// Returns the addresses that each server gives a client in Singapore.
+    fn singapore_answers(&self) -> Vec<Vec<String>> {
+        self.servers.iter().map(|server| resolve_play(server, SINGAPORE)).collect()
     }
 
-    fn until_played(&self, addresses: &[&str]) {
-        let is = || self.played().iter().all(|played| played.iter().eq(addresses));
-        until_or(&format!("all answer {addresses:?}"), is, || format!("{:?}", self.played()));
+    /// Waits until every server gives `addresses` to a client in Singapore.
+    fn wait_for_answers(&self, addresses: &[&str]) {
+        let all_match = || self.singapore_answers().iter().all(|answer| answer.iter().eq(addresses));
+        wait_until_with_details(&format!("all answer {addresses:?}"), all_match, || {
+            format!("{:?}", self.singapore_answers())
+        });
     }
 }
 
 #[test]
-fn what_an_operator_says_to_one_nameserver_holds_at_all_and_reaches_one_that_was_away() {
-    let mut fleet = Fleet::start(3, "");
-    fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
-    let words = fleet.servers[1].told(&["drain", "sin-1", "--why", "disk", "--who", "ana"]);
-    assert!(words.ends_with("all 3 nameservers of the fleet have it\n"), "{words}");
-    assert_eq!(fleet.played(), [["192.0.2.12"]; 3]);
-    fleet.servers[2].told(&["drain", "sin", "--why", "a look", "--here"]);
-    assert_eq!(fleet.played(), [["192.0.2.12"], ["192.0.2.12"], ["203.0.113.11"]]);
-    fleet.servers[2].told(&["clear", "sin", "--here"]);
+fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
+    let mut fleet = TestFleet::start(3, "");
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+    let output = fleet.servers[1].cli_stdout(&["drain", "sin-1", "--why", "disk", "--who", "ana"]);
+    assert!(output.ends_with("all 3 nameservers of the fleet have it\n"), "{output}");
+    assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 3]);
+    fleet.servers[2].cli_stdout(&["drain", "sin", "--why", "a look", "--here"]);
+    assert_eq!(fleet.singapore_answers(), [["192.0.2.12"], ["192.0.2.12"], ["203.0.113.11"]]);
+    fleet.servers[2].cli_stdout(&["clear", "sin", "--here"]);
 
-    // One nameserver is away while the others hear of more.
+    // One nameserver is offline while the others receive more commands.
     fleet.servers.remove(0).stop();
-    let words = fleet.servers[0].told(&["clear", "sin/sin-1"]);
-    assert!(words.contains("nameservers of the fleet have it"), "{words}");
-    fleet.servers[1].told(&["drain", "sin-2", "--why", "disk", "--for", "2h"]);
-    fleet.servers.insert(0, Served::start(&fleet.config(1)));
-    fleet.until_played(&["192.0.2.11"]);
-    fleet.until_all_hear_all();
-    let audit = fleet.servers[0].told(&["audit"]);
+    let output = fleet.servers[0].cli_stdout(&["clear", "sin/sin-1"]);
+    assert!(output.contains("nameservers of the fleet have it"), "{output}");
+    fleet.servers[1].cli_stdout(&["drain", "sin-2", "--why", "disk", "--for", "2h"]);
+    fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
+    fleet.wait_for_answers(&["192.0.2.11"]);
+    fleet.wait_until_converged();
+    let audit = fleet.servers[0].cli_stdout(&["audit"]);
     assert!(audit.contains("server ns3") && audit.contains("verdict=clear"), "{audit}");
-    // A restart of all forgets nothing.
+    // The overrides survive a restart of the whole fleet.
     let count = fleet.servers.len();
-    fleet.servers.drain(..).for_each(|served| assert!(served.stop().success()));
-    fleet.servers = (1..=count).map(|number| Served::start(&fleet.config(number))).collect();
-    fleet.until_played(&["192.0.2.11"]);
-    let overrides = fleet.servers[0].told(&["overrides"]);
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+    fleet.servers = (1..=count).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.wait_for_answers(&["192.0.2.11"]);
+    let overrides = fleet.servers[0].cli_stdout(&["overrides"]);
     assert!(overrides.starts_with("sin/sin-2  drain  for 1h59m"), "{overrides}");
 }
 
 #[test]
-fn a_signed_zone_has_the_same_keys_at_all_nameservers() {
-    let fleet = Fleet::start(2, "");
-    let signed = format!("{SERVICES}[dnssec]\n{SILENT}sign = true\n");
-    fleet.world.write("zones/live.example.com.toml", &signed);
-    fleet.servers.iter().for_each(|served| _ = served.told(&["reload"]));
+fn signed_zone_has_the_same_keys_on_all_nameservers() {
+    let fleet = TestFleet::start(2, "");
+    let signed = format!("{SERVICES_TOML}[dnssec]\n{UNREACHABLE_PARENT}sign = true\n");
+    fleet.fixture.write_file("zones/live.example.com.toml", &signed);
+    fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload"]));
     let question =
-        |rtype| Question { edns: Some(4096), dnssec_ok: true, ..Question::new("live.example.com.", rtype) };
+        |rtype| TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new("live.example.com.", rtype) };
     let keys =
-        || fleet.servers.iter().map(|served| served.ask(&question("DNSKEY")).answers()).collect::<Vec<_>>();
-    let ds = fleet.servers[0].told(&["key", "generate"]);
-    until("both sign", || keys().iter().all(|keys| keys.len() == 2));
+        || fleet.servers.iter().map(|server| server.query(&question("DNSKEY")).answers()).collect::<Vec<_>>();
+    let ds = fleet.servers[0].cli_stdout(&["key", "generate"]);
+    wait_until("both sign", || keys().iter().all(|keys| keys.len() == 2));
     let [one, other] = &keys()[..] else { panic!() };
     assert_eq!(one[0], other[0]);
-    fleet.servers.iter().for_each(|served| assert!(served.metric("steerdns_signatures_total") >= 1.0));
-    assert_eq!(fleet.servers[1].told(&["key", "ds"]).lines().next(), ds.lines().last());
-    // A rollover that begins at one of them goes on at both.
-    fleet.servers[1].told(&["key", "roll"]);
-    until("both have the new key", || keys().iter().all(|keys| keys.len() == 4));
+    fleet.servers.iter().for_each(|server| assert!(server.metric("steerdns_signatures_total") >= 1.0));
+    assert_eq!(fleet.servers[1].cli_stdout(&["key", "ds"]).lines().next(), ds.lines().last());
+    // A rollover started on one server proceeds on both.
+    fleet.servers[1].cli_stdout(&["key", "roll"]);
+    wait_until("both have the new key", || keys().iter().all(|keys| keys.len() == 4));
 }
 
 #[test]
-fn an_override_for_a_set_time_is_at_all_nameservers_until_one_of_them_clears_it() {
-    let mut fleet = Fleet::start(2, "");
-    let at = format_rfc3339(unix_now() + Duration::from_secs(3 * 86_400));
-    let words = fleet.servers[0].told(&["drain", "sin", "--at", &at, "--why", "kernel"]);
-    assert!(words.ends_with("all 2 nameservers of the fleet have it\n"), "{words}");
-    fleet.servers[0].told(&["up", "sin", "--why", "the check is wrong"]);
-    let standing = |served: &Served| {
-        let status = status(served);
+fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
+    let mut fleet = TestFleet::start(2, "");
+    let start_time = format_rfc3339(unix_now() + Duration::from_secs(3 * 86_400));
+    let output = fleet.servers[0].cli_stdout(&["drain", "sin", "--at", &start_time, "--why", "kernel"]);
+    assert!(output.ends_with("all 2 nameservers of the fleet have it\n"), "{output}");
+    fleet.servers[0].cli_stdout(&["up", "sin", "--why", "the check is wrong"]);
+    let list_overrides = |server: &ServerProcess| {
+        let status = fetch_status(server);
         let all = status["overrides"].as_array().unwrap().iter();
-        all.map(|one| (one["verdict"].clone(), one["begins"].clone())).collect::<Vec<_>>()
+        all.map(|entry| (entry["verdict"].clone(), entry["begins"].clone())).collect::<Vec<_>>()
     };
-    let both = vec![(json!("up"), Value::Null), (json!("drain"), json!(at))];
-    assert_eq!(standing(&fleet.servers[1]), both);
+    let both = vec![(json!("up"), Value::Null), (json!("drain"), json!(start_time))];
+    assert_eq!(list_overrides(&fleet.servers[1]), both);
     assert!(fleet.servers.pop().unwrap().stop().success());
-    fleet.servers.push(Served::start(&fleet.config(2)));
-    fleet.until_all_hear_all();
-    assert_eq!(standing(&fleet.servers[1]), both, "after a restart");
-    let words = fleet.servers[1].told(&["clear", "sin"]);
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.wait_until_converged();
+    assert_eq!(list_overrides(&fleet.servers[1]), both, "after a restart");
+    let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
     assert!(
-        words.contains("sin: drain at ") && words.ends_with("all 2 nameservers of the fleet have it\n"),
-        "{words}"
+        output.contains("sin: drain at ") && output.ends_with("all 2 nameservers of the fleet have it\n"),
+        "{output}"
     );
-    assert_eq!(fleet.servers.iter().map(standing).collect::<Vec<_>>(), [[], []]);
+    assert_eq!(fleet.servers.iter().map(list_overrides).collect::<Vec<_>>(), [[], []]);
 }
 
 #[test]
-fn a_damaged_key_gives_way_to_that_of_another_nameserver() {
-    let mut fleet = Fleet::start(2, "");
-    let signed = format!("{SERVICES}[dnssec]\n{SILENT}sign = true\n");
-    fleet.world.write("zones/live.example.com.toml", &signed);
-    fleet.servers.iter().for_each(|served| _ = served.told(&["reload"]));
-    fleet.servers[0].told(&["key", "generate"]);
+fn corrupt_key_is_replaced_with_a_peers_copy() {
+    let mut fleet = TestFleet::start(2, "");
+    let signed = format!("{SERVICES_TOML}[dnssec]\n{UNREACHABLE_PARENT}sign = true\n");
+    fleet.fixture.write_file("zones/live.example.com.toml", &signed);
+    fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload"]));
+    fleet.servers[0].cli_stdout(&["key", "generate"]);
     let question =
-        Question { edns: Some(4096), dnssec_ok: true, ..Question::new("live.example.com.", "DNSKEY") };
-    let keys = |served: &Served| served.ask(&question).answers();
-    until("both sign", || fleet.servers.iter().all(|served| keys(served).len() == 2));
+        TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new("live.example.com.", "DNSKEY") };
+    let keys = |server: &ServerProcess| server.query(&question).answers();
+    wait_until("both sign", || fleet.servers.iter().all(|server| keys(server).len() == 2));
     let before = keys(&fleet.servers[0])[0].clone();
     assert!(fleet.servers.pop().unwrap().stop().success());
-    let directory = fleet.world.path("ns2/state/keys");
+    let directory = fleet.fixture.path("ns2/state/keys");
     let files = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
     let private =
         files.into_iter().find(|path| path.extension().is_some_and(|end| end == "private")).unwrap();
-    let whole = std::fs::read_to_string(&private).unwrap();
-    std::fs::write(&private, &whole[..whole.len() / 2]).unwrap();
-    fleet.servers.push(Served::start(&fleet.config(2)));
-    until("it signs with the key of the fleet", || keys(&fleet.servers[1]).first() == Some(&before));
-    assert_eq!(std::fs::read_to_string(&private).unwrap(), whole);
-    let aside =
+    let original = std::fs::read_to_string(&private).unwrap();
+    std::fs::write(&private, &original[..original.len() / 2]).unwrap();
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    wait_until("it signs with the key of the fleet", || keys(&fleet.servers[1]).first() == Some(&before));
+    assert_eq!(std::fs::read_to_string(&private).unwrap(), original);
+    let quarantined =
         private.with_file_name(format!("{}.unusable", private.file_name().unwrap().to_string_lossy()));
-    assert_eq!(std::fs::read_to_string(aside).unwrap(), &whole[..whole.len() / 2]);
+    assert_eq!(std::fs::read_to_string(quarantined).unwrap(), &original[..original.len() / 2]);
 }
 
 #[test]
-fn a_nameserver_that_lost_its_certificate_says_that_it_is_outside_its_fleet_until_it_joins() {
-    let mut fleet = Fleet::start(2, "[alert]\nhold = \"100ms\"\n");
+fn nameserver_that_lost_its_certificate_alerts_until_it_rejoins() {
+    let mut fleet = TestFleet::start(2, "[alert]\nhold = \"100ms\"\n");
     assert!(fleet.servers.pop().unwrap().stop().success());
-    std::fs::write(fleet.world.path("ns2/state/fleet.json"), "{ \"name\": \"ns").unwrap();
-    fleet.servers.push(Served::start(&fleet.config(2)));
-    let outside = &fleet.servers[1];
+    std::fs::write(fleet.fixture.path("ns2/state/fleet.json"), "{ \"name\": \"ns").unwrap();
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    let detached = &fleet.servers[1];
     let is_alone =
-        || status(outside)["alerts"].to_string().contains("is outside its fleet, and serves alone");
-    until("an alert says so", is_alone);
-    assert!(outside.told(&["status", "--fleet"]).starts_with("ns2 is outside its fleet since "));
-    let words = outside.told(&["drain", "sin-1", "--why", "disk"]);
-    assert!(words.contains("\nonly this nameserver has it, since it is outside its fleet: "), "{words}");
-    let words = outside.told(&["clear", "sin-1", "--here"]);
-    assert!(!words.contains("outside"), "{words}");
+        || fetch_status(detached)["alerts"].to_string().contains("is outside its fleet, and serves alone");
+    wait_until("an alert says so", is_alone);
+    assert!(detached.cli_stdout(&["status", "--fleet"]).starts_with("ns2 is outside its fleet since "));
+    let output = detached.cli_stdout(&["drain", "sin-1", "--why", "disk"]);
+    assert!(output.contains("\nonly this nameserver has it, since it is outside its fleet: "), "{output}");
+    let output = detached.cli_stdout(&["clear", "sin-1", "--here"]);
+    assert!(!output.contains("outside"), "{output}");
 
-    let added = steerdns(&["fleet", "add", "ns2"], &fleet.config(1));
+    let added = run_steerdns(&["fleet", "add", "ns2"], &fleet.config_path(1));
     let line = String::from_utf8(added.stdout).unwrap();
-    assert!(steerdns(&["fleet", "join", line.trim()], &fleet.config(2)).status.success());
-    fleet.until_all_hear_all();
-    until("the alert ends", || !is_alone());
+    assert!(run_steerdns(&["fleet", "join", line.trim()], &fleet.config_path(2)).status.success());
+    fleet.wait_until_converged();
+    wait_until("the alert ends", || !is_alone());
 }
 
 #[test]
-fn a_proof_that_one_nameserver_takes_is_at_all_before_the_reply() {
-    let fleet = Fleet::start(2, "");
-    let question = Question::new("_acme-challenge.play.live.example.com.", "TXT");
-    let texts = |served: &Served| served.ask(&question).answers().join(" ");
+fn acme_challenge_reaches_all_nameservers_before_the_command_returns() {
+    let fleet = TestFleet::start(2, "");
+    let question = TestQuery::new("_acme-challenge.play.live.example.com.", "TXT");
+    let texts = |server: &ServerProcess| server.query(&question).answers().join(" ");
     for round in 0..5 {
         let (one, other) = (&fleet.servers[round % 2], &fleet.servers[(round + 1) % 2]);
         let text = format!("proof-{round}");
-        one.told(&["challenge", "play.live.example.com", &text]);
+        one.cli_stdout(&["challenge", "play.live.example.com", &text]);
         assert!(texts(other).contains(&text), "{}", texts(other));
-        other.told(&["challenge", "play.live.example.com", &text, "--remove"]);
+        other.cli_stdout(&["challenge", "play.live.example.com", &text, "--remove"]);
         assert!(!texts(one).contains(&text), "{}", texts(one));
     }
 }
 
 #[test]
-fn the_fleet_tells_of_a_dead_node_once_whoever_of_it_lives() {
-    let hook = Hook::start(&[]);
+fn fleet_sends_each_notification_once_even_if_the_sender_fails() {
+    let hook = MockWebhook::start(&[]);
     let timing = "[alert]\nhold = \"300ms\"\nresolve_after = \"1s\"\ngroup_wait = \"500ms\"\n";
-    let to = format!(
+    let receiver = format!(
         "[alert.to.chat]\nkind = \"webhook\"\nurl = \"http://{}/alert\"\nseverity = \"warning\"\n",
-        hook.at
+        hook.address
     );
-    let mut fleet = Fleet::start(3, &format!("{timing}{to}"));
-    fleet.world.backends[0].close();
-    fleet.until_played(&["192.0.2.12"]);
-    let fired = hook.heard(1).remove(0).body;
+    let mut fleet = TestFleet::start(3, &format!("{timing}{receiver}"));
+    fleet.fixture.backends[0].close();
+    fleet.wait_for_answers(&["192.0.2.12"]);
+    let fired = hook.wait_for_requests(1).remove(0).body;
     assert_eq!(
         [&fired["alert"], &fired["status"], &fired["server"]],
         [&json!("NodeDown"), &json!("firing"), &json!("ns1")]
     );
-    let leave = |servers: &[Served], status: &str| {
-        let says = format!("another nameserver has sent this alert: {status}");
-        servers.iter().filter(|served| served.messages().iter().any(|one| one.starts_with(&says))).count()
+    let count_suppressed = |servers: &[ServerProcess], status: &str| {
+        let prefix = format!("another nameserver has sent this alert: {status}");
+        servers
+            .iter()
+            .filter(|server| server.log_messages().iter().any(|message| message.starts_with(&prefix)))
+            .count()
     };
-    until("the others leave it to the first", || leave(&fleet.servers[1..], "") == 2);
-    // The one that told it is killed. Another tells the end, of the same incident.
-    fleet.servers.remove(0).signal("KILL");
-    fleet.world.backends[0].open();
-    fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
-    let resolved = hook.heard(2).remove(1).body;
+    wait_until("the others leave it to the first", || count_suppressed(&fleet.servers[1..], "") == 2);
+    // Kill the server that sent the alert. Another one sends the resolution, with the same incident key.
+    fleet.servers.remove(0).send_signal("KILL");
+    fleet.fixture.backends[0].open();
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+    let resolved = hook.wait_for_requests(2).remove(1).body;
     assert_eq!([&resolved["status"], &resolved["key"]], [&json!("resolved"), &fired["key"]]);
-    // The other one learns of it in time, and holds its tongue.
-    until("one leaves it to the other", || leave(&fleet.servers, "resolved") == 1);
-    assert_eq!(hook.heard(2).len(), 2, "{:#?}", hook.heard(2));
+    // The remaining server learns of it in time and sends no duplicate.
+    wait_until("one leaves it to the other", || count_suppressed(&fleet.servers, "resolved") == 1);
+    assert_eq!(hook.wait_for_requests(2).len(), 2, "{:#?}", hook.wait_for_requests(2));
 }
 
 #[test]
-fn a_report_at_any_nameserver_tells_the_story_of_all_and_names_one_that_is_missing() {
-    let mut fleet = Fleet::start(3, "");
-    fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
+fn report_merges_all_histories_and_names_an_unreachable_nameserver() {
+    let mut fleet = TestFleet::start(3, "");
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
     let since = format_rfc3339(unix_now());
-    fleet.world.backends[0].close();
-    fleet.until_played(&["192.0.2.12"]);
-    fleet.servers[0].told(&["drain", "fra", "--why", "disk", "--who", "ana"]);
-    // A history of several pages.
+    fleet.fixture.backends[0].close();
+    fleet.wait_for_answers(&["192.0.2.12"]);
+    fleet.servers[0].cli_stdout(&["drain", "fra", "--why", "disk", "--who", "ana"]);
+    // Make the history long enough to need several pages.
     let line = format!(
         "{}\n",
         json!({ "ms": unix_now().as_millis() as u64, "kind": "event", "of": "drill", "what": "x".repeat(300) })
     );
-    let long = fleet.world.path("ns1/state/history/00000000.jsonl");
+    let history_path = fleet.fixture.path("ns1/state/history/00000000.jsonl");
     std::fs::write(
-        long,
+        history_path,
         format!("{}\n{}", json!({ "ms": 0, "kind": "server", "name": "ns1" }), line.repeat(600)),
     )
     .unwrap();
-    let (config, other) = (fleet.config(2), fleet.config(3));
-    let story = |more: &[&str]| -> Value {
-        let words = [&["report", "--since", &since, "--format", "json"], more].concat();
-        serde_json::from_slice(&steerdns(&words, &config).stdout).unwrap()
+    let (config, other) = (fleet.config_path(2), fleet.config_path(3));
+    let run_report = |extra_args: &[&str]| -> Value {
+        let args = [&["report", "--since", &since, "--format", "json"], extra_args].concat();
+        serde_json::from_slice(&run_steerdns(&args, &config).stdout).unwrap()
     };
     let all = json!(["ns1", "ns2", "ns3"]);
-    let is_whole = |story: Value| {
-        story["failures"][0]["servers"] == all && story["changes"][0]["servers"] == json!(["ns1"])
+    let is_complete = |report: Value| {
+        report["failures"][0]["servers"] == all && report["changes"][0]["servers"] == json!(["ns1"])
     };
-    until_or("all tell of it", || is_whole(story(&[])), || story(&[])["gaps"].to_string());
-    let told = story(&[]);
-    let count = |key: &str| told[key].as_array().unwrap().len();
-    let long = told["events"].as_array().unwrap().iter().filter(|event| event["kind"] == "drill").count();
-    assert_eq!([count("failures"), count("changes"), long], [1, 1, 600]);
-    assert_eq!(story(&["--here"])["changes"][0]["from"], "server ns1");
+    wait_until_with_details(
+        "all tell of it",
+        || is_complete(run_report(&[])),
+        || run_report(&[])["gaps"].to_string(),
+    );
+    let report = run_report(&[]);
+    let count = |key: &str| report[key].as_array().unwrap().len();
+    let drill_count =
+        report["events"].as_array().unwrap().iter().filter(|event| event["kind"] == "drill").count();
+    assert_eq!([count("failures"), count("changes"), drill_count], [1, 1, 600]);
+    assert_eq!(run_report(&["--here"])["changes"][0]["from"], "server ns1");
 
     drop(fleet.servers.remove(2));
-    let is_missed = |gap: &Value| gap["server"] == "ns3" && gap["why"].to_string().contains("--with");
-    until("its history is missed", || story(&[])["gaps"].as_array().unwrap().iter().any(is_missed));
-    let log = steerdns(&["report", "--since", &since, "--here", "--format", "log"], &other).stdout;
-    fleet.world.write("ns3.jsonl", &String::from_utf8(log).unwrap());
-    let told = story(&["--with", fleet.world.path("ns3.jsonl").to_str().unwrap()]);
-    assert!(!told["gaps"].as_array().unwrap().iter().any(is_missed) && is_whole(told));
+    let is_ns3_gap = |gap: &Value| gap["server"] == "ns3" && gap["why"].to_string().contains("--with");
+    wait_until("its history is missed", || {
+        run_report(&[])["gaps"].as_array().unwrap().iter().any(is_ns3_gap)
+    });
+    let log = run_steerdns(&["report", "--since", &since, "--here", "--format", "log"], &other).stdout;
+    fleet.fixture.write_file("ns3.jsonl", &String::from_utf8(log).unwrap());
+    let report = run_report(&["--with", fleet.fixture.path("ns3.jsonl").to_str().unwrap()]);
+    assert!(!report["gaps"].as_array().unwrap().iter().any(is_ns3_gap) && is_complete(report));
 }
 
 #[test]
-fn nameservers_hear_each_other_while_hundreds_of_nodes_are_down_and_three_receivers_hear_of_them() {
-    let hook = Hook::start(&[]);
-    let mut more = String::from(
+fn fleet_stays_connected_while_hundreds_of_nodes_alert_to_three_receivers() {
+    let hook = MockWebhook::start(&[]);
+    let mut extra_config = String::from(
         "[health]\ndistrust = 0.99\n[alert]\nhold = \"1s\"\ngroup_wait = \"2s\"\nresolve_after = \"1m\"\n",
     );
-    for to in ["chat", "mail", "pager"] {
-        let url = format!("http://{}/{to}", hook.at);
-        write!(more, "[alert.to.{to}]\nkind = \"webhook\"\nurl = \"{url}\"\nseverity = \"warning\"\n")
-            .unwrap();
+    for receiver in ["chat", "mail", "pager"] {
+        let url = format!("http://{}/{receiver}", hook.address);
+        write!(
+            extra_config,
+            "[alert.to.{receiver}]\nkind = \"webhook\"\nurl = \"{url}\"\nseverity = \"warning\"\n"
+        )
+        .unwrap();
     }
-    let fleet = Fleet::start(2, &more);
-    let (dead, mut clusters) = (free_port(), String::new());
+    let fleet = TestFleet::start(2, &extra_config);
+    let (closed_addr, mut clusters) = (free_port(), String::new());
     for cluster in 1..15 {
         write!(clusters, "[cluster.c{cluster}]\nplace = [{cluster}, 0]\n[cluster.c{cluster}.node]\n")
             .unwrap();
-        let up = fleet.world.backends[2].at;
+        let up = fleet.fixture.backends[2].address;
         writeln!(clusters, "up = {{ addresses = [\"198.18.{cluster}.1\"], probe = [\"{up}\"] }}").unwrap();
         for node in 2..31 {
             let address = format!("198.18.{cluster}.{node}");
-            writeln!(clusters, "n{node} = {{ addresses = [\"{address}\"], probe = [\"{dead}\"] }}").unwrap();
+            writeln!(clusters, "n{node} = {{ addresses = [\"{address}\"], probe = [\"{closed_addr}\"] }}")
+                .unwrap();
         }
     }
-    let clusters = fleet.world.clusters(&["sin-1", "sin-2"], &clusters);
+    let clusters = fleet.fixture.clusters_toml(&["sin-1", "sin-2"], &clusters);
     let clusters = clusters.replace("interval = \"100ms\"", "interval = \"400ms\"");
-    fleet.world.write("zones/clusters.toml", &clusters);
-    fleet.servers.iter().for_each(|served| _ = served.told(&["reload"]));
-    hook.heard(3 * 14);
-    for (number, served) in fleet.servers.iter().enumerate() {
-        let words = served.told(&["drain", &format!("c{}", number + 1), "--why", "it is one of many"]);
-        assert!(words.ends_with("all 2 nameservers of the fleet have it\n"), "{words}");
+    fleet.fixture.write_file("zones/clusters.toml", &clusters);
+    fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload"]));
+    hook.wait_for_requests(3 * 14);
+    for (number, server) in fleet.servers.iter().enumerate() {
+        let output = server.cli_stdout(&["drain", &format!("c{}", number + 1), "--why", "it is one of many"]);
+        assert!(output.ends_with("all 2 nameservers of the fleet have it\n"), "{output}");
     }
-    fleet.until_all_hear_all();
+    fleet.wait_until_converged();
 }
 
 #[test]
-fn nameservers_that_only_dial_out_are_one_fleet_by_ipv6_through_one_that_listens() {
-    if lacks_ipv6() {
+fn outbound_only_nameservers_form_a_fleet_over_ipv6_through_one_listener() {
+    if skip_without_ipv6() {
         return;
     }
-    let mut fleet = Fleet::start(3, "");
-    fleet.servers.drain(..).for_each(|served| assert!(served.stop().success()));
-    let first = fleet.ports[0];
-    for (number, port) in (1..).zip(&fleet.ports) {
+    let mut fleet = TestFleet::start(3, "");
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+    let first = fleet.fleet_addrs[0];
+    for (number, port) in (1..).zip(&fleet.fleet_addrs) {
         let path = format!("ns{number}/steerdns.toml");
-        let config = std::fs::read_to_string(fleet.world.path(&path)).unwrap();
-        let own = if number == 1 { format!("listen = \"[::1]:{}\"\n", port.port()) } else { String::new() };
-        let config = config.replace(&format!("listen = \"{port}\"\n"), &own);
-        fleet
-            .world
-            .write(&path, &config.replace(&format!("\"{first}\""), &format!("\"[::1]:{}\"", first.port())));
+        let config = std::fs::read_to_string(fleet.fixture.path(&path)).unwrap();
+        let listen_line =
+            if number == 1 { format!("listen = \"[::1]:{}\"\n", port.port()) } else { String::new() };
+        let config = config.replace(&format!("listen = \"{port}\"\n"), &listen_line);
+        fleet.fixture.write_file(
+            &path,
+            &config.replace(&format!("\"{first}\""), &format!("\"[::1]:{}\"", first.port())),
+        );
     }
-    fleet.servers = (1..=3).map(|number| Served::start(&fleet.config(number))).collect();
-    fleet.until_all_hear_all();
-    let words = fleet.servers[1].told(&["drain", "sin-1", "--why", "disk"]);
-    assert!(words.ends_with("all 3 nameservers of the fleet have it\n"), "{words}");
-    assert_eq!(fleet.played(), [["192.0.2.12"]; 3]);
+    fleet.servers = (1..=3).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.wait_until_converged();
+    let output = fleet.servers[1].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
+    assert!(output.ends_with("all 3 nameservers of the fleet have it\n"), "{output}");
+    assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 3]);
 }
 
 #[test]
-fn a_failed_cluster_waits_for_an_operator_at_all_nameservers_also_at_one_that_was_away() {
-    let mut fleet = Fleet::start(3, "");
-    fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
-    let clusters = std::fs::read_to_string(fleet.world.path("zones/clusters.toml")).unwrap();
+fn manual_failback_applies_on_all_nameservers_including_one_that_was_offline() {
+    let mut fleet = TestFleet::start(3, "");
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+    let clusters = std::fs::read_to_string(fleet.fixture.path("zones/clusters.toml")).unwrap();
     let manual = clusters.replace("[cluster.sin]\n", "[cluster.sin]\nfailback = \"manual\"\n");
-    fleet.world.write("zones/clusters.toml", &manual);
-    fleet.servers.iter().for_each(|served| _ = served.told(&["reload"]));
-    // One nameserver is away while the cluster fails and recovers.
+    fleet.fixture.write_file("zones/clusters.toml", &manual);
+    fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload"]));
+    // One nameserver is offline while the cluster fails and recovers.
     fleet.servers.remove(0).stop();
-    fleet.world.backends[..2].iter_mut().for_each(|backend| backend.close());
-    fleet.until_played(&["203.0.113.11"]);
-    fleet.world.backends[..2].iter_mut().for_each(|backend| backend.open());
-    let what = "sin is up again, but its clients stay elsewhere";
-    fleet.servers.iter().for_each(|served| _ = served.until_logged(0, what));
-    fleet.servers.insert(0, Served::start(&fleet.config(1)));
-    fleet.servers[0].until_logged(0, what);
-    assert_eq!(fleet.played(), [["203.0.113.11"]; 3]);
-    let words = fleet.servers[0].told(&["clear", "sin"]);
-    assert_eq!(words, "sin: its clients return\nall 3 nameservers of the fleet have it\n");
-    fleet.until_played(&["192.0.2.11", "192.0.2.12"]);
+    fleet.fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
+    fleet.wait_for_answers(&["203.0.113.11"]);
+    fleet.fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
+    let message = "sin is up again, but its clients stay elsewhere";
+    fleet.servers.iter().for_each(|server| _ = server.wait_for_log(0, message));
+    fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
+    fleet.servers[0].wait_for_log(0, message);
+    assert_eq!(fleet.singapore_answers(), [["203.0.113.11"]; 3]);
+    let output = fleet.servers[0].cli_stdout(&["clear", "sin"]);
+    assert_eq!(output, "sin: its clients return\nall 3 nameservers of the fleet have it\n");
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
 }
 
 #[test]
-fn a_removed_nameserver_stays_outside_until_it_is_added_anew() {
-    let mut fleet = Fleet::start(3, "");
-    let refused = fleet.servers[0].run(&["fleet", "remove", "ns9", "--why", "gone"]);
-    let refused = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(refused.contains("`ns9`, only `ns2` and `ns3`"), "{refused}");
-    let words = fleet.servers[0].told(&["fleet", "remove", "ns3", "--why", "stolen"]);
-    assert!(words.ends_with("all 2 nameservers of the fleet have it\n"), "{words}");
+fn removed_nameserver_is_excluded_until_it_is_added_again() {
+    let mut fleet = TestFleet::start(3, "");
+    let rejected = fleet.servers[0].run_cli(&["fleet", "remove", "ns9", "--why", "gone"]);
+    let rejected = String::from_utf8_lossy(&rejected.stderr).into_owned();
+    assert!(rejected.contains("`ns9`, only `ns2` and `ns3`"), "{rejected}");
+    let output = fleet.servers[0].cli_stdout(&["fleet", "remove", "ns3", "--why", "stolen"]);
+    assert!(output.ends_with("all 2 nameservers of the fleet have it\n"), "{output}");
     let removed = fleet.servers.pop().unwrap();
-    fleet.until_all_hear_all();
-    // It says what it likes: nobody hears it, not even after a restart.
-    until("it is alone", || status(&removed)["fleet"]["alone"] == true);
-    removed.told(&["drain", "sin", "--why", "theft"]);
-    fleet.servers.drain(..).for_each(|served| assert!(served.stop().success()));
-    fleet.servers = (1..=2).map(|number| Served::start(&fleet.config(number))).collect();
-    fleet.servers[0].until_logged(0, "a connection to the fleet is closed: ");
-    fleet.until_all_hear_all();
-    assert_eq!(fleet.played(), [["192.0.2.11", "192.0.2.12"]; 2]);
+    fleet.wait_until_converged();
+    // The fleet ignores commands from the removed server, even after a restart.
+    wait_until("it is alone", || fetch_status(&removed)["fleet"]["alone"] == true);
+    removed.cli_stdout(&["drain", "sin", "--why", "theft"]);
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.servers[0].wait_for_log(0, "a connection to the fleet is closed: ");
+    fleet.wait_until_converged();
+    assert_eq!(fleet.singapore_answers(), [["192.0.2.11", "192.0.2.12"]; 2]);
     removed.stop();
     for file in ["words.json", "overrides.json"] {
-        std::fs::remove_file(fleet.world.path(&format!("ns3/state/{file}"))).unwrap();
+        std::fs::remove_file(fleet.fixture.path(&format!("ns3/state/{file}"))).unwrap();
     }
-    // With a new certificate, its name is welcome again.
-    let added = steerdns(&["fleet", "add", "ns3"], &fleet.config(1));
+    // With a new certificate, the same name can join again.
+    let added = run_steerdns(&["fleet", "add", "ns3"], &fleet.config_path(1));
     let line = String::from_utf8(added.stdout).unwrap();
-    assert!(steerdns(&["fleet", "join", line.trim()], &fleet.config(3)).status.success());
-    fleet.servers.push(Served::start(&fleet.config(3)));
-    fleet.until_all_hear_all();
+    assert!(run_steerdns(&["fleet", "join", line.trim()], &fleet.config_path(3)).status.success());
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(3)));
+    fleet.wait_until_converged();
 }
 
 #[test]
-fn strangers_are_shown_out_with_one_line_in_the_log() {
-    let fleet = Fleet::start(2, "");
-    let from = fleet.servers[0].logged();
+fn untrusted_connections_are_rejected_with_one_log_line() {
+    let fleet = TestFleet::start(2, "");
+    let log_offset = fleet.servers[0].log_line_count();
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 300], &[0xff; 9]] {
-        let mut stream = TcpStream::connect(fleet.ports[0]).unwrap();
+        let mut stream = TcpStream::connect(fleet.fleet_addrs[0]).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(15))).unwrap();
         stream.write_all(garbage).unwrap();
         let _ = stream.shutdown(std::net::Shutdown::Write);
         // A TLS alert may come first; then the connection is closed.
         let _ = stream.read_to_end(&mut Vec::new());
     }
-    fleet.servers[0].until_logged(from, "a connection to the fleet is closed: ");
-    let told = |served: &Served| {
-        let messages = served.messages();
+    fleet.servers[0].wait_for_log(log_offset, "a connection to the fleet is closed: ");
+    let count_logged = |server: &ServerProcess| {
+        let messages = server.log_messages();
         messages.iter().filter(|message| message.starts_with("a connection to the fleet is closed")).count()
     };
-    assert_eq!(told(&fleet.servers[0]), 1);
+    assert_eq!(count_logged(&fleet.servers[0]), 1);
 
-    // A server of another fleet with the same names stays outside, too.
-    let other = Fleet::start(1, "");
+    // A server of another fleet is rejected too, even with the same names.
+    let other = TestFleet::start(1, "");
     drop(other.servers);
-    let config = std::fs::read_to_string(other.world.path("ns1/steerdns.toml")).unwrap();
-    let config = config.replace("[fleet]\n", &format!("[fleet]\npeers = [\"{}\"]\n", fleet.ports[0]));
-    other.world.write("ns1/steerdns.toml", &config);
-    let stranger = Served::start(&other.world.path("ns1/steerdns.toml"));
-    stranger.until_logged(0, &format!("{}: no connection to this server of the fleet: ", fleet.ports[0]));
-    assert_eq!(status(&stranger)["fleet"]["servers"].as_array().unwrap().len(), 1);
-    until("both still hear each other", || status(&fleet.servers[0])["fleet"]["alone"] == false);
+    let config = std::fs::read_to_string(other.fixture.path("ns1/steerdns.toml")).unwrap();
+    let config = config.replace("[fleet]\n", &format!("[fleet]\npeers = [\"{}\"]\n", fleet.fleet_addrs[0]));
+    other.fixture.write_file("ns1/steerdns.toml", &config);
+    let foreign = ServerProcess::start(&other.fixture.path("ns1/steerdns.toml"));
+    foreign
+        .wait_for_log(0, &format!("{}: no connection to this server of the fleet: ", fleet.fleet_addrs[0]));
+    assert_eq!(fetch_status(&foreign)["fleet"]["servers"].as_array().unwrap().len(), 1);
+    wait_until("both still hear each other", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
 }

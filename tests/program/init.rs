@@ -1,4 +1,5 @@
-//! `steerdns init`: what it writes passes `check --strict` and serves, and it loses nothing.
+//! Tests `steerdns init`: the generated configuration passes `check --strict` and serves queries, and
+//! existing files are never lost.
 #![cfg(unix)]
 
 use std::fs::{self, File};
@@ -7,14 +8,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::ask::Question;
-use crate::support::hook::Hook;
-use crate::support::served::{Served, steerdns, without_age_note};
+use crate::support::dns_client::TestQuery;
+use crate::support::mock_webhook::MockWebhook;
+use crate::support::server_process::{ServerProcess, run_steerdns, without_age_note};
 
-const ZONE: &str = "--zone live.example.com";
+const ZONE_FLAG: &str = "--zone live.example.com";
 
-/// Runs `init` in a directory; returns its exit status, and all that it printed.
-fn init_with(directory: &Path, flags: &str, stdin: Stdio) -> (i32, String) {
+/// Runs `init` in `directory`. Returns the exit code, and stderr followed by stdout.
+fn run_init_with_stdin(directory: &Path, flags: &str, stdin: Stdio) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
     let output = command
         .arg("init")
@@ -26,51 +27,51 @@ fn init_with(directory: &Path, flags: &str, stdin: Stdio) -> (i32, String) {
     (output.status.code().unwrap(), String::from_utf8([output.stderr, output.stdout].concat()).unwrap())
 }
 
-fn init(directory: &Path, flags: &str) -> (i32, String) {
-    init_with(directory, flags, Stdio::null())
+fn run_init(directory: &Path, flags: &str) -> (i32, String) {
+    run_init_with_stdin(directory, flags, Stdio::null())
 }
 
-/// Runs `init` at a terminal on which `keys` are typed.
-fn typed(directory: &Path, keys: &str) -> (i32, String) {
+/// Runs `init` on a pseudo-terminal, with `keys` as the typed input.
+fn run_init_interactive(directory: &Path, keys: &str) -> (i32, String) {
     let terminal = nix::pty::openpty(None, None).unwrap();
     let mut keyboard = File::from(terminal.master);
     keyboard.write_all(keys.as_bytes()).unwrap();
-    init_with(directory, "", terminal.slave.into())
+    run_init_with_stdin(directory, "", terminal.slave.into())
 }
 
-fn read(directory: &Path, path: &str) -> String {
+fn read_file(directory: &Path, path: &str) -> String {
     fs::read_to_string(directory.join(path)).unwrap()
 }
 
-/// The findings of `check --strict`, which must pass.
-fn findings(directory: &Path) -> Vec<String> {
-    let check = steerdns(&["check", "--strict", "--format", "short"], &directory.join("steerdns.toml"));
+/// Runs `check --strict`, asserts success, and returns its diagnostics.
+fn check_diagnostics(directory: &Path) -> Vec<String> {
+    let check = run_steerdns(&["check", "--strict", "--format", "short"], &directory.join("steerdns.toml"));
     let output = String::from_utf8(check.stdout).unwrap();
     assert!(check.status.success(), "{output}");
     without_age_note(&output).map(String::from).collect()
 }
 
-fn assert_passes(directory: &Path) {
-    assert_eq!(findings(directory), [""; 0]);
+fn assert_check_is_clean(directory: &Path) {
+    assert_eq!(check_diagnostics(directory), [""; 0]);
 }
 
 #[test]
 fn each_us_coast_and_a_public_resolver_in_asia_get_their_nearest_cluster() {
-    let (home, node) = (tempfile::tempdir().unwrap(), Hook::start(&[]));
-    let probe = node.at;
+    let (dir, node) = (tempfile::tempdir().unwrap(), MockWebhook::start(&[]));
+    let probe = node.address;
     let clusters = format!(
         "--cluster iad=192.0.2.1@{probe} --cluster sjc=192.0.2.2@{probe} --cluster sin=192.0.2.3@{probe}"
     );
     let (code, output) =
-        init(home.path(), &format!("{ZONE} --listen 127.0.0.1:0 --admin 127.0.0.1:0 {clusters}"));
+        run_init(dir.path(), &format!("{ZONE_FLAG} --listen 127.0.0.1:0 --admin 127.0.0.1:0 {clusters}"));
     assert_eq!(code, 0, "{output}");
-    let served = Served::start(&home.path().join("steerdns.toml"));
+    let server = ServerProcess::start(&dir.path().join("steerdns.toml"));
     let east = ["128.59.0.0/24", "128.103.0.0/24", "128.112.0.0/24", "2607:f470::/56"];
     let west = ["128.32.0.0/24", "128.95.0.0/24", "171.64.0.0/24", "2607:f140::/56"];
     let google_dns_in_singapore = ["172.253.211.0/24", "2404:6800:4003:c00::/56"];
     for (number, subnets) in (1..).zip([&east[..], &west, &google_dns_in_singapore]) {
         for subnet in subnets {
-            let answer = served.ask(&Question::new("play.live.example.com.", "A").subnet(subnet));
+            let answer = server.query(&TestQuery::new("play.live.example.com.", "A").with_subnet(subnet));
             assert_eq!(answer.addresses(), [IpAddr::from([192, 0, 2, number])], "{subnet}");
         }
     }
@@ -78,23 +79,23 @@ fn each_us_coast_and_a_public_resolver_in_asia_get_their_nearest_cluster() {
 
 #[test]
 fn check_notes_a_configuration_that_does_not_select_a_geoip_table() {
-    let home = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (code, output) =
-        init(home.path(), &format!("{ZONE} --cluster iad=192.0.2.1 --cluster sjc=192.0.2.2"));
+        run_init(dir.path(), &format!("{ZONE_FLAG} --cluster iad=192.0.2.1 --cluster sjc=192.0.2.2"));
     assert_eq!(code, 0, "{output}");
-    let earlier = read(home.path(), "steerdns.toml").replace("builtin = \"regions\"\n", "");
-    fs::write(home.path().join("steerdns.toml"), earlier).unwrap();
-    let found = findings(home.path());
+    let old_config = read_file(dir.path(), "steerdns.toml").replace("builtin = \"regions\"\n", "");
+    fs::write(dir.path().join("steerdns.toml"), old_config).unwrap();
+    let diagnostics = check_diagnostics(dir.path());
     assert!(
-        matches!(&found[..], [note] if note.contains("note: ") && note.contains("builtin = \"regions\"")),
-        "{found:?}"
+        matches!(&diagnostics[..], [note] if note.contains("note: ") && note.contains("builtin = \"regions\"")),
+        "{diagnostics:?}"
     );
 }
 
 #[test]
-fn five_cities_by_flags_answer_each_viewer_with_the_nearest() {
-    let (home, node) = (tempfile::tempdir().unwrap(), Hook::start(&[]));
-    let probe = node.at;
+fn five_cities_from_flags_serve_each_client_from_the_nearest() {
+    let (dir, node) = (tempfile::tempdir().unwrap(), MockWebhook::start(&[]));
+    let probe = node.address;
     let cities = [
         ("Mumbai", "117.192.0.0/24"),
         ("gru1", "177.32.10.0/24"),
@@ -105,29 +106,29 @@ fn five_cities_by_flags_answer_each_viewer_with_the_nearest() {
     let clusters =
         (1..).zip(cities).map(|(number, (name, _))| format!(" --cluster {name}=192.0.2.{number}@{probe}"));
     let flags = format!(
-        "{ZONE} --listen 127.0.0.1:0 --admin 127.0.0.1:0 --place hq=48.14,11.58{}",
+        "{ZONE_FLAG} --listen 127.0.0.1:0 --admin 127.0.0.1:0 --place hq=48.14,11.58{}",
         clusters.collect::<String>()
     );
-    let (code, said) = init(home.path(), &flags);
-    assert_eq!(code, 0, "{said}");
+    let (code, output) = run_init(dir.path(), &flags);
+    assert_eq!(code, 0, "{output}");
     assert!(
-        said.contains("Their addresses are examples")
-            && said.ends_with("  ns2.live.example.com.  A     203.0.113.53\n"),
-        "{said}"
+        output.contains("Their addresses are examples")
+            && output.ends_with("  ns2.live.example.com.  A     203.0.113.53\n"),
+        "{output}"
     );
-    assert!(read(home.path(), "steerdns.toml").contains("[reload]\nlosses = \"hold\""));
-    assert_eq!(read(home.path(), ".gitignore"), "/state/\n");
-    assert_passes(home.path());
-    let served = Served::start(&home.path().join("steerdns.toml"));
+    assert!(read_file(dir.path(), "steerdns.toml").contains("[reload]\nlosses = \"hold\""));
+    assert_eq!(read_file(dir.path(), ".gitignore"), "/state/\n");
+    assert_check_is_clean(dir.path());
+    let server = ServerProcess::start(&dir.path().join("steerdns.toml"));
     for (number, (name, viewer)) in (1..).zip(cities) {
-        let answer = served.ask(&Question::new("play.live.example.com.", "A").subnet(viewer));
+        let answer = server.query(&TestQuery::new("play.live.example.com.", "A").with_subnet(viewer));
         assert_eq!(answer.addresses(), [IpAddr::from([192, 0, 2, number])], "{name}");
     }
 }
 
 #[test]
 fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
-    let home = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let services =
         "@=tls a=http b=https:8443/ok?x=\"1\" c=hls:443/a.m3u8 d=flv/a.flv e=rtmp f=rtmps g=srt:9000";
     let services: String = services.split(' ').map(|service| format!(" --service {service}")).collect();
@@ -135,20 +136,20 @@ fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
         "--lang zh --into new --zone 直播.Example.COM. --cluster sjo=192.0.2.1+2001:db8::1@127.0.0.1 --cluster can=192.0.2.2 \
          --cluster can=192.0.2.3 --nameserver 192.0.2.53+2001:db8::53,ns.example.net{services}"
     );
-    let (code, said) = init(home.path(), &flags);
-    assert_eq!(code, 0, "{said}");
-    let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+    let (code, output) = run_init(dir.path(), &flags);
+    assert_eq!(code, 0, "{output}");
+    let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
     let zone = "xn--z6ut02b.example.com.";
     let delegation = format!(
         "{zone} NS ns1.{zone} {zone} NS ns.example.net. ns1.{zone} A 192.0.2.53 ns1.{zone} AAAA 2001:db8::53"
     );
     assert!(
-        said.ends_with(&format!("ask whoever runs example.com for these records: {delegation}")),
-        "{said}"
+        output.ends_with(&format!("ask whoever runs example.com for these records: {delegation}")),
+        "{output}"
     );
-    let new = home.path().join("new");
-    assert_passes(&new);
-    let clusters = read(&new, "zones/clusters.toml");
+    let new = dir.path().join("new");
+    assert_check_is_clean(&new);
+    let clusters = read_file(&new, "zones/clusters.toml");
     for part in
         ["# 广州；", "can-2 = [\"192.0.2.3\"]", "place = \"San José, CR\"", "path = \"/ok?x=\\\"1\\\"\""]
     {
@@ -171,10 +172,10 @@ fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
         (" --service a=9000", "tcp", &["port = 9000"]),
     ];
     let run = |(flags, kind, keys): (&str, &str, &[&str])| {
-        let home = tempfile::tempdir().unwrap();
-        let (code, output) = init(home.path(), &format!("{ZONE} --cluster sin=192.0.2.1{flags}"));
+        let dir = tempfile::tempdir().unwrap();
+        let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} --cluster sin=192.0.2.1{flags}"));
         assert_eq!((code, output.contains("does not detect a hung server")), (0, kind == "tcp"), "{output}");
-        let clusters = read(home.path(), "zones/clusters.toml");
+        let clusters = read_file(dir.path(), "zones/clusters.toml");
         let check = clusters.lines().skip_while(|line| !line.starts_with("[check.")).skip(1);
         let check = check.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("host"));
         let check: Vec<_> = check.map(|line| line.split('#').next().unwrap().trim()).collect();
@@ -184,16 +185,16 @@ fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
 }
 
 #[test]
-fn at_a_terminal_it_asks_and_repeats_a_question_after_a_slip() {
-    let home = tempfile::tempdir().unwrap();
-    let (code, said) = typed(home.path(), "live.example.com\nMumbai\n\x04");
-    assert!(code == 1 && said.contains("nothing was written"), "{said}");
-    assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);
+fn interactive_init_prompts_again_after_invalid_input() {
+    let dir = tempfile::tempdir().unwrap();
+    let (code, output) = run_init_interactive(dir.path(), "live.example.com\nMumbai\n\x04");
+    assert!(code == 1 && output.contains("nothing was written"), "{output}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 
     let keys = "http://live\nlive.example.com\n\nSão Paulo\n192.0.2.1 192.0.2.2\ngru\nhq\nMunik\nMunich\n192.0.2\n192.0.2.3\n\n\
                 \nhttp/healthz\n192.0.2.53, 198.51.100.53\n";
-    let (code, said) = typed(home.path(), keys);
-    assert_eq!(code, 0, "{said}");
+    let (code, output) = run_init_interactive(dir.path(), keys);
+    assert_eq!(code, 0, "{output}");
     for part in [
         "is not a name like",
         "at least one cluster",
@@ -201,50 +202,57 @@ fn at_a_terminal_it_asks_and_repeats_a_question_after_a_slip() {
         "there is `Munich`",
         "is not an address",
     ] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(output.contains(part), "{part}: {output}");
     }
-    assert!(said.contains("gru  São Paulo (BR)  2 nodes") && said.ends_with("198.51.100.53\n"), "{said}");
-    assert!(read(home.path(), "zones/clusters.toml").contains("path = \"/healthz\""));
-    assert_passes(home.path());
-
-    let (code, said) = typed(home.path(), "\x04");
     assert!(
-        code == 1 && said.starts_with("steerdns: `steerdns.toml` and"),
-        "refused before any question: {said}"
+        output.contains("gru  São Paulo (BR)  2 nodes") && output.ends_with("198.51.100.53\n"),
+        "{output}"
+    );
+    assert!(read_file(dir.path(), "zones/clusters.toml").contains("path = \"/healthz\""));
+    assert_check_is_clean(dir.path());
+
+    let (code, output) = run_init_interactive(dir.path(), "\x04");
+    assert!(
+        code == 1 && output.starts_with("steerdns: `steerdns.toml` and"),
+        "refused before any question: {output}"
     );
 }
 
 #[test]
-fn existing_files_are_replaced_only_by_force_and_then_kept() {
-    let home = tempfile::tempdir().unwrap();
-    let (home, flags) = (home.path(), format!("{ZONE} --cluster sin=192.0.2.11"));
-    fs::create_dir(home.join("zones")).unwrap();
+fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, flags) = (dir.path(), format!("{ZONE_FLAG} --cluster sin=192.0.2.11"));
+    fs::create_dir(dir.join("zones")).unwrap();
     for path in ["zones/live.example.com.zone", "zones/live.example.com.zone.bak", ".gitignore"] {
-        fs::write(home.join(path), path).unwrap();
+        fs::write(dir.join(path), path).unwrap();
     }
-    let (code, said) = init(home, &flags);
-    assert!(code == 1 && said.contains("`zones/live.example.com.zone` would be overwritten"), "{said}");
-    assert!(!home.join("steerdns.toml").exists());
+    let (code, output) = run_init(dir, &flags);
+    assert!(code == 1 && output.contains("`zones/live.example.com.zone` would be overwritten"), "{output}");
+    assert!(!dir.join("steerdns.toml").exists());
 
-    let (code, said) = init(home, &format!("{flags} --force"));
-    assert!(code == 0 && said.contains("(the earlier one is zones/live.example.com.zone.2.bak)"), "{said}");
-    assert!(said.contains("add `/state/` to .gitignore"), "{said}");
-    assert_eq!(read(home, "zones/live.example.com.zone.2.bak"), "zones/live.example.com.zone");
-    assert_eq!(read(home, "zones/live.example.com.zone.bak"), "zones/live.example.com.zone.bak");
-    assert_eq!(read(home, ".gitignore"), ".gitignore");
-    assert_passes(home);
-
-    let (code, said) = init(home, "--zone tv.example.com --cluster sin=192.0.2.11 --service watch --force");
+    let (code, output) = run_init(dir, &format!("{flags} --force"));
     assert!(
-        code == 1 && said.contains("move the files of other zones away"),
-        "the other zone needs its check: {said}"
+        code == 0 && output.contains("(the earlier one is zones/live.example.com.zone.2.bak)"),
+        "{output}"
     );
-    assert_passes(home);
+    assert!(output.contains("add `/state/` to .gitignore"), "{output}");
+    assert_eq!(read_file(dir, "zones/live.example.com.zone.2.bak"), "zones/live.example.com.zone");
+    assert_eq!(read_file(dir, "zones/live.example.com.zone.bak"), "zones/live.example.com.zone.bak");
+    assert_eq!(read_file(dir, ".gitignore"), ".gitignore");
+    assert_check_is_clean(dir);
+
+    let (code, output) =
+        run_init(dir, "--zone tv.example.com --cluster sin=192.0.2.11 --service watch --force");
+    assert!(
+        code == 1 && output.contains("move the files of other zones away"),
+        "the other zone needs its check: {output}"
+    );
+    assert_check_is_clean(dir);
 }
 
 #[test]
-fn wrong_flags_are_told_with_their_remedy_and_nothing_is_written() {
-    let home = tempfile::tempdir().unwrap();
+fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
+    let dir = tempfile::tempdir().unwrap();
     for (flags, status, part) in [
         ("", 2, "without a terminal, `init` needs --zone and --cluster"),
         ("--cluster hq=192.0.2.1", 2, "add `--place hq=CITY`"),
@@ -260,8 +268,8 @@ fn wrong_flags_are_told_with_their_remedy_and_nothing_is_written() {
         ("--cluster sin=192.0.2.1 --nameserver ns1.live.example.com", 2, "give the nameserver's address"),
         ("--cluster sin=192.0.2.1 --cluster fra=192.0.2.1", 1, "is an address of `sin-1`"),
     ] {
-        let (code, said) = init(home.path(), &format!("{ZONE} {flags}"));
-        assert!(code == status && said.contains(part), "{flags}: {code} {said}");
-        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0, "{flags}");
+        let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
+        assert!(code == status && output.contains(part), "{flags}: {code} {output}");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "{flags}");
     }
 }

@@ -1,4 +1,5 @@
-//! `steerdns learn`: logs as people have them, and what a server, `check` and `explain` make of the table.
+//! Tests `steerdns learn`: real-world log formats, and how the server, `check` and `explain` use the
+//! resulting RTT table.
 
 use std::fs;
 use std::io::Write;
@@ -8,131 +9,135 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::support::served::{steerdns, until};
-use crate::support::site::{GERMANY, SINGAPORE, World, played};
+use crate::support::fixture::{GERMANY, SINGAPORE, ServerFixture, resolve_play};
+use crate::support::server_process::{run_steerdns, wait_until};
 
-const DAY: u64 = 86_400;
+const DAY_SECS: u64 = 86_400;
 
-/// A world whose policy has a table, without rows as yet.
-fn world() -> World {
-    let world = World::new();
+/// Creates a fixture whose policy uses an RTT table that is still empty.
+fn fixture_with_rtt_table() -> ServerFixture {
+    let fixture = ServerFixture::new();
     let policy = "[policy.everywhere]\nrtt = \"../rtt.csv\"\nrtt_margin = \"5ms\"\n";
-    world.write(
+    fixture.write_file(
         "zones/clusters.toml",
-        &world.clusters(&["sin-1"], "").replace("[policy.everywhere]\n", policy),
+        &fixture.clusters_toml(&["sin-1"], "").replace("[policy.everywhere]\n", policy),
     );
-    world.write("rtt.csv", "from,cluster,ms\n");
-    world
+    fixture.write_file("rtt.csv", "from,cluster,ms\n");
+    fixture
 }
 
-/// A log that ends so many days ago, in which Singapore's viewers need 300 ms to Singapore and 160 ms to Frankfurt. None is of `SINGAPORE`.
-fn log(days: u64) -> Vec<String> {
-    let until = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() - days * DAY - 60;
+/// Returns the lines of a log that ends `age_days` ago. Clients in Singapore measure 300 ms to Singapore and
+/// 160 ms to Frankfurt. No line is from the `SINGAPORE` subnet.
+fn rtt_log_lines(age_days: u64) -> Vec<String> {
+    let end_secs = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() - age_days * DAY_SECS - 60;
     let routes = [("11.0", "sin", 300), ("11.0", "fra", 160), ("11.16", "fra", 12), ("11.16", "sin", 230)];
     let lines = (10..15).flat_map(|network| {
-        routes.map(|(of, to, ms)| {
-            format!("{},{of}.{network}.7,{to},{}\n", until - network, ms * 1000 + network)
+        routes.map(|(prefix, cluster, ms)| {
+            format!("{},{prefix}.{network}.7,{cluster},{}\n", end_secs - network, ms * 1000 + network)
         })
     });
     lines.collect()
 }
 
-/// Runs `steerdns learn` in the world's directory: its status, the table, and what it says.
-fn learn(world: &World, words: &[&str], input: &[u8]) -> (i32, String, String) {
+/// Runs `steerdns learn` in the fixture's directory, with `input` on stdin. Returns the exit code, stdout
+/// (the table), and stderr.
+fn run_learn(fixture: &ServerFixture, args: &[&str], input: &[u8]) -> (i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
-    command.arg("learn").args(words).arg("--config").arg(world.config()).current_dir(world.path(""));
+    command.arg("learn").args(args).arg("--config").arg(fixture.config_path()).current_dir(fixture.path(""));
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
-    let ended = child.wait_with_output().unwrap();
-    let text = |octets: Vec<u8>| String::from_utf8(octets).unwrap();
-    (ended.status.code().unwrap(), text(ended.stdout), text(ended.stderr))
+    let output = child.wait_with_output().unwrap();
+    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
+    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-fn gzipped(text: &str) -> Vec<u8> {
-    let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-    packer.write_all(text.as_bytes()).unwrap();
-    packer.finish().unwrap()
+fn gzip(text: &str) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.finish().unwrap()
 }
 
 #[test]
-fn neither_the_order_of_lines_and_files_nor_their_form_changes_the_table() {
-    let (world, mut lines) = (world(), log(0));
-    // As `>rtt.csv` leaves it.
-    world.write("rtt.csv", "");
-    world.write("all.log", &lines.concat());
-    let (code, table, said) = learn(&world, &["all.log"], b"");
-    assert!(code == 0 && said.starts_with("20 lines\n10 networks in 2 countries\n"), "{said}");
+fn table_is_independent_of_log_order_and_format() {
+    let (fixture, mut lines) = (fixture_with_rtt_table(), rtt_log_lines(0));
+    // The shell redirection `>rtt.csv` leaves the file empty.
+    fixture.write_file("rtt.csv", "");
+    fixture.write_file("all.log", &lines.concat());
+    let (code, table, stderr) = run_learn(&fixture, &["all.log"], b"");
+    assert!(code == 0 && stderr.starts_with("20 lines\n10 networks in 2 countries\n"), "{stderr}");
     assert!(table.starts_with("# measured until 2") && table.contains(",5,SG\n"), "{table}");
     assert!(!table.contains("11.0."), "the table has no address: {table}");
 
     lines.reverse();
     let (one, other) = (lines[..7].concat(), lines[7..].concat());
-    fs::write(world.path("old.gz"), [gzipped(&one), gzipped(&one)].concat()).unwrap();
-    let by_windows = format!("\u{feff}{}", other.to_uppercase().replace('\n', "\r\n"));
-    assert_eq!(learn(&world, &["old.gz", "-", "old.gz"], by_windows.as_bytes()).1, table);
+    fs::write(fixture.path("old.gz"), [gzip(&one), gzip(&one)].concat()).unwrap();
+    let windows_text = format!("\u{feff}{}", other.to_uppercase().replace('\n', "\r\n"));
+    assert_eq!(run_learn(&fixture, &["old.gz", "-", "old.gz"], windows_text.as_bytes()).1, table);
 
-    let of = |key: &str| -> String {
+    let lines_for_cluster = |key: &str| -> String {
         let key = format!(",{key},");
         lines.iter().filter(|line| line.contains(&key)).map(|line| line.replace(&key, ",")).collect()
     };
-    world.write("sin.log", &of("sin"));
-    assert_eq!(learn(&world, &["sin=sin.log", "fra=-"], of("fra").as_bytes()).1, table);
+    fixture.write_file("sin.log", &lines_for_cluster("sin"));
+    assert_eq!(run_learn(&fixture, &["sin=sin.log", "fra=-"], lines_for_cluster("fra").as_bytes()).1, table);
 }
 
 #[test]
-fn lines_that_teach_nothing_are_counted_and_logs_that_teach_nothing_keep_the_last_table() {
-    let world = world();
-    let odd = "GET / 200\n11.0.9.1,sin,-\n11.0.9.1,tokyo,9000\n4000000000,11.0.9.1,sin,9000\n11.0.9.1,fra,900\n10.1.1.1,sin,9000\n";
-    let (code, _, said) = learn(&world, &["-"], (log(0).concat() + odd).as_bytes());
-    for words in [
+fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
+    let fixture = fixture_with_rtt_table();
+    let unusable = "GET / 200\n11.0.9.1,sin,-\n11.0.9.1,tokyo,9000\n4000000000,11.0.9.1,sin,9000\n11.0.9.1,fra,900\n10.1.1.1,sin,9000\n";
+    let (code, _, stderr) = run_learn(&fixture, &["-"], (rtt_log_lines(0).concat() + unusable).as_bytes());
+    for expected in [
         "2 of them left out: `GET / 200` is not like",
         "1 of them left out: they have no round-trip time",
         "1 of them left out: they are later than this machine's clock",
         "1 network left out, since no GeoIP source places them",
         "1 network left out, since their times are shorter than light takes",
     ] {
-        assert!(code == 0 && said.contains(words), "{words}: {said}");
+        assert!(code == 0 && stderr.contains(expected), "{expected}: {stderr}");
     }
-    let packed = gzipped(&log(0).concat());
+    let compressed = gzip(&rtt_log_lines(0).concat());
     for (input, cause) in [
-        (odd.as_bytes(), "the logs teach nothing"),
+        (unusable.as_bytes(), "the logs teach nothing"),
         (b"", "the logs teach nothing"),
-        (&packed[..packed.len() / 2], "`-`: "),
+        (&compressed[..compressed.len() / 2], "`-`: "),
         (b"\xff\xfe1\0", "UTF-16"),
         (b"\x28\xb5\x2f\xfd", "zstd -dc"),
         (b"BZh91AY&SY", "bzip2 -dc"),
         (b"PK\x03\x04", "unzip -p"),
         (b"{\"status\":200}", "MediaMTX"),
     ] {
-        let (code, _, said) = learn(&world, &["--output", "rtt.csv", "-"], input);
-        assert!(code == 1 && said.contains(cause), "{cause}: {said}");
-        assert_eq!(fs::read_to_string(world.path("rtt.csv")).unwrap(), "from,cluster,ms\n");
+        let (code, _, stderr) = run_learn(&fixture, &["--output", "rtt.csv", "-"], input);
+        assert!(code == 1 && stderr.contains(cause), "{cause}: {stderr}");
+        assert_eq!(fs::read_to_string(fixture.path("rtt.csv")).unwrap(), "from,cluster,ms\n");
     }
 }
 
 #[test]
-fn a_learnt_table_moves_viewers_says_why_and_is_told_of_when_it_is_old() {
-    let world = world();
-    let served = world.serve_warm();
-    assert_eq!(played(&served, SINGAPORE), ["192.0.2.11"]);
-    let put = |days: u64| {
-        let (code, _, said) = learn(&world, &["--output", "rtt.csv", "-"], log(days).concat().as_bytes());
-        assert!(code == 0 && !said.contains("rtt_margin"), "{said}");
-        served.told(&["reload"]);
-        steerdns(&["check", "--strict"], &world.config())
+fn learned_table_reroutes_clients_appears_in_explain_and_is_reported_when_stale() {
+    let fixture = fixture_with_rtt_table();
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11"]);
+    let install_table = |age_days: u64| {
+        let (code, _, stderr) =
+            run_learn(&fixture, &["--output", "rtt.csv", "-"], rtt_log_lines(age_days).concat().as_bytes());
+        assert!(code == 0 && !stderr.contains("rtt_margin"), "{stderr}");
+        server.cli_stdout(&["reload"]);
+        run_steerdns(&["check", "--strict"], &fixture.config_path())
     };
-    let is_told_of = || served.told(&["status", "--format", "text"]).contains("the newest measurement in ");
+    let is_reported_stale =
+        || server.cli_stdout(&["status", "--format", "text"]).contains("the newest measurement in ");
 
-    let checked = put(9);
-    let said = String::from_utf8(checked.stdout).unwrap();
-    assert!(!checked.status.success() && said.contains("rtt.csv is 9 days old"), "{said}");
-    until("the status tells of the old table", is_told_of);
+    let checked = install_table(9);
+    let stdout = String::from_utf8(checked.stdout).unwrap();
+    assert!(!checked.status.success() && stdout.contains("rtt.csv is 9 days old"), "{stdout}");
+    wait_until("the status tells of the old table", is_reported_stale);
 
-    assert!(put(2).status.success());
-    until("the status is silent about the table", || !is_told_of());
-    assert_eq!([played(&served, SINGAPORE), played(&served, GERMANY)], [["203.0.113.11"]; 2]);
-    let explained = served.told(&["explain", "play.live.example.com", "--client", SINGAPORE]);
+    assert!(install_table(2).status.success());
+    wait_until("the status is silent about the table", || !is_reported_stale());
+    assert_eq!([resolve_play(&server, SINGAPORE), resolve_play(&server, GERMANY)], [["203.0.113.11"]; 2]);
+    let explained = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
     assert!(
         explained.contains("measured: point 1.") && explained.contains(", 5 networks, 2 days old"),
         "{explained}"
@@ -140,7 +145,7 @@ fn a_learnt_table_moves_viewers_says_why_and_is_told_of_when_it_is_old() {
 }
 
 #[test]
-fn a_policy_with_the_default_margin_is_told_which_one_it_wants() {
-    let (_, _, said) = learn(&World::new(), &["-"], log(0).concat().as_bytes());
-    assert!(said.contains("`rtt_margin = \"5ms\"`"), "{said}");
+fn margin_is_suggested_for_a_policy_that_uses_the_default() {
+    let (_, _, stderr) = run_learn(&ServerFixture::new(), &["-"], rtt_log_lines(0).concat().as_bytes());
+    assert!(stderr.contains("`rtt_margin = \"5ms\"`"), "{stderr}");
 }

@@ -1,4 +1,5 @@
-//! Tests of the program and its transports on loopback, with real sockets on port 0, and servers that misbehave on command.
+//! Tests the binary and its transports on loopback, with real sockets on ephemeral ports and mock servers
+//! that inject faults.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 #![allow(clippy::disallowed_methods, reason = "tests have clocks, sockets, files and programs of their own")]
 
@@ -6,25 +7,25 @@
 mod support;
 
 mod abuse;
+mod cli_basics;
 mod compat;
+mod content_steering;
+mod dashboard;
 mod demo;
 mod diff;
 mod encrypted;
 mod expectations;
 mod fleet;
-mod habits;
 mod import;
 mod init;
 mod learn;
 mod metrics;
-mod newcomer;
 mod packaging;
-mod page;
-mod players;
 mod probes;
 mod probes_http;
 mod probes_net;
+mod quickstart;
 mod readme;
 mod replication;
 mod server;
-mod server_life;
+mod transports;

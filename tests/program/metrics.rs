@@ -1,5 +1,5 @@
-//! Metrics: docs/metrics.md lists all of them, and reloads do not mix them up.
+//! Tests that docs/metrics.md lists all metrics, and that reloads do not mix up counters.
 #![cfg(unix)]
 
-mod accounts;
-mod page;
+mod documentation;
+mod labels;

@@ -1,9 +1,9 @@
-//! Probes of servers that fail in every way we could think of, and of nginx.
+//! Tests TCP, HTTP, HTTPS and RTMP probes and the probe scheduler, against faulty mock servers and nginx.
 
 use crate::support::nginx;
-use crate::support::ports::{close, free_port};
-use crate::support::probing::BUSY;
-use crate::support::pulse::Pulse;
+use crate::support::ports::{free_port, shut_down_listener};
+use crate::support::probing::TIMEOUT_SLACK;
+use crate::support::stall_detector::StallDetector;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -29,22 +29,22 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
-/// The deadline of single probes: machines stall.
-const DEADLINE: Duration = Duration::from_secs(2);
-/// The timeout of checks.
-const TIMEOUT: Duration = Duration::from_millis(400);
+/// Deadline of a single probe; generous, because machines stall.
+const PROBE_DEADLINE: Duration = Duration::from_secs(2);
+/// The `timeout` of the health checks.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(400);
 
-fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
-    let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: to.ip(), check: "c".into() };
-    ProbeSpec { key, probe_addr: to, check: Arc::new(check(kind, to.port())), named_host: None }
+fn probe_spec(kind: CheckKind, addr: SocketAddr) -> ProbeSpec {
+    let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: addr.ip(), check: "c".into() };
+    ProbeSpec { key, probe_addr: addr, check: Arc::new(health_check(kind, addr.port())), named_host: None }
 }
 
-/// A check with the defaults of clusters.toml.
-fn check(kind: CheckKind, port: u16) -> HealthCheck {
-    HealthCheck { timeout: TIMEOUT, ..HealthCheck::new("c", kind, port) }
+/// Returns a health check with the defaults of clusters.toml and a short timeout.
+fn health_check(kind: CheckKind, port: u16) -> HealthCheck {
+    HealthCheck { timeout: CHECK_TIMEOUT, ..HealthCheck::new("c", kind, port) }
 }
 
-fn http() -> HttpCheck {
+fn default_http() -> HttpCheck {
     let (path, status) = ("/".into(), vec![(200, 299)]);
     let (headers, expect_headers) = (Vec::new(), Vec::new());
     let version = HttpVersion::Http1;
@@ -62,28 +62,28 @@ fn http() -> HttpCheck {
     }
 }
 
-fn tls(sni: Option<&str>, verify: bool, roots: Option<Arc<[u8]>>) -> CheckTlsConfig {
+fn tls_config(sni: Option<&str>, verify: bool, roots: Option<Arc<[u8]>>) -> CheckTlsConfig {
     CheckTlsConfig { sni: sni.map(Into::into), verify, roots, expires_within: Duration::ZERO }
 }
 
-fn unverified() -> CheckTlsConfig {
-    tls(None, false, None)
+fn unverified_tls() -> CheckTlsConfig {
+    tls_config(None, false, None)
 }
 
-fn rtmp() -> CheckKind {
+fn rtmp_kind() -> CheckKind {
     CheckKind::Rtmp(RtmpCheck { app: "live".into(), host: None, play: None, publish: None })
 }
 
-/// Probes once, and returns the outcome in words. Panics if the probe exceeds its deadline.
-async fn probe(kind: CheckKind, to: SocketAddr) -> String {
-    let aim = aim(kind, to);
-    let prepared = SharedCheckState::new(&aim.check);
+/// Runs one probe and returns its result as text. Panics if the probe exceeds its deadline.
+async fn probe_to_text(kind: CheckKind, addr: SocketAddr) -> String {
+    let spec = probe_spec(kind, addr);
+    let prepared = SharedCheckState::new(&spec.check);
     let started = Instant::now();
-    let (outcome, _) = run_probe(&aim, &prepared, &TargetProbeState::default(), DEADLINE).await;
-    assert!(started.elapsed() < DEADLINE + BUSY, "outlived its deadline");
-    match outcome {
-        ProbeResult::Succeeded(took) => {
-            assert!(took <= started.elapsed());
+    let (result, _) = run_probe(&spec, &prepared, &TargetProbeState::default(), PROBE_DEADLINE).await;
+    assert!(started.elapsed() < PROBE_DEADLINE + TIMEOUT_SLACK, "outlived its deadline");
+    match result {
+        ProbeResult::Succeeded(elapsed) => {
+            assert!(elapsed <= started.elapsed());
             "succeeded".into()
         }
         ProbeResult::SucceededUntimed => "succeeded".into(),
@@ -92,39 +92,39 @@ async fn probe(kind: CheckKind, to: SocketAddr) -> String {
     }
 }
 
-/// A server that passes each connection to `serve`.
-async fn server<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> SocketAddr
+/// Starts a TCP server that passes each connection to `serve`, and returns its address.
+async fn spawn_tcp_server<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> SocketAddr
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap();
+    let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(serve(stream));
         }
     });
-    at
+    addr
 }
 
-/// A server that sends these octets and closes its half of the connection.
-async fn says(octets: impl Into<Vec<u8>>) -> SocketAddr {
-    let octets = octets.into();
-    server(move |mut stream| {
-        let octets = octets.clone();
+/// Starts a server that sends `bytes` and closes its half of the connection.
+async fn spawn_replying_server(bytes: impl Into<Vec<u8>>) -> SocketAddr {
+    let bytes = bytes.into();
+    spawn_tcp_server(move |mut stream| {
+        let bytes = bytes.clone();
         async move {
-            let _ = stream.write_all(&octets).await;
+            let _ = stream.write_all(&bytes).await;
             let _ = stream.shutdown().await;
-            drain(stream).await;
+            discard_input(stream).await;
         }
     })
     .await
 }
 
-/// A server that sends `head`, then `rest` again and again, as fast as it is read.
-async fn repeats(head: impl Into<Vec<u8>>, rest: impl Into<Vec<u8>>) -> SocketAddr {
+/// Starts a server that sends `head`, then repeats `rest` as fast as the client reads.
+async fn spawn_flooding_server(head: impl Into<Vec<u8>>, rest: impl Into<Vec<u8>>) -> SocketAddr {
     let (head, rest) = (head.into(), rest.into());
-    server(move |mut stream| {
+    spawn_tcp_server(move |mut stream| {
         let (head, rest) = (head.clone(), rest.clone());
         async move {
             let _ = stream.write_all(&head).await;
@@ -134,14 +134,14 @@ async fn repeats(head: impl Into<Vec<u8>>, rest: impl Into<Vec<u8>>) -> SocketAd
     .await
 }
 
-/// A server that sends one octet every 20 ms.
-async fn drips(octets: impl Into<Vec<u8>>) -> SocketAddr {
-    let octets = octets.into();
-    server(move |mut stream| {
-        let octets = octets.clone();
+/// Starts a server that sends one byte every 20 ms.
+async fn spawn_slow_server(bytes: impl Into<Vec<u8>>) -> SocketAddr {
+    let bytes = bytes.into();
+    spawn_tcp_server(move |mut stream| {
+        let bytes = bytes.clone();
         async move {
-            for octet in octets {
-                if stream.write_all(&[octet]).await.is_err() {
+            for byte in bytes {
+                if stream.write_all(&[byte]).await.is_err() {
                     return;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -151,156 +151,185 @@ async fn drips(octets: impl Into<Vec<u8>>) -> SocketAddr {
     .await
 }
 
-async fn drain(mut stream: TcpStream) {
-    let mut octets = [0; 4096];
-    while matches!(stream.read(&mut octets).await, Ok(1..)) {}
+async fn discard_input(mut stream: TcpStream) {
+    let mut bytes = [0; 4096];
+    while matches!(stream.read(&mut bytes).await, Ok(1..)) {}
 }
 
-/// A server that reads everything and sends nothing.
-async fn mute() -> SocketAddr {
-    server(drain).await
+/// Starts a server that reads everything and sends nothing.
+async fn spawn_silent_server() -> SocketAddr {
+    spawn_tcp_server(discard_input).await
 }
 
-/// An address without a listener; a socket reserves it until the tests end.
-async fn nobody() -> SocketAddr {
+/// Returns an address without a listener. A leaked socket reserves it until the tests end.
+async fn closed_addr() -> SocketAddr {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let at = socket.local_addr().unwrap();
+    let addr = socket.local_addr().unwrap();
     std::mem::forget(socket);
-    at
+    addr
 }
 
 #[tokio::test]
-async fn an_open_port_is_all_that_tcp_asks() {
-    assert_eq!(probe(CheckKind::Tcp, mute().await).await, "succeeded");
+async fn tcp_probe_needs_only_an_open_port() {
+    assert_eq!(probe_to_text(CheckKind::Tcp, spawn_silent_server().await).await, "succeeded");
 }
 
 #[tokio::test]
-async fn a_closed_port_is_refused_by_every_kind_of_probe() {
-    let tls = unverified();
-    for kind in [CheckKind::Tcp, CheckKind::Http(http()), CheckKind::Https(http(), tls), rtmp()] {
-        assert_eq!(probe(kind, nobody().await).await, "connect: refused");
+async fn every_probe_kind_reports_a_closed_port_as_refused() {
+    let tls = unverified_tls();
+    for kind in
+        [CheckKind::Tcp, CheckKind::Http(default_http()), CheckKind::Https(default_http(), tls), rtmp_kind()]
+    {
+        assert_eq!(probe_to_text(kind, closed_addr().await).await, "connect: refused");
     }
 }
 
 #[tokio::test]
-async fn a_mute_server_fails_at_the_deadline_and_the_layer_is_told() {
-    let tls = unverified();
-    let to = mute().await;
-    assert_eq!(probe(CheckKind::Http(http()), to).await, "request: no answer within 2000 ms");
-    assert_eq!(probe(CheckKind::Https(http(), tls), to).await, "tls: no answer within 2000 ms");
-    assert_eq!(probe(rtmp(), to).await, "handshake: no answer within 2000 ms");
+async fn silent_server_fails_at_the_deadline_and_the_layer_is_reported() {
+    let tls = unverified_tls();
+    let addr = spawn_silent_server().await;
+    assert_eq!(
+        probe_to_text(CheckKind::Http(default_http()), addr).await,
+        "request: no answer within 2000 ms"
+    );
+    assert_eq!(
+        probe_to_text(CheckKind::Https(default_http(), tls), addr).await,
+        "tls: no answer within 2000 ms"
+    );
+    assert_eq!(probe_to_text(rtmp_kind(), addr).await, "handshake: no answer within 2000 ms");
 }
 
-/// A loaded server is not a dead one.
+/// A server that is slow under load is not down.
 #[tokio::test]
-async fn who_connects_may_take_longer_than_who_does_not() {
-    /// So long that a machine which stands still for a moment is in time.
-    const LONGER: Duration = Duration::from_secs(8);
-    let slow = server(|mut stream| async move {
-        tokio::time::sleep(LONGER * 9 / 8).await;
+async fn connected_probe_may_outlast_the_connect_deadline() {
+    /// Long enough that a brief machine stall does not exceed it.
+    const CONNECT_DEADLINE: Duration = Duration::from_secs(8);
+    let slow = spawn_tcp_server(|mut stream| async move {
+        tokio::time::sleep(CONNECT_DEADLINE * 9 / 8).await;
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
-        drain(stream).await;
+        discard_input(stream).await;
     });
-    let (aim, kind) = (aim(CheckKind::Tcp, slow.await), CheckKind::Http(http()));
-    let aim = ProbeSpec {
-        check: Arc::new(HealthCheck { timeout: 2 * LONGER, ..check(kind, aim.probe_addr.port()) }),
-        ..aim
+    let (spec, kind) = (probe_spec(CheckKind::Tcp, slow.await), CheckKind::Http(default_http()));
+    let spec = ProbeSpec {
+        check: Arc::new(HealthCheck {
+            timeout: 2 * CONNECT_DEADLINE,
+            ..health_check(kind, spec.probe_addr.port())
+        }),
+        ..spec
     };
-    let (outcome, _) =
-        run_probe(&aim, &SharedCheckState::new(&aim.check), &TargetProbeState::default(), LONGER).await;
-    assert!(matches!(outcome, ProbeResult::Succeeded(took) if took > LONGER), "{outcome:?}");
+    let (result, _) =
+        run_probe(&spec, &SharedCheckState::new(&spec.check), &TargetProbeState::default(), CONNECT_DEADLINE)
+            .await;
+    assert!(matches!(result, ProbeResult::Succeeded(elapsed) if elapsed > CONNECT_DEADLINE), "{result:?}");
 }
 
 #[tokio::test]
 async fn http_status_headers_and_body_are_compared() {
-    let to = says("HTTP/1.1 206 Partial\r\nX-Role: edge, live\r\nContent-Length: 5\r\n\r\nalive").await;
-    let expect =
-        |name: &str, value: &str| HttpCheck { expect_headers: vec![(name.into(), value.into())], ..http() };
+    let addr =
+        spawn_replying_server("HTTP/1.1 206 Partial\r\nX-Role: edge, live\r\nContent-Length: 5\r\n\r\nalive")
+            .await;
+    let expect = |name: &str, value: &str| HttpCheck {
+        expect_headers: vec![(name.into(), value.into())],
+        ..default_http()
+    };
     let cases = [
-        (http(), "succeeded"),
+        (default_http(), "succeeded"),
         (
-            HttpCheck { status: vec![(200, 200), (301, 302)], ..http() },
+            HttpCheck { status: vec![(200, 200), (301, 302)], ..default_http() },
             "status: 206 for `/`, not 200, 301-302",
         ),
-        (HttpCheck { body: Some("liv".into()), ..http() }, "succeeded"),
-        (HttpCheck { body: Some("dead".into()), ..http() }, "body: does not contain `dead`"),
-        (HttpCheck { method: HttpMethod::Head, ..http() }, "succeeded"),
+        (HttpCheck { body: Some("liv".into()), ..default_http() }, "succeeded"),
+        (HttpCheck { body: Some("dead".into()), ..default_http() }, "body: does not contain `dead`"),
+        (HttpCheck { method: HttpMethod::Head, ..default_http() }, "succeeded"),
         (expect("x-role", "live"), "succeeded"),
         (expect("x-role", ""), "succeeded"),
         (expect("x-role", "ingest"), "header: `x-role` does not contain `ingest`"),
         (expect("x-load", ""), "header: no `x-load`"),
     ];
-    for (how, told) in cases {
-        assert_eq!(probe(CheckKind::Http(how), to).await, told);
+    for (config, expected) in cases {
+        assert_eq!(probe_to_text(CheckKind::Http(config), addr).await, expected);
     }
 }
 
 #[tokio::test]
-async fn http_asks_for_the_path_and_host_that_it_was_told() {
-    let (asked, mut heard) = mpsc::channel(1);
-    let to = server(move |mut stream| {
-        let asked = asked.clone();
+async fn http_probe_requests_the_configured_path_and_host() {
+    let (request_tx, mut request_rx) = mpsc::channel(1);
+    let addr = spawn_tcp_server(move |mut stream| {
+        let request_tx = request_tx.clone();
         async move {
-            let mut octets = vec![0; 4096];
-            let n = stream.read(&mut octets).await.unwrap();
-            asked.send(String::from_utf8_lossy(&octets[..n]).into_owned()).await.unwrap();
+            let mut bytes = vec![0; 4096];
+            let n = stream.read(&mut bytes).await.unwrap();
+            request_tx.send(String::from_utf8_lossy(&bytes[..n]).into_owned()).await.unwrap();
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
         }
     })
     .await;
     let headers = vec![("X-Token".into(), "t".into())];
-    let how =
-        HttpCheck { path: "/live?a=b".into(), host: Some("play.example.com".into()), headers, ..http() };
-    assert_eq!(probe(CheckKind::Http(how), to).await, "succeeded");
-    let request = heard.recv().await.unwrap().to_lowercase();
+    let config = HttpCheck {
+        path: "/live?a=b".into(),
+        host: Some("play.example.com".into()),
+        headers,
+        ..default_http()
+    };
+    assert_eq!(probe_to_text(CheckKind::Http(config), addr).await, "succeeded");
+    let request = request_rx.recv().await.unwrap().to_lowercase();
     for line in ["get /live?a=b http/1.1", "host: play.example.com", "x-token: t", "connection: close"] {
-        assert!(request.lines().any(|said| said == line), "{line} is not in {request}");
+        assert!(request.lines().any(|sent| sent == line), "{line} is not in {request}");
     }
-    assert_eq!(probe(CheckKind::Http(http()), to).await, "succeeded");
-    assert!(heard.recv().await.unwrap().contains(&format!("host: {to}\r\n")));
+    assert_eq!(probe_to_text(CheckKind::Http(default_http()), addr).await, "succeeded");
+    assert!(request_rx.recv().await.unwrap().contains(&format!("host: {addr}\r\n")));
 }
 
 #[tokio::test]
-async fn http_failures_are_told() {
+async fn http_failures_are_reported() {
     let head = "HTTP/1.1 200 OK\r\n";
     let closed = "request: closed before the end of the answer";
-    let wants_body = || HttpCheck { body: Some("alive".into()), ..http() };
+    let wants_body = || HttpCheck { body: Some("alive".into()), ..default_http() };
     let cases = [
-        (says("").await, http(), closed),
-        (says(head).await, http(), closed),
-        (says("SSH-2.0-OpenSSH_9.9\r\n").await, http(), "request: not HTTP/1.1"),
-        (says(vec![0; 10_000]).await, http(), "request: not HTTP/1.1"),
+        (spawn_replying_server("").await, default_http(), closed),
+        (spawn_replying_server(head).await, default_http(), closed),
+        (spawn_replying_server("SSH-2.0-OpenSSH_9.9\r\n").await, default_http(), "request: not HTTP/1.1"),
+        (spawn_replying_server(vec![0; 10_000]).await, default_http(), "request: not HTTP/1.1"),
         (
-            repeats(head, "x-padding: ".to_owned() + &"p".repeat(1000) + "\r\n").await,
-            http(),
+            spawn_flooding_server(head, "x-padding: ".to_owned() + &"p".repeat(1000) + "\r\n").await,
+            default_http(),
             "request: not HTTP/1.1",
         ),
-        (repeats(head.to_owned() + "x: ", "p".repeat(1000)).await, http(), "request: not HTTP/1.1"),
-        (drips(head.repeat(10)).await, http(), "request: no answer within 2000 ms"),
-        (repeats("", "HTTP/1.1 100 Continue\r\n\r\n").await, http(), "request: "),
-        (says("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nali").await, wants_body(), "body: "),
         (
-            repeats("HTTP/1.1 200 OK\r\n\r\n", "no".repeat(1000)).await,
+            spawn_flooding_server(head.to_owned() + "x: ", "p".repeat(1000)).await,
+            default_http(),
+            "request: not HTTP/1.1",
+        ),
+        (spawn_slow_server(head.repeat(10)).await, default_http(), "request: no answer within 2000 ms"),
+        (spawn_flooding_server("", "HTTP/1.1 100 Continue\r\n\r\n").await, default_http(), "request: "),
+        (
+            spawn_replying_server("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nali").await,
+            wants_body(),
+            "body: ",
+        ),
+        (
+            spawn_flooding_server("HTTP/1.1 200 OK\r\n\r\n", "no".repeat(1000)).await,
             wants_body(),
             "body: does not contain `alive`",
         ),
         (
-            repeats("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "1\r\na\r\n").await,
+            spawn_flooding_server("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "1\r\na\r\n")
+                .await,
             wants_body(),
             "body: ",
         ),
     ];
-    for (at, (to, how, told)) in cases.into_iter().enumerate() {
-        let what = probe(CheckKind::Http(how), to).await;
-        assert!(what.starts_with(told), "{at}: {what} is not {told}");
+    for (index, (addr, config, expected)) in cases.into_iter().enumerate() {
+        let message = probe_to_text(CheckKind::Http(config), addr).await;
+        assert!(message.starts_with(expected), "{index}: {message} is not {expected}");
     }
 }
 
-/// An RTMP server that reads C0 and C1 and then sends these octets, again and again if it `repeats`.
-async fn rtmp_server(octets: Vec<u8>, repeats: bool) -> SocketAddr {
-    server(move |mut stream| {
-        let octets = octets.clone();
+/// Starts an RTMP server that completes the handshake and then sends `bytes`, endlessly if `repeats` is set.
+async fn spawn_rtmp_server(bytes: Vec<u8>, repeats: bool) -> SocketAddr {
+    spawn_tcp_server(move |mut stream| {
+        let bytes = bytes.clone();
         async move {
             let mut c0_c1 = [0; 1537];
             stream.read_exact(&mut c0_c1).await.unwrap();
@@ -311,58 +340,70 @@ async fn rtmp_server(octets: Vec<u8>, repeats: bool) -> SocketAddr {
             if stream.read_exact(&mut c2).await.is_err() {
                 return;
             }
-            let _ = stream.write_all(&octets).await;
-            while repeats && stream.write_all(&octets).await.is_ok() {}
+            let _ = stream.write_all(&bytes).await;
+            while repeats && stream.write_all(&bytes).await.is_ok() {}
             let _ = stream.shutdown().await;
-            drain(stream).await;
+            discard_input(stream).await;
         }
     })
     .await
 }
 
-/// A short AMF0 command as one chunk on chunk stream 3.
-fn command(name: &str, transaction: f64) -> Vec<u8> {
+/// Encodes a short AMF0 command as one chunk on chunk stream 3.
+fn encode_amf0_command(name: &str, transaction: f64) -> Vec<u8> {
     let body = [&[2, 0, name.len() as u8], name.as_bytes(), &[0], &transaction.to_be_bytes(), &[5]].concat();
     [&[3, 0, 0, 0, 0, 0, body.len() as u8, 20, 0, 0, 0, 0], &body[..]].concat()
 }
 
 #[tokio::test]
-async fn rtmp_succeeds_where_connect_is_answered() {
-    let before = [&[2, 0, 0, 0, 0, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 16][..], &command("onBWDone", 0.0)].concat();
-    let to = rtmp_server([&before[..], &command("_result", 1.0)].concat(), false).await;
-    assert_eq!(probe(rtmp(), to).await, "succeeded");
+async fn rtmp_probe_succeeds_if_connect_is_answered() {
+    let before =
+        [&[2, 0, 0, 0, 0, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 16][..], &encode_amf0_command("onBWDone", 0.0)]
+            .concat();
+    let addr = spawn_rtmp_server([&before[..], &encode_amf0_command("_result", 1.0)].concat(), false).await;
+    assert_eq!(probe_to_text(rtmp_kind(), addr).await, "succeeded");
 }
 
 #[tokio::test]
-async fn rtmp_failures_are_told() {
-    let bomb = vec![3, 0, 0, 0, 0xFF, 0xFF, 0xFF, 20, 0, 0, 0, 0];
-    let no_chunk_size = vec![2, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+async fn rtmp_failures_are_reported() {
+    let oversized = vec![3, 0, 0, 0, 0xFF, 0xFF, 0xFF, 20, 0, 0, 0, 0];
+    let zero_chunk_size = vec![2, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let cases = [
-        (says("").await, "handshake: closed"),
-        (says([6; 4000]).await, "handshake: S0 says version 6, not 3"),
-        (says("HTTP/1.1 400 Bad Request\r\n\r\n").await, "handshake: S0 says version 72, not 3"),
-        (says([3; 1000]).await, "handshake: closed"),
-        (drips([3; 1000]).await, "handshake: no answer within 2000 ms"),
+        (spawn_replying_server("").await, "handshake: closed"),
+        (spawn_replying_server([6; 4000]).await, "handshake: S0 says version 6, not 3"),
         (
-            rtmp_server(vec![], false).await,
+            spawn_replying_server("HTTP/1.1 400 Bad Request\r\n\r\n").await,
+            "handshake: S0 says version 72, not 3",
+        ),
+        (spawn_replying_server([3; 1000]).await, "handshake: closed"),
+        (spawn_slow_server([3; 1000]).await, "handshake: no answer within 2000 ms"),
+        (
+            spawn_rtmp_server(vec![], false).await,
             "application: closed after `connect`: is there such an application?",
         ),
-        (rtmp_server(command("_error", 1.0), false).await, "application: `connect` refused:"),
         (
-            rtmp_server(command("onBWDone", 0.0), true).await,
+            spawn_rtmp_server(encode_amf0_command("_error", 1.0), false).await,
+            "application: `connect` refused:",
+        ),
+        (
+            spawn_rtmp_server(encode_amf0_command("onBWDone", 0.0), true).await,
             "application: 64 KiB received, and no answer to `connect`",
         ),
-        (rtmp_server(bomb, true).await, "application: a message longer than 64 KiB"),
-        (rtmp_server(no_chunk_size, true).await, "application: a chunk size of zero, or over 31 bits"),
-        (rtmp_server(vec![0xC7], true).await, "application: a chunk that continues nothing"),
+        (spawn_rtmp_server(oversized, true).await, "application: a message longer than 64 KiB"),
+        (
+            spawn_rtmp_server(zero_chunk_size, true).await,
+            "application: a chunk size of zero, or over 31 bits",
+        ),
+        (spawn_rtmp_server(vec![0xC7], true).await, "application: a chunk that continues nothing"),
     ];
-    for (at, (to, told)) in cases.into_iter().enumerate() {
-        assert_eq!(probe(rtmp(), to).await, told, "{at}");
+    for (index, (addr, expected)) in cases.into_iter().enumerate() {
+        assert_eq!(probe_to_text(rtmp_kind(), addr).await, expected, "{index}");
     }
 }
 
-/// An https server with this certificate, and its roots as PEM.
-async fn https_server(certificate: CertifiedKey<KeyPair>) -> (SocketAddr, Arc<[u8]>) {
+/// Starts an HTTPS server with `certificate`. Returns its address, and the certificate as PEM for use as a
+/// trust root.
+async fn spawn_https_server(certificate: CertifiedKey<KeyPair>) -> (SocketAddr, Arc<[u8]>) {
     let roots = certificate.cert.pem().into_bytes().into();
     let key = PrivateKeyDer::try_from(certificate.signing_key.serialize_der()).unwrap();
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -372,7 +413,7 @@ async fn https_server(certificate: CertifiedKey<KeyPair>) -> (SocketAddr, Arc<[u
         .with_single_cert(vec![certificate.cert.der().clone()], key)
         .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
-    let to = server(move |stream| {
+    let addr = spawn_tcp_server(move |stream| {
         let acceptor = acceptor.clone();
         async move {
             let Ok(mut stream) = acceptor.accept(stream).await else { return };
@@ -381,94 +422,115 @@ async fn https_server(certificate: CertifiedKey<KeyPair>) -> (SocketAddr, Arc<[u
         }
     })
     .await;
-    (to, roots)
+    (addr, roots)
 }
 
 #[tokio::test]
-async fn https_demands_a_certificate_for_that_name_that_is_valid_now() {
+async fn https_probe_requires_an_unexpired_certificate_for_the_name() {
     let named = generate_simple_self_signed(["play.example.com".into(), "127.0.0.1".into()]).unwrap();
-    let (to, roots) = https_server(named).await;
-    let trusting = |sni: Option<&str>| tls(sni, true, Some(roots.clone()));
+    let (addr, roots) = spawn_https_server(named).await;
+    let trusting = |sni: Option<&str>| tls_config(sni, true, Some(roots.clone()));
     let https = |http, tls| CheckKind::Https(http, tls);
-    let hosted = HttpCheck { host: Some("play.example.com:443".into()), ..http() };
-    assert_eq!(probe(https(http(), trusting(Some("play.example.com"))), to).await, "succeeded");
-    assert_eq!(probe(https(hosted, trusting(None)), to).await, "succeeded");
-    assert_eq!(probe(https(http(), trusting(None)), to).await, "succeeded", "the address itself");
-    let other = probe(https(http(), trusting(Some("other.example.com"))), to).await;
+    let hosted = HttpCheck { host: Some("play.example.com:443".into()), ..default_http() };
+    assert_eq!(
+        probe_to_text(https(default_http(), trusting(Some("play.example.com"))), addr).await,
+        "succeeded"
+    );
+    assert_eq!(probe_to_text(https(hosted, trusting(None)), addr).await, "succeeded");
+    assert_eq!(
+        probe_to_text(https(default_http(), trusting(None)), addr).await,
+        "succeeded",
+        "the address itself"
+    );
+    let other = probe_to_text(https(default_http(), trusting(Some("other.example.com"))), addr).await;
     assert!(other.starts_with("tls: invalid peer certificate"), "{other}");
-    let strange = probe(https(http(), tls(None, true, None)), to).await;
-    assert!(strange.starts_with("tls: invalid peer certificate"), "{strange}");
-    let any = unverified();
-    assert_eq!(probe(https(HttpCheck { body: Some("alive".into()), ..http() }, any), to).await, "succeeded");
+    let untrusted = probe_to_text(https(default_http(), tls_config(None, true, None)), addr).await;
+    assert!(untrusted.starts_with("tls: invalid peer certificate"), "{untrusted}");
+    let any = unverified_tls();
+    assert_eq!(
+        probe_to_text(https(HttpCheck { body: Some("alive".into()), ..default_http() }, any), addr).await,
+        "succeeded"
+    );
 
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
     (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
     let cert = params.self_signed(&key).unwrap();
-    let (to, roots) = https_server(CertifiedKey { cert, signing_key: key }).await;
-    let expired = probe(https(http(), tls(None, true, Some(roots))), to).await;
+    let (addr, roots) = spawn_https_server(CertifiedKey { cert, signing_key: key }).await;
+    let expired = probe_to_text(https(default_http(), tls_config(None, true, Some(roots))), addr).await;
     assert!(expired.to_lowercase().contains("expired"), "{expired}");
 }
 
 #[tokio::test]
-async fn https_to_a_server_that_speaks_something_else_fails_in_words() {
-    let any = || unverified();
-    for to in
-        [says("HTTP/1.1 400 Bad Request\r\n\r\n").await, says("").await, repeats("", [0x16; 1000]).await]
-    {
-        let what = probe(CheckKind::Https(http(), any()), to).await;
-        assert!(what.starts_with("tls: "), "{what}");
+async fn https_probe_of_a_non_tls_server_reports_a_tls_error() {
+    let any = || unverified_tls();
+    for addr in [
+        spawn_replying_server("HTTP/1.1 400 Bad Request\r\n\r\n").await,
+        spawn_replying_server("").await,
+        spawn_flooding_server("", [0x16; 1000]).await,
+    ] {
+        let message = probe_to_text(CheckKind::Https(default_http(), any()), addr).await;
+        assert!(message.starts_with("tls: "), "{message}");
     }
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_the_check_itself_says_nothing_of_the_target() {
-    let bad = HttpCheck { path: "not a path".into(), ..http() };
+async fn invalid_check_is_a_local_error_not_a_target_failure() {
+    let bad = HttpCheck { path: "not a path".into(), ..default_http() };
     assert!(
-        probe(CheckKind::Http(bad), mute().await).await.starts_with("Local(\"the request cannot be made")
+        probe_to_text(CheckKind::Http(bad), spawn_silent_server().await)
+            .await
+            .starts_with("Local(\"the request cannot be made")
     );
-    let roots = tls(None, true, Some(Arc::from(&b"?"[..])));
-    assert!(probe(CheckKind::Https(http(), roots), mute().await).await.starts_with("Local(\"roots: "));
+    let roots = tls_config(None, true, Some(Arc::from(&b"?"[..])));
+    assert!(
+        probe_to_text(CheckKind::Https(default_http(), roots), spawn_silent_server().await)
+            .await
+            .starts_with("Local(\"roots: ")
+    );
 }
 
 #[tokio::test]
-async fn without_a_source_address_nothing_is_said_of_the_target() {
+async fn missing_source_address_is_not_a_target_failure() {
     // A link-local address without an interface: the kernel has no source address for it.
-    let to: SocketAddr = "[fe80::1]:80".parse().unwrap();
-    assert!(probe(CheckKind::Tcp, to).await.starts_with("Unsent("));
+    let addr: SocketAddr = "[fe80::1]:80".parse().unwrap();
+    assert!(probe_to_text(CheckKind::Tcp, addr).await.starts_with("Unsent("));
 }
 
-/// A running prober, and what it reports.
-struct Watch {
-    board: HealthTable,
-    lists: watch::Sender<Arc<ProbeList>>,
-    told: mpsc::Receiver<ProberMessage>,
+/// A running probe scheduler, and the health table built from its reports.
+struct ProberHarness {
+    table: HealthTable,
+    list_tx: watch::Sender<Arc<ProbeList>>,
+    message_rx: mpsc::Receiver<ProberMessage>,
 }
 
-fn list(board: &HealthTable) -> Arc<ProbeList> {
-    Arc::new(ProbeList { targets: board.probe_list_entries(|_| false).collect(), ..ProbeList::default() })
+fn probe_list(table: &HealthTable) -> Arc<ProbeList> {
+    Arc::new(ProbeList { targets: table.probe_list_entries(|_| false).collect(), ..ProbeList::default() })
 }
 
-impl Watch {
-    fn new(kinds: &[(CheckKind, SocketAddr)], at_once: usize) -> Watch {
-        let board = HealthTable::default().rebuild_for_targets(targets(kinds), Instant::now());
-        let (lists, listed) = watch::channel(list(&board));
-        let (tell, told) = mpsc::channel(64);
-        tokio::spawn(runner::run_prober(listed, watch::channel(None).1, tell, at_once));
-        Watch { board, lists, told }
+impl ProberHarness {
+    /// Starts a scheduler with one target for each (kind, address), and at most `max_in_flight` concurrent
+    /// probes.
+    fn new(kinds: &[(CheckKind, SocketAddr)], max_in_flight: usize) -> ProberHarness {
+        let table = HealthTable::default().rebuild_for_targets(build_targets(kinds), Instant::now());
+        let (list_tx, list_rx) = watch::channel(probe_list(&table));
+        let (message_tx, message_rx) = mpsc::channel(64);
+        tokio::spawn(runner::run_prober(list_rx, watch::channel(None).1, message_tx, max_in_flight));
+        ProberHarness { table, list_tx, message_rx }
     }
 
     fn reload(&mut self, kinds: &[(CheckKind, SocketAddr)]) {
-        self.board = self.board.rebuild_for_targets(targets(kinds), Instant::now());
-        self.lists.send(list(&self.board)).unwrap();
+        self.table = self.table.rebuild_for_targets(build_targets(kinds), Instant::now());
+        self.list_tx.send(probe_list(&self.table)).unwrap();
     }
 
-    /// Takes the next message; the outcome, if it is one.
-    async fn next(&mut self) -> Option<ProbeResult> {
-        match self.told.recv().await.unwrap() {
+    /// Receives the next message and applies any health updates. Returns the probe result if the message
+    /// carries one.
+    async fn receive_message(&mut self) -> Option<ProbeResult> {
+        match self.message_rx.recv().await.unwrap() {
             ProberMessage::StateReport(report) => {
-                for (aim, known) in &report.statuses {
-                    self.board.matching_targets(aim).for_each(|id| _ = self.board.update_status(id, known));
+                for (spec, state) in &report.statuses {
+                    self.table.matching_targets(spec).for_each(|id| _ = self.table.update_status(id, state));
                 }
                 None
             }
@@ -477,131 +539,136 @@ impl Watch {
         }
     }
 
-    /// Waits until all these targets are down, which may take as long as is promised, and what this machine needs beside other tests.
-    async fn until_down(&mut self, ids: &[u32]) {
-        let promised = DetectionBound::worst_case(&check(CheckKind::Tcp, 1)).total() + Duration::from_secs(1);
-        let (pulse, since) = (Pulse::start(), Instant::now());
-        let took = self.until(ids, Verdict::Down).await;
-        let stalled = pulse.stalled(since, Instant::now());
-        assert!(took <= promised + stalled, "{took:?}, of which the machine stood still {stalled:?}");
+    /// Waits until all targets in `ids` are down. Asserts that this happens within the detection bound, plus
+    /// slack for machine stalls.
+    async fn assert_down_within_bound(&mut self, ids: &[u32]) {
+        let bound =
+            DetectionBound::worst_case(&health_check(CheckKind::Tcp, 1)).total() + Duration::from_secs(1);
+        let (detector, started) = (StallDetector::start(), Instant::now());
+        let elapsed = self.wait_for_verdict(ids, Verdict::Down).await;
+        let stalled = detector.stall_time(started, Instant::now());
+        assert!(elapsed <= bound + stalled, "{elapsed:?}, of which the machine stood still {stalled:?}");
     }
 
-    /// Waits until all these targets have `verdict`, and returns the time that took.
-    async fn until(&mut self, ids: &[u32], verdict: Verdict) -> Duration {
+    /// Waits until all targets in `ids` have `verdict`, and returns the elapsed time.
+    async fn wait_for_verdict(&mut self, ids: &[u32], verdict: Verdict) -> Duration {
         let started = Instant::now();
-        while ids.iter().any(|id| self.board.dated_verdict(TargetId(*id)).verdict != verdict) {
-            let left = Duration::from_secs(30).saturating_sub(started.elapsed());
-            let next = tokio::time::timeout(left, self.next());
+        while ids.iter().any(|id| self.table.dated_verdict(TargetId(*id)).verdict != verdict) {
+            let remaining = Duration::from_secs(30).saturating_sub(started.elapsed());
+            let next = tokio::time::timeout(remaining, self.receive_message());
             next.await.unwrap_or_else(|_| panic!("{ids:?} do not become {}", verdict.as_str()));
         }
         started.elapsed()
     }
 }
 
-fn targets(kinds: &[(CheckKind, SocketAddr)]) -> Vec<ProbeTarget> {
-    let target = |(at, (kind, to)): (usize, &(CheckKind, SocketAddr))| {
-        let address = IpAddr::from([192, 0, 2, at as u8]);
-        let how = HealthCheck { key: kind.as_str().into(), ..check(kind.clone(), to.port()) };
-        let key = TargetKey { cluster: "sin".into(), node: "n".into(), address, check: how.key.clone() };
-        let aim = Arc::new(ProbeSpec { key, probe_addr: *to, check: Arc::new(how), named_host: None });
-        ProbeTarget { cluster: ClusterId(0), node: 0, member: at as u8, check: CheckId(0), spec: aim }
+fn build_targets(kinds: &[(CheckKind, SocketAddr)]) -> Vec<ProbeTarget> {
+    let target = |(index, (kind, addr)): (usize, &(CheckKind, SocketAddr))| {
+        let address = IpAddr::from([192, 0, 2, index as u8]);
+        let check = HealthCheck { key: kind.as_str().into(), ..health_check(kind.clone(), addr.port()) };
+        let key = TargetKey { cluster: "sin".into(), node: "n".into(), address, check: check.key.clone() };
+        let spec = Arc::new(ProbeSpec { key, probe_addr: *addr, check: Arc::new(check), named_host: None });
+        ProbeTarget { cluster: ClusterId(0), node: 0, member: index as u8, check: CheckId(0), spec }
     };
     kinds.iter().enumerate().map(target).collect()
 }
 
 #[tokio::test]
-async fn a_first_outcome_is_a_verdict() {
-    for (to, verdict) in [(mute().await, Verdict::Up), (nobody().await, Verdict::Down)] {
-        let (mut watch, mut outcomes) = (Watch::new(&[(CheckKind::Tcp, to)], 100), 0);
-        while watch.board.dated_verdict(TargetId(0)).verdict == Verdict::Unknown {
-            outcomes += usize::from(watch.next().await.is_some());
+async fn first_probe_result_sets_the_verdict() {
+    for (addr, verdict) in [(spawn_silent_server().await, Verdict::Up), (closed_addr().await, Verdict::Down)]
+    {
+        let (mut prober, mut result_count) = (ProberHarness::new(&[(CheckKind::Tcp, addr)], 100), 0);
+        while prober.table.dated_verdict(TargetId(0)).verdict == Verdict::Unknown {
+            result_count += usize::from(prober.receive_message().await.is_some());
         }
-        assert_eq!((outcomes, watch.board.dated_verdict(TargetId(0)).verdict), (1, verdict));
+        assert_eq!((result_count, prober.table.dated_verdict(TargetId(0)).verdict), (1, verdict));
     }
 }
 
 #[tokio::test]
-async fn a_reload_keeps_verdicts_and_probes_what_is_new() {
-    let (stays, new) = ((CheckKind::Tcp, mute().await), (CheckKind::Tcp, nobody().await));
-    let mut watch = Watch::new(std::slice::from_ref(&stays), 100);
-    watch.until(&[0], Verdict::Up).await;
-    watch.reload(&[stays, new]);
-    assert_eq!(watch.board.dated_verdict(TargetId(0)).verdict, Verdict::Up);
-    watch.until(&[1], Verdict::Down).await;
-    assert_eq!(watch.board.dated_verdict(TargetId(0)).verdict, Verdict::Up);
+async fn reload_keeps_verdicts_and_probes_new_targets() {
+    let (existing, new) =
+        ((CheckKind::Tcp, spawn_silent_server().await), (CheckKind::Tcp, closed_addr().await));
+    let mut prober = ProberHarness::new(std::slice::from_ref(&existing), 100);
+    prober.wait_for_verdict(&[0], Verdict::Up).await;
+    prober.reload(&[existing, new]);
+    assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Up);
+    prober.wait_for_verdict(&[1], Verdict::Down).await;
+    assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Up);
 }
 
 #[tokio::test]
-async fn beyond_the_limit_of_probes_nothing_is_said_of_the_target() {
-    let mut watch = Watch::new(&[(CheckKind::Tcp, mute().await)], 0);
-    let outcome = loop {
-        if let Some(outcome) = watch.next().await {
-            break outcome;
+async fn probe_over_the_concurrency_limit_is_not_a_target_failure() {
+    let mut prober = ProberHarness::new(&[(CheckKind::Tcp, spawn_silent_server().await)], 0);
+    let result = loop {
+        if let Some(result) = prober.receive_message().await {
+            break result;
         }
     };
-    assert_eq!(outcome, ProbeResult::LocalError("0 probes are already in flight".into()));
-    assert_eq!(watch.board.dated_verdict(TargetId(0)).verdict, Verdict::Unknown);
+    assert_eq!(result, ProbeResult::LocalError("0 probes are already in flight".into()));
+    assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Unknown);
 }
 
 #[tokio::test]
-async fn a_publisher_that_hears_nothing_for_a_while_holds_up_no_probe_and_hears_the_last_word() {
+async fn stalled_publisher_does_not_block_probes_and_receives_the_latest_state() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let to = listener.local_addr().unwrap();
-    let board = HealthTable::default().rebuild_for_targets(targets(&[(CheckKind::Tcp, to)]), Instant::now());
-    let (_lists, listed) = watch::channel(list(&board));
-    // A channel with room for one message, which is never read.
-    let (tell, told) = mpsc::channel(1);
-    tokio::spawn(runner::run_prober(listed, watch::channel(None).1, tell, 100));
+    let addr = listener.local_addr().unwrap();
+    let table =
+        HealthTable::default().rebuild_for_targets(build_targets(&[(CheckKind::Tcp, addr)]), Instant::now());
+    let (_list_tx, list_rx) = watch::channel(probe_list(&table));
+    // A channel of capacity 1 that is not read until three probes have run.
+    let (message_tx, message_rx) = mpsc::channel(1);
+    tokio::spawn(runner::run_prober(list_rx, watch::channel(None).1, message_tx, 100));
     let mut accepted = 0;
     while accepted < 3 {
         listener.accept().await.unwrap();
         accepted += 1;
     }
-    let mut watch = Watch { board, lists: watch::channel(Arc::default()).0, told };
-    watch.until(&[0], Verdict::Up).await;
+    let mut prober = ProberHarness { table, list_tx: watch::channel(Arc::default()).0, message_rx };
+    prober.wait_for_verdict(&[0], Verdict::Up).await;
 }
 
 #[tokio::test]
-async fn it_ends_when_nobody_listens_any_more() {
-    let (lists, listed) = watch::channel(Arc::<ProbeList>::default());
-    let (tell, _seen) = mpsc::channel(1);
-    let running = tokio::spawn(runner::run_prober(listed, watch::channel(None).1, tell, 1));
-    drop(lists);
+async fn scheduler_exits_when_the_list_sender_is_dropped() {
+    let (list_tx, list_rx) = watch::channel(Arc::<ProbeList>::default());
+    let (message_tx, _message_rx) = mpsc::channel(1);
+    let running = tokio::spawn(runner::run_prober(list_rx, watch::channel(None).1, message_tx, 1));
+    drop(list_tx);
     running.await.unwrap();
 }
 
 #[tokio::test]
-async fn a_port_that_closes_is_down_as_promised_and_up_when_it_opens_again() {
+async fn closed_port_is_down_within_the_bound_and_up_when_it_reopens() {
     let listener = TcpListener::bind(free_port()).await.unwrap();
-    let to = listener.local_addr().unwrap();
-    let mut watch = Watch::new(&[(CheckKind::Tcp, to)], 100);
-    watch.until(&[0], Verdict::Up).await;
-    close(&listener);
+    let addr = listener.local_addr().unwrap();
+    let mut prober = ProberHarness::new(&[(CheckKind::Tcp, addr)], 100);
+    prober.wait_for_verdict(&[0], Verdict::Up).await;
+    shut_down_listener(&listener);
     drop(listener);
-    watch.until_down(&[0]).await;
-    let _listener = TcpListener::bind(to).await.unwrap();
-    watch.until(&[0], Verdict::Up).await;
+    prober.assert_down_within_bound(&[0]).await;
+    let _listener = TcpListener::bind(addr).await.unwrap();
+    prober.wait_for_verdict(&[0], Verdict::Up).await;
 }
 
 #[tokio::test]
-async fn nginx_that_is_killed_or_held_is_down_as_promised() {
-    let Some(mut nginx) = nginx::start().await else { return };
-    let tls = tls(None, true, Some(nginx.roots.clone()));
+async fn killed_or_stopped_nginx_is_down_within_the_bound() {
+    let Some(mut nginx) = nginx::start_nginx().await else { return };
+    let tls = tls_config(None, true, Some(nginx.root_pem.clone()));
     let kinds = [
-        (CheckKind::Http(http()), nginx.http),
-        (CheckKind::Https(http(), tls), nginx.https),
-        (rtmp(), nginx.rtmp),
+        (CheckKind::Http(default_http()), nginx.http),
+        (CheckKind::Https(default_http(), tls), nginx.https),
+        (rtmp_kind(), nginx.rtmp),
     ];
-    let mut watch = Watch::new(&kinds, 100);
-    watch.until(&[0, 1, 2], Verdict::Up).await;
+    let mut prober = ProberHarness::new(&kinds, 100);
+    prober.wait_for_verdict(&[0, 1, 2], Verdict::Up).await;
 
-    nginx.signal("STOP");
-    watch.until_down(&[0, 1, 2]).await;
-    nginx.signal("CONT");
-    watch.until(&[0, 1, 2], Verdict::Up).await;
+    nginx.send_signal("STOP");
+    prober.assert_down_within_bound(&[0, 1, 2]).await;
+    nginx.send_signal("CONT");
+    prober.wait_for_verdict(&[0, 1, 2], Verdict::Up).await;
 
     nginx.kill();
-    watch.until_down(&[0, 1, 2]).await;
-    let cause = watch.board.dated_verdict(TargetId(2)).cause.clone().unwrap();
+    prober.assert_down_within_bound(&[0, 1, 2]).await;
+    let cause = prober.table.dated_verdict(TargetId(2)).cause.clone().unwrap();
     assert_eq!(cause.to_string(), "connect: refused");
 }

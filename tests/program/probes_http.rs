@@ -1,10 +1,10 @@
-//! Probes that speak TLS and HTTP, against servers of our own that can be made to misbehave.
+//! Tests TLS and HTTP probes against mock servers that inject faults.
 
 mod bodies;
 mod certificates;
 mod grpc;
-mod handshakes;
 mod identities;
 mod media;
-mod sessions;
+mod tls;
 mod versions;
+mod whip;

@@ -1,10 +1,10 @@
-//! Probes beyond plain HTTP against servers of ours that misbehave on command.
+//! Tests non-HTTP probes against mock servers that inject faults.
 
 mod agent;
 mod dns;
 mod exec;
-mod fake;
-mod names;
+mod external_targets;
+mod mock_udp;
 mod publish;
 mod rtmp;
 mod srt;

@@ -1,4 +1,5 @@
-//! A GeoIP database of 13 countries. A world with it loads ten times faster than one with the embedded table of all countries.
+//! Builds a small GeoIP country database, which loads ten times faster than the built-in table of all
+//! countries.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,11 +8,11 @@ use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
 
-/// The file's name in tests.
-pub const NAME: &str = "countries.mmdb";
+/// The file name of the database in test configurations.
+pub const DATABASE_FILE: &str = "countries.mmdb";
 
-/// Networks where they really are, for tests of configurations that name them.
-const REAL: [([u8; 4], u8, &str); 15] = [
+/// Real networks with their actual countries, for tests of configurations that mention them.
+const REAL_NETWORKS: [([u8; 4], u8, &str); 15] = [
     ([1, 0, 16, 0], 24, "JP"),
     ([1, 128, 0, 0], 16, "AU"),
     ([2, 136, 0, 0], 16, "ES"),
@@ -29,16 +30,17 @@ const REAL: [([u8; 4], u8, &str); 15] = [
     ([196, 216, 2, 0], 24, "ZA"),
 ];
 
-/// 11.0.0.0/12 is in Singapore, 11.64.0.0/12 in Germany. Made now, so that nothing warns of an old database.
-pub fn database() -> Vec<u8> {
+/// Builds the database in MMDB format. Each of 13 countries gets a /12: 11.0.0.0/12 is Singapore, and
+/// 11.64.0.0/12 is Germany. The build time is now, to avoid warnings about an outdated database.
+pub fn build_database() -> Vec<u8> {
     let mut database = Database::default();
     (database.metadata.binary_format_major_version, database.metadata.database_type) = (2, "Test".into());
     database.metadata.build_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let countries = ["SG", "ID", "TH", "VN", "DE", "FR", "GB", "US", "BR", "JP", "AU", "ZA", "IN"];
-    let made = (0..).zip(countries).map(|(number, code)| ([11, number << 4, 0, 0], 12, code));
-    for (address, bits, code) in made.chain(REAL) {
+    let synthetic = (0..).zip(countries).map(|(number, code)| ([11, number << 4, 0, 0], 12, code));
+    for (address, prefix_len, code) in synthetic.chain(REAL_NETWORKS) {
         let country = database.insert_value(json!({ "country": { "iso_code": code } })).unwrap();
-        database.insert_node(IpAddrWithMask::new(IpAddr::V4(Ipv4Addr::from(address)), bits), country);
+        database.insert_node(IpAddrWithMask::new(IpAddr::V4(Ipv4Addr::from(address)), prefix_len), country);
     }
     database.write_to(Vec::new()).unwrap()
 }

@@ -1,92 +1,98 @@
-//! Ethernet frames with a UDP datagram, written field by field from the RFCs.
+//! Builds Ethernet frames that carry a UDP datagram, field by field according to the RFCs.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// The parts of a frame.
+/// The fields of an Ethernet frame with a UDP datagram.
 #[derive(Clone, Debug)]
-pub struct Framed {
-    pub to_hardware: [u8; 6],
-    pub from_hardware: [u8; 6],
-    /// VLAN tags, the outer one first: EtherType and identifier.
-    pub tags: Vec<(u16, u16)>,
-    pub from: SocketAddr,
-    pub to: SocketAddr,
-    /// The identification, for IPv4.
-    pub id: u16,
+pub struct TestFrame {
+    pub dst_mac: [u8; 6],
+    pub src_mac: [u8; 6],
+    /// VLAN tags as EtherType and VLAN ID, outermost first.
+    pub vlan_tags: Vec<(u16, u16)>,
+    pub src: SocketAddr,
+    pub dst: SocketAddr,
+    /// The Identification field of the IPv4 header.
+    pub ip_id: u16,
     pub payload: Vec<u8>,
 }
 
-impl Framed {
-    /// A frame without tags from the hardware address 02:00:00:00:00:02 to 02:00:00:00:00:01.
-    pub fn new(from: &str, to: &str, payload: &[u8]) -> Framed {
-        let (to_hardware, from_hardware) = ([2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]);
-        let (from, to) = (from.parse().unwrap(), to.parse().unwrap());
-        Framed { to_hardware, from_hardware, tags: Vec::new(), from, to, id: 0, payload: payload.to_vec() }
+impl TestFrame {
+    /// Creates an untagged frame from MAC address 02:00:00:00:00:02 to 02:00:00:00:00:01. `src` and `dst` are
+    /// socket addresses.
+    pub fn new(src: &str, dst: &str, payload: &[u8]) -> TestFrame {
+        let (dst_mac, src_mac) = ([2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]);
+        let (src, dst) = (src.parse().unwrap(), dst.parse().unwrap());
+        TestFrame { dst_mac, src_mac, vlan_tags: Vec::new(), src, dst, ip_id: 0, payload: payload.to_vec() }
     }
 
-    /// The frame that goes back with this payload.
-    pub fn back(&self, payload: &[u8], id: u16) -> Framed {
-        Framed {
-            to_hardware: self.from_hardware,
-            from_hardware: self.to_hardware,
-            tags: self.tags.clone(),
-            from: self.to,
-            to: self.from,
-            id,
+    /// Returns the frame in the opposite direction, with this payload and IPv4 identification.
+    pub fn reply(&self, payload: &[u8], ip_id: u16) -> TestFrame {
+        TestFrame {
+            dst_mac: self.src_mac,
+            src_mac: self.dst_mac,
+            vlan_tags: self.vlan_tags.clone(),
+            src: self.dst,
+            dst: self.src,
+            ip_id,
             payload: payload.to_vec(),
         }
     }
 
-    /// The offset of the IP header.
-    pub fn ip_at(&self) -> usize {
-        14 + 4 * self.tags.len()
+    /// Returns the offset of the IP header.
+    pub fn ip_offset(&self) -> usize {
+        14 + 4 * self.vlan_tags.len()
     }
 
-    /// The offset of the UDP header.
-    pub fn udp_at(&self) -> usize {
-        self.ip_at() + if self.to.is_ipv4() { 20 } else { 40 }
+    /// Returns the offset of the UDP header.
+    pub fn udp_offset(&self) -> usize {
+        self.ip_offset() + if self.dst.is_ipv4() { 20 } else { 40 }
     }
 
-    /// The pseudo-header (RFC 768, RFC 8200 §8.1), without its zero words.
+    /// Returns the pseudo-header for the UDP checksum (RFC 768, RFC 8200 §8.1), without its zero words.
     pub fn pseudo_header(&self) -> Vec<u8> {
-        [&self.addresses()[..], &[0, 17], &(8 + self.payload.len() as u16).to_be_bytes()].concat()
+        [&self.address_bytes()[..], &[0, 17], &(8 + self.payload.len() as u16).to_be_bytes()].concat()
     }
 
-    /// The frame's octets, padded to 60.
-    pub fn octets(&self) -> Vec<u8> {
+    /// Encodes the frame, padded to at least 60 bytes.
+    pub fn to_bytes(&self) -> Vec<u8> {
         let len = 8 + self.payload.len() as u16;
-        let mut udp = [self.from.port(), self.to.port(), len, 0].map(u16::to_be_bytes).concat();
+        let mut udp = [self.src.port(), self.dst.port(), len, 0].map(u16::to_be_bytes).concat();
         udp.extend(&self.payload);
-        let sum = checksum(&[self.pseudo_header(), udp.clone()].concat());
+        let sum = internet_checksum(&[self.pseudo_header(), udp.clone()].concat());
         udp[6..8].copy_from_slice(&if sum == 0 { 0xffff } else { sum }.to_be_bytes());
-        let mut frame = [self.to_hardware, self.from_hardware].concat();
-        frame.extend(self.tags.iter().flat_map(|(kind, id)| [kind.to_be_bytes(), id.to_be_bytes()].concat()));
-        if self.to.is_ipv4() {
-            let front = [0x4500, 20 + len, self.id, 0, 64 << 8 | 17].map(u16::to_be_bytes).concat();
-            let sum = checksum(&[front.clone(), self.addresses()].concat());
-            frame.extend([&[8, 0][..], &front, &sum.to_be_bytes()].concat());
+        let mut frame = [self.dst_mac, self.src_mac].concat();
+        frame.extend(
+            self.vlan_tags
+                .iter()
+                .flat_map(|(ether_type, id)| [ether_type.to_be_bytes(), id.to_be_bytes()].concat()),
+        );
+        if self.dst.is_ipv4() {
+            let header_start = [0x4500, 20 + len, self.ip_id, 0, 64 << 8 | 17].map(u16::to_be_bytes).concat();
+            let sum = internet_checksum(&[header_start.clone(), self.address_bytes()].concat());
+            frame.extend([&[8, 0][..], &header_start, &sum.to_be_bytes()].concat());
         } else {
             frame.extend([0x86dd, 0x6000, 0, len, 17 << 8 | 64].map(u16::to_be_bytes).concat());
         }
-        frame.extend([self.addresses(), udp].concat());
+        frame.extend([self.address_bytes(), udp].concat());
         frame.resize(frame.len().max(60), 0);
         frame
     }
 
-    fn addresses(&self) -> Vec<u8> {
-        let octets = |end: SocketAddr| match end.ip() {
+    /// Returns the source IP address followed by the destination IP address.
+    fn address_bytes(&self) -> Vec<u8> {
+        let ip_bytes = |address: SocketAddr| match address.ip() {
             IpAddr::V4(v4) => v4.octets().to_vec(),
             IpAddr::V6(v6) => v6.octets().to_vec(),
         };
-        [self.from, self.to].map(octets).concat()
+        [self.src, self.dst].map(ip_bytes).concat()
     }
 }
 
-/// The checksum of RFC 1071.
-pub fn checksum(octets: &[u8]) -> u16 {
-    let words = octets.chunks(2).map(|pair| u16::from_be_bytes([pair[0], *pair.get(1).unwrap_or(&0)]));
-    !words.fold(0_u16, |sum, word| {
-        let (sum, carry) = sum.overflowing_add(word);
+/// Computes the Internet checksum (RFC 1071).
+pub fn internet_checksum(bytes: &[u8]) -> u16 {
+    let chunks = bytes.chunks(2).map(|pair| u16::from_be_bytes([pair[0], *pair.get(1).unwrap_or(&0)]));
+    !chunks.fold(0_u16, |sum, chunk| {
+        let (sum, carry) = sum.overflowing_add(chunk);
         sum + u16::from(carry)
     })
 }

@@ -1,14 +1,15 @@
-//! Commands that start media servers and publishers with their own configurations.
+//! Builds command lines for media servers and a stream publisher, with test configurations.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
-pub(crate) const NGINX: &str = "/usr/sbin/nginx";
+pub(crate) const NGINX_BINARY: &str = "/usr/sbin/nginx";
 pub(crate) const RTMP_MODULE: &str = "/usr/lib/nginx/modules/ngx_rtmp_module.so";
 
-/// nginx in one process: it accepts `live` over RTMP, and serves it as HLS under /hls, beside the files of `directory`. Segments last one
-/// second.
-pub(crate) fn nginx(directory: &Path, rtmp: SocketAddr, http: SocketAddr) -> Vec<String> {
+/// Writes an nginx configuration into `directory`, and returns the command that runs it as a single process.
+/// It accepts the `live` application over RTMP, serves it under /hls in one-second HLS segments, and serves
+/// the contents of `directory`.
+pub(crate) fn nginx_command(directory: &Path, rtmp: SocketAddr, http: SocketAddr) -> Vec<String> {
     let root = directory.display();
     let config = format!(
         "daemon off; master_process off; user root root; pid nginx.pid; error_log error.log; load_module {RTMP_MODULE};
@@ -23,11 +24,11 @@ pub(crate) fn nginx(directory: &Path, rtmp: SocketAddr, http: SocketAddr) -> Vec
         }} }} }}",
     );
     std::fs::write(directory.join("nginx.conf"), config).unwrap();
-    [NGINX, "-p", &root.to_string(), "-c", "nginx.conf", "-e", "error.log"].map(String::from).into()
+    [NGINX_BINARY, "-p", &root.to_string(), "-c", "nginx.conf", "-e", "error.log"].map(String::from).into()
 }
 
-/// node-media-server, which accepts `live` over RTMP and serves it as HTTP-FLV.
-pub(crate) fn node_media_server(rtmp: SocketAddr, http: SocketAddr) -> Vec<String> {
+/// Returns the command for a node-media-server that accepts `live` over RTMP and serves it as HTTP-FLV.
+pub(crate) fn node_media_server_command(rtmp: SocketAddr, http: SocketAddr) -> Vec<String> {
     let script = format!(
         "const Server = require('node-media-server');
         new Server({{ bind: '{}', rtmp: {{ port: {} }}, http: {{ port: {} }}, auth: {{ play: false, publish: false }},
@@ -40,11 +41,11 @@ pub(crate) fn node_media_server(rtmp: SocketAddr, http: SocketAddr) -> Vec<Strin
     ["node".into(), "-e".into(), script].into()
 }
 
-/// ffmpeg, which publishes a test picture and a tone over RTMP in real time: ten frames and 43 audio packets a second, and a key frame
-/// each second.
-pub(crate) fn publisher(to: SocketAddr, stream: &str) -> Vec<String> {
-    let words = "ffmpeg -nostdin -loglevel error -re -f lavfi -i testsrc=size=128x72:rate=10 -f lavfi -i sine \
+/// Returns an ffmpeg command that publishes a test pattern and a tone over RTMP in real time, with 10 frames,
+/// 1 keyframe and 43 audio packets per second.
+pub(crate) fn ffmpeg_publish_command(server: SocketAddr, stream: &str) -> Vec<String> {
+    let command_line = "ffmpeg -nostdin -loglevel error -re -f lavfi -i testsrc=size=128x72:rate=10 -f lavfi -i sine \
                  -c:v libx264 -preset ultrafast -tune zerolatency -g 10 -pix_fmt yuv420p -c:a aac -f flv";
-    let url = format!("rtmp://{to}/live/{stream}");
-    words.split_whitespace().map(String::from).chain([url]).collect()
+    let url = format!("rtmp://{server}/live/{stream}");
+    command_line.split_whitespace().map(String::from).chain([url]).collect()
 }

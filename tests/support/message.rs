@@ -1,67 +1,68 @@
-//! Parses answers into sets, so that those of two servers can be compared. Independent of the code under test and of hickory-proto.
+//! Parses DNS responses into record sets, so that responses from two servers can be compared. Independent of
+//! both the code under test and hickory-proto.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 
 use steerdns::dns::wire::name::{Name, wire_len};
 
-/// The most compression pointers of one name: more would be a loop.
+/// The maximum number of compression pointers in one name. More would mean a loop.
 const POINTERS_MAX: usize = 128;
 
-/// A resource record, its names uncompressed and in lower case.
+/// A resource record whose names are decompressed and lowercased.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rr {
-    /// The owner's wire octets.
+pub struct ParsedRecord {
+    /// The owner name in wire format.
     pub owner: Vec<u8>,
-    /// The type.
+    /// The record type.
     pub rtype: u16,
-    /// The class.
+    /// The record class.
     pub class: u16,
     /// The RDATA.
     pub rdata: Vec<u8>,
-    /// Seconds.
-    pub ttl_s: u32,
+    /// The TTL.
+    pub ttl_secs: u32,
 }
 
 /// The fields of an OPT record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Opt {
-    /// The version.
+pub struct ParsedOpt {
+    /// The EDNS version.
     pub version: u8,
-    /// DO.
+    /// The DO bit.
     pub dnssec_ok: bool,
 }
 
-/// A parsed answer.
+/// A parsed DNS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
-    /// The RCODE, extended bits included.
+pub struct ParsedMessage {
+    /// The RCODE, including the extended bits.
     pub rcode: u16,
-    /// The header's flags that are set, in small letters: `aa`, `tc`, `rd`, `ra`, `ad`, `cd`.
+    /// The header flags that are set, in lowercase: `aa`, `tc`, `rd`, `ra`, `ad`, `cd`.
     pub flags: BTreeSet<&'static str>,
-    /// The echoed question: name in lower case, type, class.
+    /// The echoed question: lowercased name, type and class.
     pub question: Option<(Vec<u8>, u16, u16)>,
     /// The answer section.
-    pub answer: BTreeSet<Rr>,
+    pub answer: BTreeSet<ParsedRecord>,
     /// The authority section.
-    pub authority: BTreeSet<Rr>,
-    /// The additional section, but for the OPT record.
-    pub additional: BTreeSet<Rr>,
+    pub authority: BTreeSet<ParsedRecord>,
+    /// The additional section, without the OPT record.
+    pub additional: BTreeSet<ParsedRecord>,
     /// The OPT record.
-    pub opt: Option<Opt>,
-    /// Records that occur twice in their section, to the octet.
-    pub twice: Vec<Rr>,
-    /// The message's length, in octets.
+    pub opt: Option<ParsedOpt>,
+    /// Records that occur more than once in their section, with identical RDATA.
+    pub duplicates: Vec<ParsedRecord>,
+    /// The length of the message, in bytes.
     pub len: usize,
-    /// The length of the additional section, in octets.
-    pub extra: usize,
+    /// The length of the additional section, in bytes.
+    pub additional_len: usize,
 }
 
-impl Said {
-    /// Parses a message; the error says what is wrong with it.
-    pub fn read(octets: &[u8]) -> Result<Said, String> {
-        let header = octets.get(..12).ok_or("shorter than a header")?;
-        let flag = |octet: usize, bit: u8, word| (header[octet] & bit != 0).then_some(word);
+impl ParsedMessage {
+    /// Parses a response. The error describes how it is malformed.
+    pub fn parse(bytes: &[u8]) -> Result<ParsedMessage, String> {
+        let header = bytes.get(..12).ok_or("shorter than a header")?;
+        let flag = |byte_index: usize, bit: u8, label| (header[byte_index] & bit != 0).then_some(label);
         let flags = [
             flag(2, 0x04, "aa"),
             flag(2, 0x02, "tc"),
@@ -70,7 +71,7 @@ impl Said {
             flag(3, 0x20, "ad"),
             flag(3, 0x10, "cd"),
         ];
-        let mut said = Said {
+        let mut message = ParsedMessage {
             rcode: u16::from(header[3] & 0x0f),
             flags: flags.into_iter().flatten().collect(),
             question: None,
@@ -78,117 +79,125 @@ impl Said {
             authority: BTreeSet::new(),
             additional: BTreeSet::new(),
             opt: None,
-            twice: Vec::new(),
-            len: octets.len(),
-            extra: 0,
+            duplicates: Vec::new(),
+            len: bytes.len(),
+            additional_len: 0,
         };
         if header[2] & 0x80 == 0 {
             return Err("a query, not an answer".into());
         }
-        let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-        let mut at = 12;
-        for _ in 0..count(4) {
-            let name = name(octets, &mut at)?;
-            let (qtype, qclass) = (number(octets, &mut at)?, number(octets, &mut at)?);
-            said.question = Some((name.to_ascii_lowercase(), qtype, qclass));
+        let read_count = |offset: usize| u16::from_be_bytes([header[offset], header[offset + 1]]);
+        let mut offset = 12;
+        for _ in 0..read_count(4) {
+            let name = read_name(bytes, &mut offset)?;
+            let (qtype, qclass) = (read_u16(bytes, &mut offset)?, read_u16(bytes, &mut offset)?);
+            message.question = Some((name.to_ascii_lowercase(), qtype, qclass));
         }
-        for (section, records) in [(0, count(6)), (1, count(8)), (2, count(10))] {
-            said.extra = octets.len() - at;
+        for (section, records) in [(0, read_count(6)), (1, read_count(8)), (2, read_count(10))] {
+            message.additional_len = bytes.len() - offset;
             let mut seen = HashSet::new();
             for _ in 0..records {
-                let start = at;
-                let Some(rr) = said.record(octets, &mut at)? else { continue };
-                let exact = Said::exact(octets, start)?;
-                if !seen.insert((rr.owner.clone(), rr.rtype, exact)) {
-                    said.twice.push(rr.clone());
+                let start = offset;
+                let Some(rr) = message.read_record(bytes, &mut offset)? else { continue };
+                let raw_rdata = ParsedMessage::read_original_rdata(bytes, start)?;
+                if !seen.insert((rr.owner.clone(), rr.rtype, raw_rdata)) {
+                    message.duplicates.push(rr.clone());
                 }
-                [&mut said.answer, &mut said.authority, &mut said.additional][section].insert(rr);
+                [&mut message.answer, &mut message.authority, &mut message.additional][section].insert(rr);
             }
         }
-        if at == octets.len() {
-            Ok(said)
+        if offset == bytes.len() {
+            Ok(message)
         } else {
-            Err(format!("{} octets behind the end", octets.len() - at))
+            Err(format!("{} octets behind the end", bytes.len() - offset))
         }
     }
 
-    /// Parses the next record; `None` if it was the OPT.
-    fn record(&mut self, octets: &[u8], at: &mut usize) -> Result<Option<Rr>, String> {
-        let owner = name(octets, at)?;
-        let (rtype, class) = (number(octets, at)?, number(octets, at)?);
-        let ttl_s = u32::from(number(octets, at)?) << 16 | u32::from(number(octets, at)?);
-        let len = usize::from(number(octets, at)?);
-        let end = *at + len;
-        if end > octets.len() {
+    /// Reads the record at `offset` and advances past it. An OPT record is stored in `self`, and yields
+    /// `None`.
+    fn read_record(&mut self, bytes: &[u8], offset: &mut usize) -> Result<Option<ParsedRecord>, String> {
+        let owner = read_name(bytes, offset)?;
+        let (rtype, class) = (read_u16(bytes, offset)?, read_u16(bytes, offset)?);
+        let ttl_secs = u32::from(read_u16(bytes, offset)?) << 16 | u32::from(read_u16(bytes, offset)?);
+        let len = usize::from(read_u16(bytes, offset)?);
+        let end = *offset + len;
+        if end > bytes.len() {
             return Err("RDATA beyond the end".into());
         }
         if rtype == 41 {
             if self.opt.is_some() {
                 return Err("two OPT records".into());
             }
-            self.rcode |= (ttl_s >> 24 << 4) as u16;
-            self.opt = Some(Opt { version: (ttl_s >> 16) as u8, dnssec_ok: ttl_s & 0x8000 != 0 });
-            *at = end;
+            self.rcode |= (ttl_secs >> 24 << 4) as u16;
+            self.opt = Some(ParsedOpt { version: (ttl_secs >> 16) as u8, dnssec_ok: ttl_secs & 0x8000 != 0 });
+            *offset = end;
             return Ok(None);
         }
-        let rdata = rdata(octets, at, end, rtype)?;
-        let folded = fold(rtype, &rdata);
-        Ok(Some(Rr { owner: owner.to_ascii_lowercase(), rtype, class, rdata: folded, ttl_s }))
+        let rdata = read_rdata(bytes, offset, end, rtype)?;
+        let lowercased = lowercase_rdata_names(rtype, &rdata);
+        Ok(Some(ParsedRecord {
+            owner: owner.to_ascii_lowercase(),
+            rtype,
+            class,
+            rdata: lowercased,
+            ttl_secs,
+        }))
     }
 
-    /// The RDATA of the record at `at`, with its original case.
-    fn exact(octets: &[u8], mut at: usize) -> Result<Vec<u8>, String> {
-        name(octets, &mut at)?;
-        let rtype = number(octets, &mut at)?;
-        at += 6;
-        let end = usize::from(number(octets, &mut at)?) + at;
-        rdata(octets, &mut at, end, rtype)
+    /// Returns the decompressed RDATA of the record at `offset`, in its original case.
+    fn read_original_rdata(bytes: &[u8], mut offset: usize) -> Result<Vec<u8>, String> {
+        read_name(bytes, &mut offset)?;
+        let rtype = read_u16(bytes, &mut offset)?;
+        offset += 6;
+        let end = usize::from(read_u16(bytes, &mut offset)?) + offset;
+        read_rdata(bytes, &mut offset, end, rtype)
     }
 
-    /// Whether a flag is set.
-    pub fn is(&self, flag: &str) -> bool {
+    /// Returns whether a header flag such as `aa` is set.
+    pub fn has_flag(&self, flag: &str) -> bool {
         self.flags.contains(flag)
     }
 }
 
-/// RDATA up to `end`, its names uncompressed.
-fn rdata(octets: &[u8], at: &mut usize, end: usize, rtype: u16) -> Result<Vec<u8>, String> {
+/// Reads RDATA from `offset` to `end`, decompressing its names, and advances `offset`.
+fn read_rdata(bytes: &[u8], offset: &mut usize, end: usize, rtype: u16) -> Result<Vec<u8>, String> {
     let mut rdata = Vec::new();
-    let (fixed, strings, names) = layout(rtype);
-    let mut left = fixed;
+    let (fixed_len, strings, names) = rdata_layout(rtype);
+    let mut prefix_len = fixed_len;
     for _ in 0..strings {
-        left += 1 + usize::from(*octets.get(*at + left).ok_or("a string beyond the end")?);
+        prefix_len += 1 + usize::from(*bytes.get(*offset + prefix_len).ok_or("a string beyond the end")?);
     }
-    rdata.extend(octets.get(*at..*at + left).ok_or("RDATA beyond the end")?);
-    *at += left;
+    rdata.extend(bytes.get(*offset..*offset + prefix_len).ok_or("RDATA beyond the end")?);
+    *offset += prefix_len;
     for _ in 0..names {
-        rdata.extend(name(octets, at)?);
+        rdata.extend(read_name(bytes, offset)?);
     }
-    if *at > end {
+    if *offset > end {
         return Err(format!("RDATA of type {rtype} is longer than it says"));
     }
-    rdata.extend(&octets[*at..end]);
-    *at = end;
+    rdata.extend(&bytes[*offset..end]);
+    *offset = end;
     Ok(rdata)
 }
 
-/// Uncompressed RDATA with its names in lower case.
-fn fold(rtype: u16, rdata: &[u8]) -> Vec<u8> {
-    let mut folded = rdata.to_vec();
-    let (mut at, strings, names) = layout(rtype);
+/// Returns a copy of decompressed RDATA with its domain names lowercased.
+fn lowercase_rdata_names(rtype: u16, rdata: &[u8]) -> Vec<u8> {
+    let mut lowercased = rdata.to_vec();
+    let (mut offset, strings, names) = rdata_layout(rtype);
     for _ in 0..strings {
-        at += 1 + usize::from(folded[at]);
+        offset += 1 + usize::from(lowercased[offset]);
     }
     for _ in 0..names {
-        let len = wire_len(&folded[at..]).unwrap_or(0);
-        folded[at..at + len].make_ascii_lowercase();
-        at += len;
+        let len = wire_len(&lowercased[offset..]).unwrap_or(0);
+        lowercased[offset..offset + len].make_ascii_lowercase();
+        offset += len;
     }
-    folded
+    lowercased
 }
 
-/// The layout of RDATA: octets, then strings, then names.
-fn layout(rtype: u16) -> (usize, usize, usize) {
+/// Returns how the RDATA of a type starts: the number of fixed bytes, then of character strings, then of
+/// domain names.
+fn rdata_layout(rtype: u16) -> (usize, usize, usize) {
     match rtype {
         2 | 5 | 7 | 8 | 9 | 12 | 39 => (0, 0, 1), // NS CNAME MB MG MR PTR DNAME
         6 | 14 | 17 => (0, 0, 2),                 // SOA MINFO RP
@@ -201,34 +210,35 @@ fn layout(rtype: u16) -> (usize, usize, usize) {
     }
 }
 
-fn number(octets: &[u8], at: &mut usize) -> Result<u16, String> {
-    let pair = octets.get(*at..*at + 2).ok_or("a field beyond the end")?;
-    *at += 2;
+/// Reads a big-endian `u16` at `offset` and advances past it.
+fn read_u16(bytes: &[u8], offset: &mut usize) -> Result<u16, String> {
+    let pair = bytes.get(*offset..*offset + 2).ok_or("a field beyond the end")?;
+    *offset += 2;
     Ok(u16::from_be_bytes([pair[0], pair[1]]))
 }
 
-/// The uncompressed name at a position.
-fn name(octets: &[u8], at: &mut usize) -> Result<Vec<u8>, String> {
+/// Reads and decompresses the name at `offset`, and advances past it.
+fn read_name(bytes: &[u8], offset: &mut usize) -> Result<Vec<u8>, String> {
     let mut name = Vec::new();
-    let (mut here, mut end, mut pointers) = (*at, None, 0);
+    let (mut pos, mut end, mut pointers) = (*offset, None, 0);
     loop {
-        let len = *octets.get(here).ok_or("a name beyond the end")?;
+        let len = *bytes.get(pos).ok_or("a name beyond the end")?;
         match len {
             0 => break,
             1..=63 => {
-                let label = octets.get(here..here + 1 + usize::from(len)).ok_or("a label beyond the end")?;
+                let label = bytes.get(pos..pos + 1 + usize::from(len)).ok_or("a label beyond the end")?;
                 name.extend(label);
-                here += label.len();
+                pos += label.len();
             }
             0xc0.. => {
-                let low = *octets.get(here + 1).ok_or("a pointer beyond the end")?;
-                let to = usize::from(len & 0x3f) << 8 | usize::from(low);
+                let low = *bytes.get(pos + 1).ok_or("a pointer beyond the end")?;
+                let target = usize::from(len & 0x3f) << 8 | usize::from(low);
                 pointers += 1;
-                if to >= here || pointers > POINTERS_MAX {
-                    return Err(format!("a pointer at {here} to {to}"));
+                if target >= pos || pointers > POINTERS_MAX {
+                    return Err(format!("a pointer at {pos} to {target}"));
                 }
-                end.get_or_insert(here + 2);
-                here = to;
+                end.get_or_insert(pos + 2);
+                pos = target;
             }
             _ => return Err(format!("a label of kind {len:#x}")),
         }
@@ -237,68 +247,68 @@ fn name(octets: &[u8], at: &mut usize) -> Result<Vec<u8>, String> {
     if name.len() > 255 {
         return Err("a name of more than 255 octets".into());
     }
-    *at = end.unwrap_or(here + 1);
+    *offset = end.unwrap_or(pos + 1);
     Ok(name)
 }
 
-impl fmt::Debug for Rr {
+impl fmt::Debug for ParsedRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |octets: &[u8]| Name::from_wire(octets).map_or("?".into(), |name| name.to_string());
-        write!(f, "{} {} TYPE{} ", shown(&self.owner), self.ttl_s, self.rtype)?;
-        let (fixed, strings, names) = layout(self.rtype);
+        let format_name = |bytes: &[u8]| Name::from_wire(bytes).map_or("?".into(), |name| name.to_string());
+        write!(f, "{} {} TYPE{} ", format_name(&self.owner), self.ttl_secs, self.rtype)?;
+        let (fixed_len, strings, names) = rdata_layout(self.rtype);
         if names > 0 && strings == 0 {
-            write!(f, "{:02x?} {}", &self.rdata[..fixed], shown(&self.rdata[fixed..]))
+            write!(f, "{:02x?} {}", &self.rdata[..fixed_len], format_name(&self.rdata[fixed_len..]))
         } else {
             write!(f, "{:02x?}", &self.rdata[..self.rdata.len().min(40)])
         }
     }
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for ParsedMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags: Vec<_> = self.flags.iter().copied().collect();
         write!(f, "rcode {} {} ({} octets, {:?})", self.rcode, flags.join(" "), self.len, self.opt)?;
-        for (word, section) in [("ans", &self.answer), ("aut", &self.authority), ("add", &self.additional)] {
+        for (label, section) in [("ans", &self.answer), ("aut", &self.authority), ("add", &self.additional)] {
             for rr in section.iter().take(5) {
-                write!(f, "\n      {word} {rr:?}")?;
+                write!(f, "\n      {label} {rr:?}")?;
             }
             if section.len() > 5 {
-                write!(f, "\n      {word} … {} in all", section.len())?;
+                write!(f, "\n      {label} … {} in all", section.len())?;
             }
         }
         Ok(())
     }
 }
 
-/// The record that begins at `at`, and where it ends.
-pub fn record_at(octets: &[u8], at: usize) -> (Rr, usize) {
-    let mut said = Said::read(&[0, 0, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0]).unwrap();
-    let mut end = at;
-    (said.record(octets, &mut end).unwrap().unwrap(), end)
+/// Parses the record that starts at `offset`. Returns it and the offset of its end.
+pub fn parse_record_at(bytes: &[u8], offset: usize) -> (ParsedRecord, usize) {
+    let mut message = ParsedMessage::parse(&[0, 0, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0]).unwrap();
+    let mut end = offset;
+    (message.read_record(bytes, &mut end).unwrap().unwrap(), end)
 }
 
-/// The options of a message's OPT record, in their order.
-pub fn options(octets: &[u8]) -> Vec<(u16, Vec<u8>)> {
-    let mut at = 12;
-    let count = |at: usize| usize::from(u16::from_be_bytes([octets[at], octets[at + 1]]));
-    for _ in 0..count(4) {
-        name(octets, &mut at).unwrap();
-        at += 4;
+/// Returns the code and data of each EDNS option in a message, in order.
+pub fn parse_edns_options(bytes: &[u8]) -> Vec<(u16, Vec<u8>)> {
+    let mut offset = 12;
+    let u16_at = |offset: usize| usize::from(u16::from_be_bytes([bytes[offset], bytes[offset + 1]]));
+    for _ in 0..u16_at(4) {
+        read_name(bytes, &mut offset).unwrap();
+        offset += 4;
     }
-    for _ in 0..count(6) + count(8) + count(10) {
-        name(octets, &mut at).unwrap();
-        let (rtype, end) = (count(at), at + 10 + count(at + 8));
-        at += 10;
+    for _ in 0..u16_at(6) + u16_at(8) + u16_at(10) {
+        read_name(bytes, &mut offset).unwrap();
+        let (rtype, end) = (u16_at(offset), offset + 10 + u16_at(offset + 8));
+        offset += 10;
         let mut options = Vec::new();
-        while rtype == 41 && at < end {
-            let len = count(at + 2);
-            options.push((count(at) as u16, octets[at + 4..at + 4 + len].to_vec()));
-            at += 4 + len;
+        while rtype == 41 && offset < end {
+            let len = u16_at(offset + 2);
+            options.push((u16_at(offset) as u16, bytes[offset + 4..offset + 4 + len].to_vec()));
+            offset += 4 + len;
         }
         if rtype == 41 {
             return options;
         }
-        at = end;
+        offset = end;
     }
     Vec::new()
 }

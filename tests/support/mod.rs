@@ -1,38 +1,38 @@
-//! Shared by the tests: worlds built from texts, and questions to them without sockets.
+//! Shared test helpers: in-memory and real servers, DNS clients, mocks and fixtures.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test program uses its own part")]
 #![allow(clippy::disallowed_methods, reason = "tests have clocks, sockets, files and programs of their own")]
 
-pub mod ask;
-pub mod busy;
-pub mod chance;
 pub mod checks;
+pub mod config_dir;
 pub mod countries;
-pub mod desk;
-pub mod dice;
+pub mod dns_client;
 pub mod encrypted;
+pub mod fixture;
 pub mod frames;
+pub mod full_stats;
 pub mod git;
-pub mod home;
-pub mod hook;
 pub mod media;
 pub mod message;
+pub mod mock_smtp;
+pub mod mock_webhook;
+pub mod netns;
 pub mod nginx;
+pub mod packet_server;
 pub mod peers;
 pub mod ports;
-pub mod post_office;
 pub mod probing;
 pub mod programs;
-pub mod pulse;
-pub mod questions;
-pub mod saved;
+pub mod rng;
+pub mod sample_queries;
 pub mod scenario;
 pub mod schema;
-pub mod served;
-pub mod signed;
-pub mod site;
+pub mod seeded_rng;
+pub mod server_process;
+pub mod signed_zone;
+pub mod sim_server;
+pub mod stall_detector;
 pub mod updates;
 pub mod web;
-pub mod world;
 
 use std::io::Write;
 use std::sync::Arc;
@@ -44,14 +44,19 @@ use steerdns::files::zonefile;
 use steerdns::serving::plan::input::ZoneInput;
 use steerdns::serving::plan::zones::SecondariesConfig;
 
-/// A zone without services, from the text of its zone file; panics on errors.
-pub fn zone(origin: &str, text: &str) -> ZoneInput {
+/// Parses the text of a zone file into a zone without services. Panics on errors.
+pub fn parse_zone(origin: &str, text: &str) -> ZoneInput {
     let source = Arc::new(SourceFile { path: format!("{origin}zone").into(), text: text.into() });
     let origin = Name::parse(origin, None).unwrap();
-    let mut issues: Vec<Diagnostic> = Vec::new();
-    let file =
-        zonefile::parse_zone_file(&source, &origin, &mut |_, _| Err("no includes here".into()), &mut issues);
-    let errors: Vec<_> = issues.iter().filter(|issue| issue.severity == Severity::Error).collect();
+    let mut diagnostics: Vec<Diagnostic> = Vec::new();
+    let file = zonefile::parse_zone_file(
+        &source,
+        &origin,
+        &mut |_, _| Err("no includes here".into()),
+        &mut diagnostics,
+    );
+    let errors: Vec<_> =
+        diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error).collect();
     assert!(errors.is_empty(), "{errors:#?}");
     let (services, challenges) = (Vec::new(), Vec::new());
     ZoneInput {
@@ -65,31 +70,33 @@ pub fn zone(origin: &str, text: &str) -> ZoneInput {
     }
 }
 
-/// How many random cases a law is tried with: as many as are usual, and twenty times as many where `STEERDNS_LONG` is set.
-pub fn cases(usual: u32) -> ProptestConfig {
+/// Returns a property test configuration with `default_cases` cases, or 20 times as many if `STEERDNS_LONG`
+/// is set.
+pub fn proptest_config(default_cases: u32) -> ProptestConfig {
     let long = std::env::var_os("STEERDNS_LONG").is_some();
-    ProptestConfig::with_cases(if long { 20 * usual } else { usual })
+    ProptestConfig::with_cases(if long { 20 * default_cases } else { default_cases })
 }
 
-/// If this variable is 1, a missing program is a failure instead of a skip.
-pub const REQUIRE: &str = "STEERDNS_REQUIRE_PEERS";
+/// If this environment variable is 1, a missing program fails the test instead of skipping it.
+pub const REQUIRE_PEERS_VAR: &str = "STEERDNS_REQUIRE_PEERS";
 
-/// Reports that a test or a part of it is skipped. Not with `eprintln!`, which the test runner hides if a test passes.
-pub fn skipped(why: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {why}");
+/// Reports that a test, or part of one, is skipped. Avoids `eprintln!`, whose output the test runner hides
+/// for passing tests.
+pub fn report_skipped(reason: &str) {
+    let _ = writeln!(std::io::stderr(), "SKIPPED: {reason}");
 }
 
-/// Whether this machine has no `::1`, as some containers; reports that what needs it is skipped.
-pub fn lacks_ipv6() -> bool {
-    let lacks = std::net::UdpSocket::bind("[::1]:0").is_err();
-    if lacks {
-        skipped("this machine has no IPv6 loopback");
+/// Returns `true` and reports a skip if this machine has no `::1`, as in some containers.
+pub fn skip_without_ipv6() -> bool {
+    let is_missing = std::net::UdpSocket::bind("[::1]:0").is_err();
+    if is_missing {
+        report_skipped("this machine has no IPv6 loopback");
     }
-    lacks
+    is_missing
 }
 
-/// Reports that a test is skipped because a program is missing; panics if [`REQUIRE`] is 1.
-pub fn missing(what: &str) {
-    assert_ne!(std::env::var(REQUIRE).as_deref(), Ok("1"), "{what} is not installed");
-    skipped(&format!("{what} is not installed"));
+/// Reports that a test is skipped because a program is missing; panics if [`REQUIRE_PEERS_VAR`] is 1.
+pub fn report_missing(program: &str) {
+    assert_ne!(std::env::var(REQUIRE_PEERS_VAR).as_deref(), Ok("1"), "{program} is not installed");
+    report_skipped(&format!("{program} is not installed"));
 }

@@ -1,6 +1,6 @@
-//! nginx with its RTMP module and its own configuration, on free ports of 127.0.0.1 or elsewhere.
+//! Runs nginx with its RTMP module and a test configuration, on free loopback ports or on given addresses.
 
-use super::missing;
+use super::report_missing;
 use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,42 +17,46 @@ use super::ports::free_port;
 const BINARY: &str = "/usr/sbin/nginx";
 const RTMP_MODULE: &str = "/usr/lib/nginx/modules/ngx_rtmp_module.so";
 
-pub(crate) struct Nginx {
+/// A running nginx, killed on drop.
+pub(crate) struct NginxServer {
     pub(crate) http: SocketAddr,
     pub(crate) https: SocketAddr,
     pub(crate) rtmp: SocketAddr,
-    /// The root of its certificate, as PEM.
-    pub(crate) roots: Arc<[u8]>,
+    /// The root certificate that verifies its HTTPS listener, as PEM.
+    pub(crate) root_pem: Arc<[u8]>,
     child: Child,
-    scratch: TempDir,
+    temp_dir: TempDir,
 }
 
-/// Whether it is installed; if not, reports that, and panics if `STEERDNS_REQUIRE_PEERS=1`.
-pub(crate) fn installed() -> bool {
-    let there = Path::new(BINARY).exists() && Path::new(RTMP_MODULE).exists();
-    if !there {
-        missing("nginx");
+/// Returns whether nginx and its RTMP module are installed. If not, reports a skip, or panics if
+/// `STEERDNS_REQUIRE_PEERS=1`.
+pub(crate) fn is_installed() -> bool {
+    let exists = Path::new(BINARY).exists() && Path::new(RTMP_MODULE).exists();
+    if !exists {
+        report_missing("nginx");
     }
-    there
+    exists
 }
 
-/// The command for a directory that [`prepare`] filled.
-pub(crate) fn words(directory: &Path) -> [&OsStr; 7] {
-    let [binary, prefix, file, name, log, to] = [BINARY, "-p", "-c", "nginx.conf", "-e", "error.log"];
+/// Returns the command line that runs nginx in a directory set up by [`write_config`].
+pub(crate) fn command_line(directory: &Path) -> [&OsStr; 7] {
+    let [binary, prefix_flag, config_flag, config_file, log_flag, log_file] =
+        [BINARY, "-p", "-c", "nginx.conf", "-e", "error.log"];
     [
         binary.as_ref(),
-        prefix.as_ref(),
+        prefix_flag.as_ref(),
         directory.as_os_str(),
-        file.as_ref(),
-        name.as_ref(),
-        log.as_ref(),
-        to.as_ref(),
+        config_flag.as_ref(),
+        config_file.as_ref(),
+        log_flag.as_ref(),
+        log_file.as_ref(),
     ]
 }
 
-/// Writes the configuration and a new certificate for `name` into a directory, and returns the certificate's root as PEM. A single
-/// foreground process serves everything, so that a signal to it is a signal to the node.
-pub(crate) fn prepare(
+/// Writes nginx.conf and a new self-signed certificate for `name` into `directory`, and returns the
+/// certificate as PEM. A single foreground process serves everything, so a signal to it affects the entire
+/// node.
+pub(crate) fn write_config(
     directory: &Path,
     name: &str,
     http: &[SocketAddr],
@@ -60,11 +64,11 @@ pub(crate) fn prepare(
     rtmp: &[SocketAddr],
 ) -> String {
     let certificate = generate_simple_self_signed([name.into()]).unwrap();
-    let file = |name: &str, text: &str| std::fs::write(directory.join(name), text).unwrap();
-    file("cert.pem", &certificate.cert.pem());
-    file("key.pem", &certificate.signing_key.serialize_pem());
-    let listen = |addresses: &[SocketAddr], how: &str| -> String {
-        addresses.iter().map(|address| format!("listen {address}{how}; ")).collect()
+    let write_file = |name: &str, text: &str| std::fs::write(directory.join(name), text).unwrap();
+    write_file("cert.pem", &certificate.cert.pem());
+    write_file("key.pem", &certificate.signing_key.serialize_pem());
+    let listen = |addresses: &[SocketAddr], options: &str| -> String {
+        addresses.iter().map(|address| format!("listen {address}{options}; ")).collect()
     };
     let (http, https, rtmp) = (listen(http, ""), listen(https, " ssl"), listen(rtmp, ""));
     let config = format!(
@@ -82,42 +86,45 @@ pub(crate) fn prepare(
         }}
         rtmp {{ access_log off; server {{ {rtmp} application live {{ live on; }} }} }}"
     );
-    file("nginx.conf", &config);
+    write_file("nginx.conf", &config);
     certificate.cert.pem()
 }
 
-/// `None` where it is not [`installed`].
-pub(crate) async fn start() -> Option<Nginx> {
-    if !installed() {
+/// Starts nginx on free loopback ports and waits until it listens. Returns `None` if it is not installed.
+pub(crate) async fn start_nginx() -> Option<NginxServer> {
+    if !is_installed() {
         return None;
     }
-    // Another program may take a port before nginx binds it: then try again.
+    // Retry, because another program may take a port before nginx binds it.
     for _ in 0..5 {
-        let nginx = spawn();
-        if let Some(nginx) = listening(nginx).await {
+        let nginx = spawn_on_free_ports();
+        if let Some(nginx) = wait_until_listening(nginx).await {
             return Some(nginx);
         }
     }
     panic!("nginx does not start");
 }
 
-fn spawn() -> Nginx {
-    let scratch = tempfile::tempdir().unwrap();
+fn spawn_on_free_ports() -> NginxServer {
+    let temp_dir = tempfile::tempdir().unwrap();
     let [http, https, rtmp] = [(); 3].map(|()| free_port());
-    let roots = prepare(scratch.path(), "127.0.0.1", &[http], &[https], &[rtmp]);
-    let [binary, words @ ..] = words(scratch.path());
+    let root_pem = write_config(temp_dir.path(), "127.0.0.1", &[http], &[https], &[rtmp]);
+    let [binary, args @ ..] = command_line(temp_dir.path());
     let mut command = Command::new(binary);
-    let child = command.args(words).stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    Nginx { http, https, rtmp, roots: roots.into_bytes().into(), child, scratch }
+    let child = command.args(args).stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    NginxServer { http, https, rtmp, root_pem: root_pem.into_bytes().into(), child, temp_dir }
 }
 
-async fn listening(mut nginx: Nginx) -> Option<Nginx> {
-    let patience = Instant::now() + Duration::from_secs(10);
-    // A program that took one of its ports would answer there, too: nginx writes its PID once it has bound all ports.
-    let pid = nginx.scratch.path().join("nginx.pid");
-    for to in [nginx.http, nginx.https, nginx.rtmp] {
-        while !pid.exists() || TcpStream::connect(to).await.is_err() {
-            if nginx.child.try_wait().unwrap().is_some() || Instant::now() > patience {
+/// Waits until nginx accepts connections on all its ports. Returns `None` if it exits or takes more than 10
+/// s.
+async fn wait_until_listening(mut nginx: NginxServer) -> Option<NginxServer> {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    // Another program that took one of the ports would also accept connections. nginx writes its PID file
+    // only after binding all ports.
+    let pid = nginx.temp_dir.path().join("nginx.pid");
+    for address in [nginx.http, nginx.https, nginx.rtmp] {
+        while !pid.exists() || TcpStream::connect(address).await.is_err() {
+            if nginx.child.try_wait().unwrap().is_some() || Instant::now() > deadline {
                 return None;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -126,21 +133,21 @@ async fn listening(mut nginx: Nginx) -> Option<Nginx> {
     Some(nginx)
 }
 
-impl Nginx {
-    /// Sends it a signal, by its process id.
-    pub(crate) fn signal(&self, name: &str) {
-        let sent = Command::new("kill").arg(format!("-{name}")).arg(self.child.id().to_string()).status();
-        assert!(sent.unwrap().success());
+impl NginxServer {
+    /// Sends the named signal, such as `STOP`, to the process.
+    pub(crate) fn send_signal(&self, name: &str) {
+        let status = Command::new("kill").arg(format!("-{name}")).arg(self.child.id().to_string()).status();
+        assert!(status.unwrap().success());
     }
 
-    /// Kills it at once (-9).
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 }
 
-impl Drop for Nginx {
+impl Drop for NginxServer {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

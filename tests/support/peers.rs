@@ -1,6 +1,7 @@
-//! NSD, Knot and BIND on loopback, each with a scratch directory, stopped on drop.
+//! Runs NSD, Knot and BIND on loopback for interoperability tests. Each has a temporary directory and is
+//! stopped on drop.
 
-use super::missing;
+use super::report_missing;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
@@ -17,16 +18,16 @@ use tempfile::TempDir;
 use super::ports::free_port;
 
 /// The time in which a server must answer for all its zones.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-/// The deadline for an answer, and the number of attempts: loopback loses nothing, but machines stall.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-const TRIES: usize = 3;
-/// How many ports are tried if others take them first.
-const PORTS_TRIED: usize = 5;
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout and the number of attempts per query. Loopback loses no packets, but machines stall.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_ATTEMPTS: usize = 3;
+/// The number of ports to try if other programs take them first.
+const PORT_ATTEMPTS: usize = 5;
 
-/// Which server.
+/// A third-party nameserver implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Program {
+pub enum PeerKind {
     /// NLnet Labs' NSD.
     Nsd,
     /// CZ.NIC's Knot DNS.
@@ -35,85 +36,87 @@ pub enum Program {
     Bind,
 }
 
-/// A zone file.
+/// The origin and contents of a zone file.
 #[derive(Clone, Debug)]
 pub struct ZoneText {
-    /// Its apex, absolute.
+    /// The fully qualified zone apex.
     pub origin: String,
-    /// Its text.
+    /// The contents of the zone file.
     pub text: String,
 }
 
-/// The primary of a secondary server.
+/// The primary from which a secondary transfers its zones.
 #[derive(Clone, Debug)]
-pub struct Primary {
-    /// Where the primary answers.
-    pub at: SocketAddr,
-    /// The zones' apexes, absolute.
+pub struct PrimaryConfig {
+    /// The primary's DNS address.
+    pub address: SocketAddr,
+    /// The fully qualified zone apexes.
     pub origins: Vec<String>,
-    /// The key that both sign with.
+    /// The name of the TSIG key that both servers use.
     pub key: &'static str,
-    /// Its algorithm.
+    /// The TSIG algorithm.
     pub algorithm: &'static str,
-    /// Its secret, base64.
+    /// The TSIG secret, in base64.
     pub secret: &'static str,
-    /// The certificate of the primary, called `localhost`, where BIND transfers over TLS; `None`: over TCP.
-    pub tls: Option<PathBuf>,
+    /// The primary's certificate for `localhost`, for transfers over TLS (BIND only). `None` means plain TCP.
+    pub tls_certificate: Option<PathBuf>,
 }
 
-/// The RCODE of an answer that never came.
-pub const SILENCE: u16 = 15;
+/// The placeholder RCODE for a query that got no response.
+pub const NO_RESPONSE_RCODE: u16 = 15;
 
-/// The secret for DNS cookies of all servers (RFC 9018).
+/// The DNS cookie secret that all servers share (RFC 9018).
 pub const COOKIE_SECRET: &str = "e5e973e5a6b2a43f48e7dc849e37bfcf";
 
-/// A running server.
+/// A running third-party nameserver.
 #[derive(Debug)]
-pub struct Peer {
-    /// Which.
-    pub program: Program,
-    /// Where it answers, over UDP and TCP.
+pub struct PeerServer {
+    /// Which implementation this is.
+    pub kind: PeerKind,
+    /// The address on which it serves UDP and TCP.
     pub address: SocketAddr,
     udp: UdpSocket,
     child: Child,
     dir: TempDir,
-    id: AtomicU16,
-    /// Whether it has left a question unanswered while running.
-    pub silent: AtomicBool,
+    next_id: AtomicU16,
+    /// Whether it has left a query unanswered while running.
+    pub has_timed_out: AtomicBool,
 }
 
-impl Program {
-    fn word(self) -> &'static str {
+impl PeerKind {
+    fn binary_name(self) -> &'static str {
         match self {
-            Program::Nsd => "nsd",
-            Program::Knot => "knotd",
-            Program::Bind => "named",
+            PeerKind::Nsd => "nsd",
+            PeerKind::Knot => "knotd",
+            PeerKind::Bind => "named",
         }
     }
 
-    /// Whether it is installed; if not, reports that, and panics if `STEERDNS_REQUIRE_PEERS=1`.
-    pub fn installed(self) -> bool {
-        let there = Command::new(self.word()).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if there.is_err() {
-            missing(self.word());
+    /// Returns whether the server is installed. If not, reports a skip, or panics if
+    /// `STEERDNS_REQUIRE_PEERS=1`.
+    pub fn is_installed(self) -> bool {
+        let result =
+            Command::new(self.binary_name()).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status();
+        if result.is_err() {
+            report_missing(self.binary_name());
         }
-        there.is_ok()
+        result.is_ok()
     }
 
-    /// The configuration before the zones.
-    fn general(self, dir: &Path, port: u16) -> String {
+    /// Returns the global part of the server's configuration file, without zones.
+    fn base_config(self, dir: &Path, port: u16) -> String {
         let dir = dir.display();
         match self {
-            Program::Nsd => format!(
+            PeerKind::Nsd => format!(
                 "server:\n ip-address: 127.0.0.1@{port}\n username: \"\"\n server-count: 1\n database: \"\"\n \
                  zonesdir: \"{dir}\"\n pidfile: \"{dir}/pid\"\n xfrdfile: \"{dir}/xfrd\"\n xfrdir: \"{dir}\"\n \
                  zonelistfile: \"{dir}/list\"\n rrl-ratelimit: 0\n answer-cookie: yes\n cookie-secret: \"{COOKIE_SECRET}\"\nremote-control:\n control-enable: no\n"
             ),
-            Program::Knot => format!(
+            PeerKind::Knot => format!(
                 "server:\n  listen: 127.0.0.1@{port}\n  rundir: {dir}\n  udp-workers: 1\n  tcp-workers: 1\n  \
                  background-workers: 1\ndatabase:\n  storage: {dir}\nlog:\n- target: stderr\n  any: warning\nmod-cookies:\n- id: shared\n  secret: 0x{COOKIE_SECRET}\n  badcookie-slip: 1\n"
             ),
-            Program::Bind => format!(
+            PeerKind::Bind => format!(
                 "options {{ directory \"{dir}\"; listen-on port {port} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }};\n \
                  pid-file none; session-keyfile none; recursion no; notify no; dnssec-validation no; empty-zones-enable no;\n \
                  check-names secondary ignore; check-integrity no; check-wildcard no; check-sibling no; check-mx ignore;\n \
@@ -124,66 +127,67 @@ impl Program {
         }
     }
 
-    /// The configuration of a server with zone files.
-    fn config(self, dir: &Path, port: u16, zones: &[ZoneText]) -> String {
-        let mut config = self.general(dir, port);
-        if self == Program::Knot {
+    /// Returns the configuration file for serving `zones` from zone files.
+    fn zone_file_config(self, dir: &Path, port: u16, zones: &[ZoneText]) -> String {
+        let mut config = self.base_config(dir, port);
+        if self == PeerKind::Knot {
             let dir = dir.display();
             config += &format!(
                 "template:\n- id: default\n  storage: {dir}\n  semantic-checks: off\n  global-module: mod-cookies/shared\n  zonefile-load: whole\n  \
                  zonefile-sync: -1\n  journal-content: none\nzone:\n"
             );
         }
-        for (zone, at) in zones.iter().zip(0..) {
+        for (zone, index) in zones.iter().zip(0..) {
             let origin = &zone.origin;
             config += &match self {
-                Program::Nsd => format!("zone:\n name: \"{origin}\"\n zonefile: \"{at}.zone\"\n"),
-                Program::Knot => format!("- domain: \"{origin}\"\n  file: {at}.zone\n"),
-                // As a secondary without a reachable primary BIND accepts its file as it is; as a primary it rejects unusual records.
-                Program::Bind => format!(
-                    "zone \"{origin}\" {{ type secondary; primaries {{ 127.0.0.1 port 1; }}; file \"{at}.zone\"; }};\n"
+                PeerKind::Nsd => format!("zone:\n name: \"{origin}\"\n zonefile: \"{index}.zone\"\n"),
+                PeerKind::Knot => format!("- domain: \"{origin}\"\n  file: {index}.zone\n"),
+                // As a secondary without a reachable primary, BIND accepts its zone file as is. As a primary,
+                // it rejects unusual records.
+                PeerKind::Bind => format!(
+                    "zone \"{origin}\" {{ type secondary; primaries {{ 127.0.0.1 port 1; }}; file \"{index}.zone\"; }};\n"
                 ),
             };
         }
         config
     }
 
-    /// The configuration of a secondary.
-    fn secondary(self, dir: &Path, port: u16, primary: &Primary) -> String {
-        let Primary { at, origins, key, algorithm, secret, tls } = primary;
-        let (ip, from) = (at.ip(), at.port());
-        let mut config = self.general(dir, port);
-        let by_tls = if tls.is_some() { "tls \"primary\"" } else { "" };
-        if let Some(certificate) = tls {
-            assert_eq!(self, Program::Bind);
+    /// Returns the configuration file for a secondary of `primary`.
+    fn secondary_config(self, dir: &Path, port: u16, primary: &PrimaryConfig) -> String {
+        let PrimaryConfig { address, origins, key, algorithm, secret, tls_certificate } = primary;
+        let (ip, primary_port) = (address.ip(), address.port());
+        let mut config = self.base_config(dir, port);
+        let tls_clause = if tls_certificate.is_some() { "tls \"primary\"" } else { "" };
+        if let Some(certificate) = tls_certificate {
+            assert_eq!(self, PeerKind::Bind);
             config += &format!(
                 "tls \"primary\" {{ ca-file \"{}\"; remote-hostname \"localhost\"; }};\n",
                 certificate.display()
             );
         }
         config += &match self {
-            Program::Nsd => {
+            PeerKind::Nsd => {
                 format!("key:\n name: \"{key}\"\n algorithm: {algorithm}\n secret: \"{secret}\"\n")
             }
-            Program::Knot => format!(
+            PeerKind::Knot => format!(
                 "key:\n- id: {key}\n  algorithm: {algorithm}\n  secret: {secret}\nremote:\n- id: primary\n  \
-                 address: {ip}@{from}\n  key: {key}\nacl:\n- id: told\n  address: {ip}\n  key: {key}\n  action: notify\n\
+                 address: {ip}@{primary_port}\n  key: {key}\nacl:\n- id: told\n  address: {ip}\n  key: {key}\n  action: notify\n\
                  template:\n- id: default\n  storage: {}\n  master: primary\n  acl: told\n  zonefile-load: none\n  zonefile-sync: -1\n  journal-content: all\nzone:\n",
                 dir.display()
             ),
-            Program::Bind => format!(
+            PeerKind::Bind => format!(
                 "key \"{key}\" {{ algorithm {algorithm}; secret \"{secret}\"; }};\nserver {ip} {{ keys {{ \"{key}\"; }}; }};\n"
             ),
         };
-        for (origin, at) in origins.iter().zip(0..) {
+        for (origin, index) in origins.iter().zip(0..) {
             config += &match self {
-                Program::Nsd => format!(
-                    "zone:\n name: \"{origin}\"\n zonefile: \"{at}.zone\"\n allow-notify: {ip} {key}\n \
-                     request-xfr: {ip}@{from} {key}\n"
+                PeerKind::Nsd => format!(
+                    "zone:\n name: \"{origin}\"\n zonefile: \"{index}.zone\"\n allow-notify: {ip} {key}\n \
+                     request-xfr: {ip}@{primary_port} {key}\n"
                 ),
-                Program::Knot => format!("- domain: \"{origin}\"\n"),
-                Program::Bind => format!(
-                    "zone \"{origin}\" {{ type secondary; primaries {{ {ip} port {from} key \"{key}\" {by_tls}; }}; file \"{at}.zone\"; \
+                PeerKind::Knot => format!("- domain: \"{origin}\"\n"),
+                PeerKind::Bind => format!(
+                    "zone \"{origin}\" {{ type secondary; primaries {{ {ip} port {primary_port} key \"{key}\" {tls_clause}; }}; file \"{index}.zone\"; \
                      }};\n"
                 ),
             };
@@ -191,147 +195,161 @@ impl Program {
         config
     }
 
-    fn command(self, dir: &Path) -> Command {
-        let mut command = Command::new(self.word());
+    /// Builds the command that runs the server in the foreground with the configuration in `dir`.
+    fn build_command(self, dir: &Path) -> Command {
+        let mut command = Command::new(self.binary_name());
         match self {
-            Program::Nsd => _ = command.arg("-d"),
-            Program::Knot => {}
-            Program::Bind => _ = command.args(["-g", "-n", "1"]),
+            PeerKind::Nsd => _ = command.arg("-d"),
+            PeerKind::Knot => {}
+            PeerKind::Bind => _ = command.args(["-g", "-n", "1"]),
         }
         command.arg("-c").arg(dir.join("conf"));
         command
     }
 }
 
-impl Peer {
-    /// Starts a server for `zones`; `None` if it is not installed.
+impl PeerServer {
+    /// Starts a server for `zones`. Returns `None` if it is not installed.
     ///
-    /// Panics with the server's output if it does not load them.
-    ///
-    /// Panics, with what the server said, where it does not load them.
-    pub fn start(program: Program, zones: &[ZoneText]) -> Option<Peer> {
-        if !program.installed() {
+    /// # Panics
+    /// Panics with the server's output if it does not load the zones.
+    pub fn start(kind: PeerKind, zones: &[ZoneText]) -> Option<PeerServer> {
+        if !kind.is_installed() {
             return None;
         }
         let origins: Vec<String> = zones.iter().map(|zone| zone.origin.clone()).collect();
-        for _ in 0..PORTS_TRIED {
+        for _ in 0..PORT_ATTEMPTS {
             let port = free_port().port();
-            let mut peer = Peer::launch(program, port, |dir| {
-                for (zone, at) in zones.iter().zip(0..) {
-                    fs::write(dir.join(format!("{at}.zone")), &zone.text).unwrap();
+            let mut peer = PeerServer::launch(kind, port, |dir| {
+                for (zone, index) in zones.iter().zip(0..) {
+                    fs::write(dir.join(format!("{index}.zone")), &zone.text).unwrap();
                 }
-                program.config(dir, port, zones)
+                kind.zone_file_config(dir, port, zones)
             });
-            match peer.wait(&origins) {
+            match peer.wait_for_zones(&origins) {
                 Ok(()) => return Some(peer),
-                Err(said) if said.to_lowercase().contains("address already in use") => {}
-                Err(said) => panic!("{} does not answer: {said}", program.word()),
+                Err(output) if output.to_lowercase().contains("address already in use") => {}
+                Err(output) => panic!("{} does not answer: {output}", kind.binary_name()),
             }
         }
-        panic!("{}: no free port", program.word());
+        panic!("{}: no free port", kind.binary_name());
     }
 
-    /// Starts a secondary on this port, and waits until it has its zones.
-    pub fn follow(program: Program, port: u16, primary: &Primary) -> Peer {
-        let mut peer = Peer::launch(program, port, |dir| program.secondary(dir, port, primary));
-        if let Err(said) = peer.wait(&primary.origins) {
-            panic!("{} has not its zones: {said}", program.word());
+    /// Starts a secondary on this port, and waits until it has transferred its zones.
+    pub fn start_secondary(kind: PeerKind, port: u16, primary: &PrimaryConfig) -> PeerServer {
+        let mut peer = PeerServer::launch(kind, port, |dir| kind.secondary_config(dir, port, primary));
+        if let Err(output) = peer.wait_for_zones(&primary.origins) {
+            panic!("{} has not its zones: {output}", kind.binary_name());
         }
         peer
     }
 
-    /// What it logged.
-    pub fn log(&self) -> String {
+    /// Returns everything that the server has logged.
+    pub fn read_log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// Kills it, as a failure of its machine does.
+    /// Kills the server with SIGKILL, simulating a machine failure.
     pub fn kill(&mut self) {
-        // The whole process group: NSD answers from a child process.
+        // Kill the entire process group, because NSD answers from a child process.
         let group = format!("-{}", self.child.id());
         let _ = Command::new("kill").args(["-KILL", "--", &group]).stderr(Stdio::null()).status();
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Starts it again with the files that it had.
-    pub fn again(&mut self) {
-        self.child = Peer::spawn(self.program, self.dir.path());
+    /// Starts a killed server again with its existing directory.
+    pub fn restart(&mut self) {
+        self.child = PeerServer::spawn_process(self.kind, self.dir.path());
     }
 
-    fn spawn(program: Program, dir: &Path) -> Child {
+    /// Spawns the server in its own process group, appending its output to `log` in `dir`.
+    fn spawn_process(kind: PeerKind, dir: &Path) -> Child {
         let log = File::options().create(true).append(true).open(dir.join("log")).unwrap();
-        let mut command = program.command(dir);
+        let mut command = kind.build_command(dir);
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).process_group(0);
         command.spawn().unwrap()
     }
 
-    fn launch(program: Program, port: u16, config: impl FnOnce(&Path) -> String) -> Peer {
+    /// Creates a temporary directory, writes the configuration that `config` returns for it, and spawns the
+    /// server without waiting for it.
+    fn launch(kind: PeerKind, port: u16, config: impl FnOnce(&Path) -> String) -> PeerServer {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("conf"), config(dir.path())).unwrap();
-        let child = Peer::spawn(program, dir.path());
+        let child = PeerServer::spawn_process(kind, dir.path());
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         udp.connect(address).unwrap();
-        udp.set_read_timeout(Some(ANSWER_WITHIN)).unwrap();
-        Peer { program, address, udp, child, dir, id: AtomicU16::new(0), silent: AtomicBool::new(false) }
+        udp.set_read_timeout(Some(QUERY_TIMEOUT)).unwrap();
+        PeerServer {
+            kind,
+            address,
+            udp,
+            child,
+            dir,
+            next_id: AtomicU16::new(0),
+            has_timed_out: AtomicBool::new(false),
+        }
     }
 
-    /// Waits until each zone's SOA is answered; the error is the server's output.
-    fn wait(&mut self, origins: &[String]) -> Result<(), String> {
-        let until = Instant::now() + READY_WITHIN;
+    /// Waits until the server answers an SOA query for each zone. The error holds the server's output.
+    fn wait_for_zones(&mut self, origins: &[String]) -> Result<(), String> {
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         self.udp.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         for origin in origins {
             let mut query = vec![0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
             name::encode_name(origin.as_bytes(), None, &mut query).unwrap();
             query.extend([0, 6, 0, 1]);
-            // EDNS with 4096 octets: a SOA of long names is more than 512.
+            // EDNS with a payload size of 4096, because an SOA with long names exceeds 512 bytes.
             query.extend([0, 0, 41, 16, 0, 0, 0, 0, 0, 0, 0]);
             loop {
-                let answer = self.exchange(&query);
+                let response = self.query_udp(&query);
                 // NOERROR, and a record in the answer section.
-                if answer.as_ref().is_ok_and(|answer| answer[3] & 0xf == 0 && answer[7] == 1) {
+                if response.as_ref().is_ok_and(|response| response[3] & 0xf == 0 && response[7] == 1) {
                     break;
                 }
-                let log = self.log();
-                let gone = self.child.try_wait().unwrap().is_some();
-                // BIND logs its build flags, and that it cannot watch for new interfaces: both match `error` words.
-                let is_word = |line: &str| line.contains("built with") || line.contains("route socket");
+                let log = self.read_log();
+                let has_exited = self.child.try_wait().unwrap().is_some();
+                // BIND logs its build flags, and that it cannot watch for new interfaces. Both lines look
+                // like errors.
+                let is_harmless = |line: &str| line.contains("built with") || line.contains("route socket");
                 let is_error =
-                    |line: &&str| (line.contains("error") || line.contains("failed:")) && !is_word(line);
+                    |line: &&str| (line.contains("error") || line.contains("failed:")) && !is_harmless(line);
                 let errors: Vec<_> = log.lines().filter(is_error).take(20).collect();
-                if gone || !errors.is_empty() || Instant::now() > until {
-                    let said = if errors.is_empty() { log } else { errors.join("\n") };
-                    return Err(format!("{origin} SOA: {answer:02x?}, gone: {gone}\n{said}"));
+                if has_exited || !errors.is_empty() || Instant::now() > deadline {
+                    let output = if errors.is_empty() { log } else { errors.join("\n") };
+                    return Err(format!("{origin} SOA: {response:02x?}, gone: {has_exited}\n{output}"));
                 }
             }
         }
-        self.udp.set_read_timeout(Some(ANSWER_WITHIN)).unwrap();
+        self.udp.set_read_timeout(Some(QUERY_TIMEOUT)).unwrap();
         Ok(())
     }
 
-    /// Sends a query with a new ID, and returns the answer, or a header with the RCODE [`SILENCE`].
-    pub fn ask(&self, query: &[u8], transport: Transport) -> Vec<u8> {
-        for _ in 0..TRIES {
-            let answer = match transport {
-                Transport::Udp => self.exchange(query),
-                _ => self.stream(query),
+    /// Sends a query, with a new ID over UDP, and returns the response. If none arrives, returns a bare
+    /// header with the RCODE [`NO_RESPONSE_RCODE`].
+    pub fn query(&self, query: &[u8], transport: Transport) -> Vec<u8> {
+        for _ in 0..QUERY_ATTEMPTS {
+            let response = match transport {
+                Transport::Udp => self.query_udp(query),
+                _ => self.query_tcp(query),
             };
-            if let Ok(answer) = answer {
-                return answer;
+            if let Ok(response) = response {
+                return response;
             }
         }
-        // The server runs but does not answer.
-        self.silent.store(true, Ordering::Relaxed);
+        // The server does not respond. Check that it is still running.
+        self.has_timed_out.store(true, Ordering::Relaxed);
         let state = fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap_or_default();
-        let lives = state.lines().any(|line| line.starts_with("State") && !line.contains('Z'));
-        assert!(lives, "{} has ended at {query:02x?}\n{}", self.program.word(), self.log());
-        [&query[..2], &[0x80, SILENCE as u8, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
+        let is_alive = state.lines().any(|line| line.starts_with("State") && !line.contains('Z'));
+        assert!(is_alive, "{} has ended at {query:02x?}\n{}", self.kind.binary_name(), self.read_log());
+        [&query[..2], &[0x80, NO_RESPONSE_RCODE as u8, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
     }
 
-    fn exchange(&self, query: &[u8]) -> std::io::Result<Vec<u8>> {
+    /// Sends a query over UDP with a new ID, and waits for the matching response.
+    fn query_udp(&self, query: &[u8]) -> std::io::Result<Vec<u8>> {
         let mut query = query.to_vec();
-        let id = self.id.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         query[..2].copy_from_slice(&id);
         self.udp.send(&query)?;
         let mut buf = [0; 65_535];
@@ -343,33 +361,33 @@ impl Peer {
         }
     }
 
-    fn stream(&self, query: &[u8]) -> std::io::Result<Vec<u8>> {
+    fn query_tcp(&self, query: &[u8]) -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect(self.address)?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
+        stream.set_read_timeout(Some(QUERY_TIMEOUT))?;
         stream.write_all(&[&(query.len() as u16).to_be_bytes()[..], query].concat())?;
         let mut len = [0; 2];
         stream.read_exact(&mut len)?;
-        let mut answer = vec![0; usize::from(u16::from_be_bytes(len))];
-        stream.read_exact(&mut answer)?;
-        if answer.len() < 12 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(answer) }
+        let mut response = vec![0; usize::from(u16::from_be_bytes(len))];
+        stream.read_exact(&mut response)?;
+        if response.len() < 12 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(response) }
     }
 }
 
-impl Drop for Peer {
+impl Drop for PeerServer {
     fn drop(&mut self) {
         self.kill();
     }
 }
 
-/// A Python with dnspython; reports it if there is none.
-pub fn dnspython() -> Option<&'static str> {
-    let has = |python: &&str| {
-        let tried = Command::new(python).args(["-c", "import dns.message"]).stderr(Stdio::null()).status();
-        tried.is_ok_and(|status| status.success())
+/// Returns a Python interpreter that has dnspython, or reports a skip.
+pub fn find_dnspython() -> Option<&'static str> {
+    let has_dnspython = |python: &&str| {
+        let result = Command::new(python).args(["-c", "import dns.message"]).stderr(Stdio::null()).status();
+        result.is_ok_and(|status| status.success())
     };
-    let python = ["python3", "/usr/bin/python3"].into_iter().find(has);
+    let python = ["python3", "/usr/bin/python3"].into_iter().find(has_dnspython);
     if python.is_none() {
-        missing("dnspython");
+        report_missing("dnspython");
     }
     python
 }

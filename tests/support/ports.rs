@@ -1,4 +1,4 @@
-//! Free ports, for programs that need to know theirs before they start.
+//! Allocates free ports for programs that must know their port before they start.
 
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsFd;
@@ -6,23 +6,25 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use socket2::SockRef;
 
-/// Below Linux's range of ephemeral ports, so that no program gets one by chance before ours starts.
-const FIRST: u16 = 10_000;
-const COUNT: u16 = 22_000;
+/// The range is below Linux's ephemeral ports, so that the kernel does not assign a port to another program
+/// before ours starts.
+const FIRST_PORT: u16 = 10_000;
+const PORT_COUNT: u16 = 22_000;
 
-/// The number of ports examined.
-static LOOKED_AT: AtomicU16 = AtomicU16::new(0);
+/// The number of ports that this process has tried.
+static PORTS_TRIED: AtomicU16 = AtomicU16::new(0);
 
-/// A port of loopback that is free for UDP and TCP, and reserved for this process until it ends.
+/// Returns a loopback address whose port is free for UDP and TCP. The port stays reserved for this process
+/// until it exits.
 pub(crate) fn free_port() -> SocketAddr {
-    // Each process starts at another port, so that reservations rarely collide.
-    let begin = (std::process::id().wrapping_mul(7919) % u32::from(COUNT)) as u16;
-    for _ in 0..COUNT {
-        let at = (begin + LOOKED_AT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST + at));
+    // Each process starts at a different port, so that reservations rarely collide.
+    let start = (std::process::id().wrapping_mul(7919) % u32::from(PORT_COUNT)) as u16;
+    for _ in 0..PORT_COUNT {
+        let offset = (start + PORTS_TRIED.fetch_add(1, Ordering::Relaxed) % PORT_COUNT) % PORT_COUNT;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST_PORT + offset));
         if is_claimed(address.port())
             && UdpSocket::bind(address).is_ok()
-            && TcpListener::bind(address).map(|listener| close(&listener)).is_ok()
+            && TcpListener::bind(address).map(|listener| shut_down_listener(&listener)).is_ok()
         {
             return address;
         }
@@ -30,12 +32,14 @@ pub(crate) fn free_port() -> SocketAddr {
     panic!("no port is free");
 }
 
-/// Ends a listener for all who have it: programs that other tests start have a copy until they begin.
-pub(crate) fn close(listener: &impl AsFd) {
+/// Shuts down a listener for all processes that share it. Programs that other tests spawn hold a copy of the
+/// descriptor until they exec.
+pub(crate) fn shut_down_listener(listener: &impl AsFd) {
     SockRef::from(listener).shutdown(Shutdown::Both).unwrap();
 }
 
-/// Reserves a port by binding an abstract socket, which vanishes with this process.
+/// Tries to reserve a port by binding an abstract socket, which is released when this process exits. Returns
+/// whether that succeeded.
 #[cfg(target_os = "linux")]
 fn is_claimed(port: u16) -> bool {
     use std::os::linux::net::SocketAddrExt;

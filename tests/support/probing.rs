@@ -1,4 +1,4 @@
-//! Makes single probes, and returns their outcomes in words.
+//! Runs single probes and returns their results as text.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,55 +11,62 @@ use steerdns::health::verdict::ProbeResult;
 use steerdns::io::probe::check_state::SharedCheckState;
 use steerdns::io::probe::{TargetProbeState, run_probe};
 
-/// How much longer a probe may take on a machine that other tests keep busy.
-pub const BUSY: Duration = Duration::from_secs(10);
+/// How far a probe may overrun its timeout on a machine that other tests keep busy.
+pub const TIMEOUT_SLACK: Duration = Duration::from_secs(10);
 
-/// The deadline of probes that get no answer.
-pub const SHORT: Duration = Duration::from_millis(400);
+/// The timeout for probes that expect no response.
+pub const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The deadline of probes that get an answer: machines stall.
-pub const LONG: Duration = Duration::from_secs(20);
+/// The timeout for probes that expect a response. It is long because machines stall.
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
-    // No extension after connecting: the test's deadline is final.
-    let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, to.port()) };
+/// Builds the spec for a check of `kind` on the node `sin-1` (192.0.2.11), probed at `probe_addr`.
+pub fn probe_spec(kind: CheckKind, probe_addr: SocketAddr) -> ProbeSpec {
+    // A zero check timeout prevents an extension after connecting, so the test's timeout is final.
+    let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, probe_addr.port()) };
     let address = "192.0.2.11".parse().unwrap();
     let key = TargetKey { cluster: "sin".into(), node: "sin-1".into(), address, check: "c".into() };
-    ProbeSpec { key, probe_addr: to, check: Arc::new(check), named_host: None }
+    ProbeSpec { key, probe_addr, check: Arc::new(check), named_host: None }
 }
 
-/// Probes once, and returns the outcome in words, with the notes. Panics if the probe exceeds its deadline.
-pub async fn learned(kind: CheckKind, to: SocketAddr, allowed: Duration) -> (String, Vec<ProbeDetail>) {
-    let aim = aim(kind, to);
-    let prepared = SharedCheckState::new(&aim.check);
-    remembering(&aim, &prepared, &TargetProbeState::default(), allowed).await
+/// Runs one probe, and returns its result as text together with its details. Panics if the probe overruns
+/// `timeout`.
+pub async fn probe_with_details(
+    kind: CheckKind,
+    probe_addr: SocketAddr,
+    timeout: Duration,
+) -> (String, Vec<ProbeDetail>) {
+    let spec = probe_spec(kind, probe_addr);
+    let prepared = SharedCheckState::new(&spec.check);
+    probe_with_state(&spec, &prepared, &TargetProbeState::default(), timeout).await
 }
 
-/// Probes once with the memory of earlier probes, and returns the outcome in words, with the notes.
-pub async fn remembering(
-    aim: &ProbeSpec,
+/// Runs one probe with the state left by earlier probes, and returns its result as text together with its
+/// details.
+pub async fn probe_with_state(
+    spec: &ProbeSpec,
     prepared: &SharedCheckState,
     memory: &TargetProbeState,
-    allowed: Duration,
+    timeout: Duration,
 ) -> (String, Vec<ProbeDetail>) {
     let started = Instant::now();
-    let (outcome, mut notes) = run_probe(aim, prepared, memory, allowed).await;
-    // That is always right here.
-    notes.retain(|note| !matches!(note, ProbeDetail::Clock { ahead_secs: -5..=5 }));
-    assert!(started.elapsed() < allowed + BUSY, "outlived its deadline");
-    let told = match outcome {
-        ProbeResult::Succeeded(took) => {
-            assert!(took <= started.elapsed());
+    let (result, mut details) = run_probe(spec, prepared, memory, timeout).await;
+    // Ignore the clock detail, because a local server's clock is always correct.
+    details.retain(|detail| !matches!(detail, ProbeDetail::Clock { ahead_secs: -5..=5 }));
+    assert!(started.elapsed() < timeout + TIMEOUT_SLACK, "outlived its deadline");
+    let text = match result {
+        ProbeResult::Succeeded(duration) => {
+            assert!(duration <= started.elapsed());
             "succeeded".into()
         }
         ProbeResult::SucceededUntimed => "succeeded".into(),
         ProbeResult::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     };
-    (told, notes)
+    (text, details)
 }
 
-/// Probes once, and returns the outcome in words.
-pub async fn probe(kind: CheckKind, to: SocketAddr, allowed: Duration) -> String {
-    learned(kind, to, allowed).await.0
+/// Runs one probe, and returns `succeeded` or a description of the failure.
+pub async fn probe_once(kind: CheckKind, probe_addr: SocketAddr, timeout: Duration) -> String {
+    probe_with_details(kind, probe_addr, timeout).await.0
 }

@@ -1,109 +1,111 @@
-//! Programs that a test starts and that end with it.
+//! Finds and runs external programs for tests, and kills them when the test ends.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use super::{missing, skipped};
+use super::{report_missing, report_skipped};
 
 /// Where `./check peers --install` puts npm packages.
-const NODE_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers");
-/// Where the programs from conda-forge are.
-pub(crate) const CONDA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers/conda/bin");
+const NPM_PREFIX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers");
+/// The directory with the programs from conda-forge.
+pub(crate) const CONDA_BIN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/peers/conda/bin");
 
-/// Whether all these files exist; if not, [`missing`] reports which.
-pub(crate) fn found(paths: &[&str]) -> bool {
+/// Returns whether all these paths exist. If not, reports the first absent one with [`report_missing`].
+pub(crate) fn are_installed(paths: &[&str]) -> bool {
     let absent = paths.iter().find(|path| !Path::new(path).exists());
     if let Some(absent) = absent {
-        missing(absent);
+        report_missing(absent);
     }
     absent.is_none()
 }
 
-/// The paths of programs from conda-forge. A machine may lack micromamba, so a missing one is a skip, and never a failure.
-pub(crate) fn found_from_conda<const N: usize>(names: [&str; N]) -> Option<[String; N]> {
-    let paths = names.map(|name| format!("{CONDA}/{name}"));
+/// Returns the paths of programs from conda-forge, or `None` if one is missing. That is always a skip and
+/// never a failure, because a machine may lack micromamba.
+pub(crate) fn find_conda_programs<const N: usize>(names: [&str; N]) -> Option<[String; N]> {
+    let paths = names.map(|name| format!("{CONDA_BIN_DIR}/{name}"));
     let absent = paths.iter().find(|path| !Path::new(path).exists());
     if let Some(absent) = absent {
-        skipped(&format!("{absent} of conda-forge is not installed"));
+        report_skipped(&format!("{absent} of conda-forge is not installed"));
     }
     absent.is_none().then_some(paths)
 }
 
-/// Runs a command to its end, and returns its standard output; panics with all its output if it fails.
+/// Runs a command to completion and returns its standard output. Panics with all its output if it fails.
 pub(crate) fn assert_succeeds(command: &mut Command) -> String {
     let output = command.stdin(Stdio::null()).output().unwrap();
-    let [out, error] = [&output.stdout, &output.stderr].map(|octets| String::from_utf8_lossy(octets));
-    assert!(output.status.success(), "{command:?}:\n{out}{error}");
-    out.into_owned()
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{command:?}:\n{stdout}{stderr}");
+    stdout.into_owned()
 }
 
-/// The directory from which node finds a module.
-pub(crate) fn node_module(name: &str) -> Option<PathBuf> {
-    let there = Path::new(NODE_MODULES).join("node_modules").join(name).exists();
-    if !there {
-        missing(&format!("{name} of npm (npm install --prefix target/peers {name})"));
+/// Returns the directory from which Node.js can load this module, or reports a skip.
+pub(crate) fn find_node_module(name: &str) -> Option<PathBuf> {
+    let exists = Path::new(NPM_PREFIX).join("node_modules").join(name).exists();
+    if !exists {
+        report_missing(&format!("{name} of npm (npm install --prefix target/peers {name})"));
     }
-    there.then(|| NODE_MODULES.into())
+    exists.then(|| NPM_PREFIX.into())
 }
 
-/// A Python with this module.
-pub(crate) fn python_module(name: &str) -> Option<&'static str> {
-    let has = |python: &&str| {
-        let tried =
+/// Returns a Python interpreter that can import this module, or reports a skip.
+pub(crate) fn find_python_with_module(name: &str) -> Option<&'static str> {
+    let has_module = |python: &&str| {
+        let result =
             Command::new(python).args(["-c", &format!("import {name}")]).stderr(Stdio::null()).status();
-        tried.is_ok_and(|status| status.success())
+        result.is_ok_and(|status| status.success())
     };
-    let python = ["python3", "/usr/bin/python3"].into_iter().find(has);
+    let python = ["python3", "/usr/bin/python3"].into_iter().find(has_module);
     if python.is_none() {
-        missing(&format!("python3-{name}"));
+        report_missing(&format!("python3-{name}"));
     }
     python
 }
 
-/// A running program.
+/// A running program, killed with its process group on drop.
 #[derive(Debug)]
-pub(crate) struct Program(Child);
+pub(crate) struct ChildProcess(Child);
 
-impl Program {
-    pub(crate) fn start(program: &str, words: &[impl AsRef<OsStr>]) -> Program {
-        Program::start_in(program, words, Path::new("/"))
+impl ChildProcess {
+    /// Starts a program in the root directory.
+    pub(crate) fn start(program: &str, args: &[impl AsRef<OsStr>]) -> ChildProcess {
+        ChildProcess::start_in(program, args, Path::new("/"))
     }
 
-    /// Runs a command; the first word is the program.
-    pub(crate) fn run(words: Vec<String>) -> Program {
-        Program::start(&words[0], &words[1..])
+    /// Starts a command line whose first element is the program.
+    pub(crate) fn from_argv(argv: Vec<String>) -> ChildProcess {
+        ChildProcess::start(&argv[0], &argv[1..])
     }
 
-    /// Runs a program in this directory.
-    pub(crate) fn start_in(program: &str, words: &[impl AsRef<OsStr>], directory: &Path) -> Program {
+    /// Starts a program in this working directory.
+    pub(crate) fn start_in(program: &str, args: &[impl AsRef<OsStr>], directory: &Path) -> ChildProcess {
         let mut command = Command::new(program);
-        command.args(words).current_dir(directory);
-        Program::spawn(command)
+        command.args(args).current_dir(directory);
+        ChildProcess::spawn(command)
     }
 
-    /// Starts a program whose output is dropped, except errors.
-    pub(crate) fn spawn(mut command: Command) -> Program {
+    /// Starts a command, discarding its standard output but not its standard error.
+    pub(crate) fn spawn(mut command: Command) -> ChildProcess {
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        // Its own process group, so that its children end with it.
-        Program(command.process_group(0).spawn().unwrap())
+        // Use a separate process group, so that its children are killed with it.
+        ChildProcess(command.process_group(0).spawn().unwrap())
     }
 
-    /// Whether it has ended by itself.
-    pub(crate) fn ended(&mut self) -> bool {
+    /// Returns whether the program has exited.
+    pub(crate) fn has_exited(&mut self) -> bool {
         self.0.try_wait().unwrap().is_some()
     }
 
-    /// Sends it a signal.
-    pub(crate) fn signal(&self, name: &str) {
+    /// Sends the named signal, such as `STOP`, to the process group.
+    pub(crate) fn send_signal(&self, name: &str) {
         let group = format!("-{}", self.0.id());
-        let sent = Command::new("kill").args([&format!("-{name}"), "--", &group]).status();
-        assert!(sent.unwrap().success());
+        let status = Command::new("kill").args([&format!("-{name}"), "--", &group]).status();
+        assert!(status.unwrap().success());
     }
 }
 
-impl Drop for Program {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         let group = format!("-{}", self.0.id());
         let _ = Command::new("kill").args(["-KILL", "--", &group]).stderr(Stdio::null()).status();

@@ -1,29 +1,30 @@
-//! Scenario files: files, events, questions and expected answers.
+//! Runs scenario files, which contain configuration, events, queries and expected responses.
 //!
 //! ```text
 //! # A comment.
-//! with small                        the files of tests/scenarios/worlds/small.txt
-//! file zones/clusters.toml          a file, in the lines below it that are indented
-//! append zones/clusters.toml        more of it
-//! load zones/                       the server runs, and everything is up; without files: those of the repository
-//! start                             the same, but nothing was probed yet
-//! reload                            the files as they are now, as by SIGHUP
-//! down fra/fra-1 gru by edge        so many failures that they are down; `by` a check: by that one alone
-//! up …     fail …     succeed …     up again; one failure; one success (`x 3`: three)
-//! suspect sin/sin-1 for 3s          a late probe: in doubt, decided within 3 s
-//! drain sin/sin-1 for 60s           an operator says so today (`hold-down`, `hold-up`, `clear`, too)
-//! drain sin/sin-1 in 1h for 60s     the same, from a later time on
-//! canaries fail                     what always answers does not, or does again (`answer`)
-//! after 1s                          time passes
+//! with small                        uses the configuration in tests/scenarios/worlds/small.txt
+//! file zones/clusters.toml          defines a file from the indented lines below
+//! append zones/clusters.toml        appends the indented lines to a file
+//! load zones/                       starts the server with all nodes up; undefined files come from the repository
+//! start                             the same, but no node has been probed yet
+//! reload                            reloads the current configuration, as on SIGHUP
+//! down fra/fra-1 gru by edge        fails probes until the nodes are down; `by` selects one check
+//! up …     fail …     succeed …     up again; one failure; one success (`x 3` repeats it three times)
+//! suspect sin/sin-1 for 3s          a late probe: the node is suspect for at most 3 s
+//! drain sin/sin-1 for 60s           an operator override (also `hold-down`, `hold-up`, `clear`)
+//! drain sin/sin-1 in 1h for 60s     the same, scheduled for later
+//! canaries fail                     all canaries fail, or recover (`answer`)
+//! after 1s                          advances time
 //! ask play.live.example.com A ecs 20.2.0.0/16 from 9.9.9.9 tcp do nsid edns 512 chaos turn 1 in order
-//!     NOERROR aa scope 16                                  RCODE, flags, for whom
-//!     play.live.example.com. 20 A 192.0.2.11               a record; of several addresses the order is not looked at
-//!     play.live.example.com. 20 A 1 of 192.0.2.11 192.0.2.12      so many of these, none twice
+//!     NOERROR aa scope 16                                  RCODE, flags, ECS scope
+//!     play.live.example.com. 20 A 192.0.2.11               a record; the order of addresses is ignored
+//!     play.live.example.com. 20 A 1 of 192.0.2.11 192.0.2.12      that many of these, without duplicates
 //!     authority: …    additional: …
 //! ```
 //!
-//! `option 00 01 18 …` in place of `ecs` is the client subnet option octet by octet. Answers are `later` while first
-//! outcomes are awaited, `later` with an answer behind it where the cold lane gives one (`_why`), or `nothing`.
+//! `option 00 01 18 …` replaces `ecs` with the raw bytes of the client subnet option. The response is `later`
+//! while the first probe results are pending, `later` followed by a response if the slow path produces one
+//! (`_why`), or `nothing`.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -34,36 +35,36 @@ use steerdns::insight::why_txt::answer_why_query;
 use steerdns::serving::answer::respond::respond;
 use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 
-use super::ask::{Answer, Question, at};
-use super::world::{Files, World};
+use super::dns_client::{TestQuery, TestResponse, test_now};
+use super::sim_server::{MemoryFiles, SimServer};
 
-/// An answer that differs, with both sides in lines.
+/// A response that differs from the expected one.
 #[derive(Debug)]
-pub struct Differs {
-    /// The line of its `ask`, from 1.
+pub struct ResponseMismatch {
+    /// The 1-based line number of the `ask` command.
     pub line: usize,
-    /// The question.
-    pub asked: String,
-    /// The expected answer.
+    /// The text of the `ask` command.
+    pub query: String,
+    /// The lines of the expected response.
     pub expected: Vec<String>,
-    /// The actual answer.
+    /// The lines of the actual response.
     pub actual: Vec<String>,
 }
 
 /// The result of a scenario.
 #[derive(Debug, Default)]
-pub struct Played {
-    /// How many questions were asked.
-    pub asked: usize,
-    /// Answers that differ.
-    pub differing: Vec<Differs>,
-    /// The scenario with the actual answers filled in.
-    pub renewed: String,
+pub struct ScenarioResult {
+    /// The number of queries sent.
+    pub query_count: usize,
+    /// The responses that differ from the expected ones.
+    pub mismatches: Vec<ResponseMismatch>,
+    /// The scenario text, with each mismatch replaced by the actual response.
+    pub updated_text: String,
 }
 
-impl std::fmt::Display for Differs {
+impl std::fmt::Display for ResponseMismatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        writeln!(f, "line {}: {}", self.line, self.asked)?;
+        writeln!(f, "line {}: {}", self.line, self.query)?;
         for (title, lines) in [("expected", &self.expected), ("answered", &self.actual)] {
             writeln!(f, "  {title}")?;
             for line in lines {
@@ -74,129 +75,140 @@ impl std::fmt::Display for Differs {
     }
 }
 
-/// Runs a scenario; `with` finds its files in `worlds`. An `Err` names the invalid line.
-pub fn play(text: &str, worlds: &Path) -> Result<Played, String> {
-    let mut stage = Stage { files: Files::default(), world: None, worlds };
-    let mut played = Played::default();
+/// Runs a scenario. `with` commands read from `shared_dir`. An error names the invalid line.
+pub fn run_scenario(text: &str, shared_dir: &Path) -> Result<ScenarioResult, String> {
+    let mut runner = ScenarioRunner { files: MemoryFiles::default(), sim: None, shared_dir };
+    let mut result = ScenarioResult::default();
     let lines: Vec<&str> = text.lines().collect();
-    let mut at = 0;
-    while at < lines.len() {
-        let line = lines[at];
-        let below =
-            lines[at + 1..].iter().take_while(|line| line.starts_with(' ') || line.is_empty()).count();
+    let mut index = 0;
+    while index < lines.len() {
+        let line = lines[index];
+        let block_len =
+            lines[index + 1..].iter().take_while(|line| line.starts_with(' ') || line.is_empty()).count();
         // Trailing empty lines only separate it from what follows.
-        let below = lines[at + 1..at + 1 + below]
+        let block_len = lines[index + 1..index + 1 + block_len]
             .iter()
             .rposition(|line| !line.is_empty())
             .map_or(0, |last| last + 1);
-        let block = &lines[at + 1..at + 1 + below];
-        played.renewed += &format!("{line}\n");
+        let block = &lines[index + 1..index + 1 + block_len];
+        result.updated_text += &format!("{line}\n");
         if line.starts_with("ask ") {
-            let differs =
-                stage.ask(line, block, at + 1).map_err(|wrong| format!("line {}: {wrong}", at + 1))?;
-            played.asked += 1;
-            match differs {
-                None => played.renewed.extend(block.iter().map(|line| format!("{line}\n"))),
-                Some(differs) => {
-                    played.renewed.extend(differs.actual.iter().map(|line| format!("    {line}\n")));
-                    played.differing.push(differs);
+            let mismatch = runner
+                .run_query(line, block, index + 1)
+                .map_err(|error| format!("line {}: {error}", index + 1))?;
+            result.query_count += 1;
+            match mismatch {
+                None => result.updated_text.extend(block.iter().map(|line| format!("{line}\n"))),
+                Some(mismatch) => {
+                    result.updated_text.extend(mismatch.actual.iter().map(|line| format!("    {line}\n")));
+                    result.mismatches.push(mismatch);
                 }
             }
         } else {
-            stage.act(line, block).map_err(|wrong| format!("line {}: `{line}`: {wrong}", at + 1))?;
-            played.renewed.extend(block.iter().map(|line| format!("{line}\n")));
+            runner
+                .run_command(line, block)
+                .map_err(|error| format!("line {}: `{line}`: {error}", index + 1))?;
+            result.updated_text.extend(block.iter().map(|line| format!("{line}\n")));
         }
-        at += 1 + below;
+        index += 1 + block_len;
     }
-    Ok(played)
+    Ok(result)
 }
 
-struct Stage<'w> {
-    files: Files,
-    world: Option<World>,
-    worlds: &'w Path,
+struct ScenarioRunner<'w> {
+    files: MemoryFiles,
+    sim: Option<SimServer>,
+    shared_dir: &'w Path,
 }
 
-impl Stage<'_> {
-    fn act(&mut self, line: &str, block: &[&str]) -> Result<(), String> {
-        let words: Vec<&str> = line.split_whitespace().collect();
+impl ScenarioRunner<'_> {
+    /// Runs any command except `ask`. `block` holds the indented lines below it.
+    fn run_command(&mut self, line: &str, block: &[&str]) -> Result<(), String> {
+        let tokens: Vec<&str> = line.split_whitespace().collect();
         let text = || block.iter().map(|line| format!("{}\n", line.strip_prefix("    ").unwrap_or(line)));
-        match words[..] {
+        match tokens[..] {
             [] => {}
             [comment, ..] if comment.starts_with('#') => {}
-            ["with", world] => {
-                let path = self.worlds.join(format!("{world}.txt"));
+            ["with", name] => {
+                let path = self.shared_dir.join(format!("{name}.txt"));
                 let text =
                     std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-                self.shared(&text)?;
+                self.run_shared(&text)?;
             }
-            ["file", path] => self.files.put(path, &text().collect::<String>()),
+            ["file", path] => self.files.insert(path, &text().collect::<String>()),
             ["append", path] => self.files.append(path, &text().collect::<String>()),
             ["load", "zones/"] => {
-                let mut world = World::start(&self.files)?;
-                world.all_up();
-                self.world = Some(world);
+                let mut sim = SimServer::start(&self.files)?;
+                sim.bring_all_up();
+                self.sim = Some(sim);
             }
-            ["start"] => self.world = Some(World::start(&self.files)?),
-            ["reload"] => self.world.as_mut().ok_or("nothing runs yet")?.reload(&self.files)?,
+            ["start"] => self.sim = Some(SimServer::start(&self.files)?),
+            ["reload"] => self.sim.as_mut().ok_or("nothing runs yet")?.reload(&self.files)?,
             ["after", time] => {
-                let time = duration(time)?;
-                self.world.as_mut().ok_or("nothing runs yet")?.after(time);
+                let time = parse_duration(time)?;
+                self.sim.as_mut().ok_or("nothing runs yet")?.advance(time);
             }
-            [word @ ("drain" | "hold-down" | "hold-up" | "clear"), target, ref behind @ ..] => {
-                let (wait, length) = match *behind {
-                    ["in", wait, "for", length] => (Some(duration(wait)?), Some(duration(length)?)),
-                    ["in", wait] => (Some(duration(wait)?), None),
-                    ["for", length] => (None, Some(duration(length)?)),
+            [action @ ("drain" | "hold-down" | "hold-up" | "clear"), target, ref rest @ ..] => {
+                let (delay, lifetime) = match *rest {
+                    ["in", delay, "for", lifetime] => {
+                        (Some(parse_duration(delay)?), Some(parse_duration(lifetime)?))
+                    }
+                    ["in", delay] => (Some(parse_duration(delay)?), None),
+                    ["for", lifetime] => (None, Some(parse_duration(lifetime)?)),
                     [] => (None, None),
                     _ => return Err("from when on, and for how long?".into()),
                 };
-                self.world.as_mut().ok_or("nothing runs yet")?.order_in(word, target, wait, length)?;
+                self.sim
+                    .as_mut()
+                    .ok_or("nothing runs yet")?
+                    .schedule_override(action, target, delay, lifetime)?;
             }
-            ["canaries", word @ ("fail" | "answer")] => {
-                self.world.as_mut().ok_or("nothing runs yet")?.canaries(word == "answer");
+            ["canaries", state @ ("fail" | "answer")] => {
+                self.sim.as_mut().ok_or("nothing runs yet")?.set_canaries_up(state == "answer");
             }
-            [what @ ("up" | "down" | "fail" | "succeed" | "suspect"), ref whose @ ..] => {
-                self.health(what, whose)?
+            [action @ ("up" | "down" | "fail" | "succeed" | "suspect"), ref args @ ..] => {
+                self.run_health_command(action, args)?
             }
             _ => return Err("no such thing can be said here".into()),
         }
         Ok(())
     }
 
-    /// The files that several scenarios share.
-    fn shared(&mut self, text: &str) -> Result<(), String> {
+    /// Runs the commands of a configuration that several scenarios share.
+    fn run_shared(&mut self, text: &str) -> Result<(), String> {
         let lines: Vec<&str> = text.lines().collect();
-        let mut at = 0;
-        while at < lines.len() {
-            let below =
-                lines[at + 1..].iter().take_while(|line| line.starts_with(' ') || line.is_empty()).count();
-            self.act(lines[at], &lines[at + 1..at + 1 + below])?;
-            at += 1 + below;
+        let mut index = 0;
+        while index < lines.len() {
+            let block_len =
+                lines[index + 1..].iter().take_while(|line| line.starts_with(' ') || line.is_empty()).count();
+            self.run_command(lines[index], &lines[index + 1..index + 1 + block_len])?;
+            index += 1 + block_len;
         }
         Ok(())
     }
 
-    fn health(&mut self, what: &str, words: &[&str]) -> Result<(), String> {
-        let world = self.world.as_mut().ok_or("nothing runs yet")?;
-        let behind =
-            |key: &str| words.iter().position(|word| *word == key).and_then(|at| words.get(at + 1)).copied();
-        let (check, time) = (behind("by"), behind("for"));
-        let times: usize = behind("x").map_or(Ok(1), str::parse).map_err(|error| format!("{error}"))?;
-        let whose = words.iter().take_while(|word| !["by", "for", "x"].contains(word));
-        for whose in whose {
-            let targets = world.targets(whose, check);
+    /// Runs `up`, `down`, `fail`, `succeed` or `suspect` on the targets that `args` select.
+    fn run_health_command(&mut self, action: &str, args: &[&str]) -> Result<(), String> {
+        let sim = self.sim.as_mut().ok_or("nothing runs yet")?;
+        let value_after = |key: &str| {
+            args.iter().position(|token| *token == key).and_then(|index| args.get(index + 1)).copied()
+        };
+        let (check, time) = (value_after("by"), value_after("for"));
+        let times: usize = value_after("x").map_or(Ok(1), str::parse).map_err(|error| format!("{error}"))?;
+        let selectors = args.iter().take_while(|token| !["by", "for", "x"].contains(token));
+        for selector in selectors {
+            let targets = sim.select_targets(selector, check);
             if targets.is_empty() {
-                return Err(format!("`{whose}` is no target"));
+                return Err(format!("`{selector}` is no target"));
             }
             for target in targets {
                 for _ in 0..times {
-                    match what {
-                        "up" => world.up(&target),
-                        "down" => world.down(&target),
-                        "fail" => world.fail(&target),
-                        "succeed" => world.succeed(&target),
-                        _ => world.suspect(&target, duration(time.ok_or("for how long?")?)?),
+                    match action {
+                        "up" => sim.bring_up(&target),
+                        "down" => sim.bring_down(&target),
+                        "fail" => sim.record_failure(&target),
+                        "succeed" => sim.record_success(&target),
+                        _ => sim.record_late_probe(&target, parse_duration(time.ok_or("for how long?")?)?),
                     }
                 }
             }
@@ -204,159 +216,173 @@ impl Stage<'_> {
         Ok(())
     }
 
-    fn ask(&mut self, line: &str, block: &[&str], at: usize) -> Result<Option<Differs>, String> {
-        let world = self.world.as_ref().ok_or("nothing runs yet")?;
-        let Asked { question, turn, in_order } = asked(line)?;
-        let actual = answer(world, &question, turn);
+    /// Runs an `ask` command, and compares the response with the expected lines in `block`. Returns the
+    /// mismatch, if any.
+    fn run_query(
+        &mut self,
+        line: &str,
+        block: &[&str],
+        line_number: usize,
+    ) -> Result<Option<ResponseMismatch>, String> {
+        let sim = self.sim.as_ref().ok_or("nothing runs yet")?;
+        let QueryCommand { query, rotation, in_order } = parse_query_command(line)?;
+        let actual = response_lines(sim, &query, rotation);
         let expected: Vec<String> =
             block.iter().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-        let agrees = if in_order { expected == actual } else { agree(&expected, &actual) };
-        let differs = Differs { line: at, asked: line.into(), expected, actual };
-        Ok((!agrees).then_some(differs))
+        let is_match = if in_order { expected == actual } else { matches_expected(&expected, &actual) };
+        let mismatch = ResponseMismatch { line: line_number, query: line.into(), expected, actual };
+        Ok((!is_match).then_some(mismatch))
     }
 }
 
-struct Asked {
-    question: Question,
-    turn: u32,
+/// A parsed `ask` command.
+struct QueryCommand {
+    query: TestQuery,
+    rotation: u32,
     in_order: bool,
 }
 
-fn asked(line: &str) -> Result<Asked, String> {
-    let mut words = line.split_whitespace().skip(1);
-    let name = words.next().ok_or("ask what?")?;
+/// Parses the line of an `ask` command.
+fn parse_query_command(line: &str) -> Result<QueryCommand, String> {
+    let mut tokens = line.split_whitespace().skip(1);
+    let name = tokens.next().ok_or("ask what?")?;
     let name = if name.ends_with('.') { name.to_owned() } else { format!("{name}.") };
-    let mut question = Question::new(&name, words.next().ok_or("of which type?")?);
-    let (mut turn, mut in_order) = (0, false);
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("`{word}` what?"));
-        match word {
-            "ecs" => question = question.subnet(value()?),
-            "from" => question.peer = value()?.parse::<IpAddr>().map_err(|error| error.to_string())?,
-            "tcp" => question.transport = Transport::Tcp,
+    let mut query = TestQuery::new(&name, tokens.next().ok_or("of which type?")?);
+    let (mut rotation, mut in_order) = (0, false);
+    while let Some(token) = tokens.next() {
+        let mut value = || tokens.next().ok_or(format!("`{token}` what?"));
+        match token {
+            "ecs" => query = query.with_subnet(value()?),
+            "from" => query.peer = value()?.parse::<IpAddr>().map_err(|error| error.to_string())?,
+            "tcp" => query.transport = Transport::Tcp,
             "do" => {
-                question.dnssec_ok = true;
-                question.edns = question.edns.or(Some(1232));
+                query.dnssec_ok = true;
+                query.edns = query.edns.or(Some(1232));
             }
             "nsid" => {
-                question.nsid = true;
-                question.edns = question.edns.or(Some(1232));
+                query.nsid = true;
+                query.edns = query.edns.or(Some(1232));
             }
-            "edns" => question.edns = Some(value()?.parse().map_err(|error| format!("{error}"))?),
-            "chaos" => question.qclass = 3,
-            "turn" => turn = value()?.parse().map_err(|error| format!("{error}"))?,
+            "edns" => query.edns = Some(value()?.parse().map_err(|error| format!("{error}"))?),
+            "chaos" => query.qclass = 3,
+            "turn" => rotation = value()?.parse().map_err(|error| format!("{error}"))?,
             "in" => in_order = value()? == "order",
             "option" => {
-                let octets = words.by_ref().map(|octet| u8::from_str_radix(octet, 16));
-                question.subnet = Some(octets.collect::<Result<_, _>>().map_err(|error| error.to_string())?);
-                question.edns = question.edns.or(Some(1232));
+                let bytes = tokens.by_ref().map(|byte| u8::from_str_radix(byte, 16));
+                query.subnet = Some(bytes.collect::<Result<_, _>>().map_err(|error| error.to_string())?);
+                query.edns = query.edns.or(Some(1232));
             }
-            _ => return Err(format!("`{word}` is nothing that can stand beside a question")),
+            _ => return Err(format!("`{token}` is nothing that can stand beside a question")),
         }
     }
-    Ok(Asked { question, turn, in_order })
+    Ok(QueryCommand { query, rotation, in_order })
 }
 
-/// The answer of this world's server, in lines.
-pub fn answer(world: &World, question: &Question, turn: u32) -> Vec<String> {
-    let query = question.octets();
+/// Answers a query from `sim`, and formats the response as in a scenario file. `rotation` is the initial
+/// value of the worker's rotation counters.
+pub fn response_lines(sim: &SimServer, query: &TestQuery, rotation: u32) -> Vec<String> {
+    let packet = query.to_bytes();
     let mut buf = vec![0xaa; 70_000];
-    buf[..query.len()].copy_from_slice(&query);
-    let mut worker = Worker { rotations: [turn; 3], ..Worker::default() };
-    let transport = question.transport;
+    buf[..packet.len()].copy_from_slice(&packet);
+    let mut worker = Worker { rotations: [rotation; 3], ..Worker::default() };
+    let transport = query.transport;
     match respond(
-        &world.snapshot,
+        &sim.snapshot,
         &mut worker,
-        at(world.now),
+        test_now(sim.now),
         &mut buf,
-        query.len(),
-        question.peer,
+        packet.len(),
+        query.peer,
         transport,
     ) {
         ReplyAction::Drop | ReplyAction::RateLimited | ReplyAction::Stream(_) => vec!["nothing".into()],
-        ReplyAction::Send(len, fact) => shown(question, &Answer::read(&buf[..len], Some(fact))),
-        ReplyAction::Defer(_) if world.snapshot.is_warming_up => vec!["later".into()],
-        ReplyAction::Defer(ask) => {
-            let why = answer_why_query(&world.snapshot, &ask.query, question.peer, world.now, &[], |_| {
-                Err(String::new())
-            });
-            worker.explanation = why.map(Box::new);
-            buf[..query.len()].copy_from_slice(&query);
+        ReplyAction::Send(len, info) => format_response(query, &TestResponse::parse(&buf[..len], Some(info))),
+        ReplyAction::Defer(_) if sim.snapshot.is_warming_up => vec!["later".into()],
+        ReplyAction::Defer(deferred) => {
+            let explanation =
+                answer_why_query(&sim.snapshot, &deferred.query, query.peer, sim.now, &[], |_| {
+                    Err(String::new())
+                });
+            worker.explanation = explanation.map(Box::new);
+            buf[..packet.len()].copy_from_slice(&packet);
             let reply = respond(
-                &world.snapshot,
+                &sim.snapshot,
                 &mut worker,
-                at(world.now),
+                test_now(sim.now),
                 &mut buf,
-                query.len(),
-                question.peer,
+                packet.len(),
+                query.peer,
                 transport,
             );
             let mut lines = vec!["later".to_owned()];
             if let ReplyAction::Send(len, _) = reply {
-                lines.extend(shown(question, &Answer::read(&buf[..len], None)));
+                lines.extend(format_response(query, &TestResponse::parse(&buf[..len], None)));
             }
             lines
         }
     }
 }
 
-/// An answer in lines. Also checks a rule for all answers: a client subnet comes back exactly if the query had one (RFC 7871 §7.2.1).
-fn shown(question: &Question, answer: &Answer) -> Vec<String> {
-    let mut first = answer.status();
-    if let Some(scope) = answer.scope {
-        first += &format!(" scope {scope}");
+/// Formats a response as scenario lines. Also asserts that it has a client subnet option if and only if the
+/// query had one (RFC 7871 §7.2.1).
+fn format_response(query: &TestQuery, response: &TestResponse) -> Vec<String> {
+    let mut status_line = response.status();
+    if let Some(scope) = response.scope_len {
+        status_line += &format!(" scope {scope}");
     }
-    if let Some(edns) = &answer.message.edns {
-        first += if edns.flags().dnssec_ok { " do" } else { "" };
+    if let Some(edns) = &response.message.edns {
+        status_line += if edns.flags().dnssec_ok { " do" } else { "" };
         if let Some(EdnsOption::NSID(nsid)) = edns.option(EdnsCode::NSID) {
-            first += &format!(" nsid {}", String::from_utf8_lossy(nsid.as_ref()));
+            status_line += &format!(" nsid {}", String::from_utf8_lossy(nsid.as_ref()));
         }
     }
-    let understood = !["FORMERR", "BADVERS"].contains(&answer.status().as_str());
+    let understood = !["FORMERR", "BADVERS"].contains(&response.status().as_str());
     if understood {
-        let as_it_came = |option: Vec<u8>| {
+        let without_scope = |option: Vec<u8>| {
             [option[0], option[1], option[2]].into_iter().chain(option[4..].to_vec()).collect::<Vec<u8>>()
         };
         assert_eq!(
-            answer.subnet().map(as_it_came),
-            question.subnet.clone().map(as_it_came),
+            response.subnet_option().map(without_scope),
+            query.subnet.clone().map(without_scope),
             "the client subnet"
         );
         assert_eq!(
-            answer.message.edns.is_some(),
-            question.edns.is_some(),
+            response.message.edns.is_some(),
+            query.edns.is_some(),
             "EDNS in the answer as in the query"
         );
     } else {
-        assert_eq!(answer.subnet(), None, "no client subnet back where none was understood");
+        assert_eq!(response.subnet_option(), None, "no client subnet back where none was understood");
     }
-    let mut lines = vec![first];
-    lines.extend(answer.answers());
-    lines.extend(answer.authorities().into_iter().map(|line| format!("authority: {line}")));
-    lines.extend(answer.additionals().into_iter().map(|line| format!("additional: {line}")));
+    let mut lines = vec![status_line];
+    lines.extend(response.answers());
+    lines.extend(response.authorities().into_iter().map(|line| format!("authority: {line}")));
+    lines.extend(response.additionals().into_iter().map(|line| format!("additional: {line}")));
     lines.into_iter().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
 }
 
-/// Whether an answer is as expected. Addresses of one owner may come in any order.
-fn agree(expected: &[String], actual: &[String]) -> bool {
+/// Returns whether the actual lines match the expected ones. Addresses of one owner may be in any order.
+fn matches_expected(expected: &[String], actual: &[String]) -> bool {
     let mut rest: Vec<&String> = actual.iter().collect();
     for line in expected {
-        let (fixed, count, members) = match some_of(line) {
-            Some(some) => some,
+        let (prefix, count, candidates) = match parse_subset_line(line) {
+            Some(parsed) => parsed,
             None => (line.as_str(), 1, vec![]),
         };
         for _ in 0..count {
-            let fits = |candidate: &&String| match &members[..] {
-                [] => candidate.as_str() == fixed,
-                members => candidate.strip_prefix(fixed).is_some_and(|one| members.contains(&one)),
+            let is_match = |candidate: &&String| match &candidates[..] {
+                [] => candidate.as_str() == prefix,
+                candidates => {
+                    candidate.strip_prefix(prefix).is_some_and(|address| candidates.contains(&address))
+                }
             };
-            let Some(at) = rest.iter().position(fits) else { return false };
+            let Some(index) = rest.iter().position(is_match) else { return false };
             // Only addresses may be reordered.
-            if at != 0 && !is_address(rest[at]) {
+            if index != 0 && !is_address_record(rest[index]) {
                 return false;
             }
-            let taken = rest.remove(at);
-            if rest.contains(&taken) {
+            let matched = rest.remove(index);
+            if rest.contains(&matched) {
                 return false;
             }
         }
@@ -364,25 +390,25 @@ fn agree(expected: &[String], actual: &[String]) -> bool {
     rest.is_empty()
 }
 
-/// Parses `name 20 A 2 of x y z`: the prefix, the count, and the candidates.
-fn some_of(line: &str) -> Option<(&str, usize, Vec<&str>)> {
-    let (before, members) = line.split_once(" of ")?;
-    let (fixed, count) = before.rsplit_once(' ')?;
-    Some((&line[..fixed.len() + 1], count.parse().ok()?, members.split(' ').collect()))
+/// Parses `name 20 A 2 of x y z` into the record prefix, the count and the candidate addresses.
+fn parse_subset_line(line: &str) -> Option<(&str, usize, Vec<&str>)> {
+    let (before, candidates) = line.split_once(" of ")?;
+    let (prefix, count) = before.rsplit_once(' ')?;
+    Some((&line[..prefix.len() + 1], count.parse().ok()?, candidates.split(' ').collect()))
 }
 
-fn is_address(line: &str) -> bool {
+fn is_address_record(line: &str) -> bool {
     line.contains(" A ") || line.contains(" AAAA ")
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is no duration: `3s`, `500ms`");
-    let (number, unit) = text.split_at(text.find(|c: char| c.is_alphabetic()).ok_or_else(wrong)?);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("`{text}` is no duration: `3s`, `500ms`");
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_alphabetic()).ok_or_else(invalid)?);
+    let number: u64 = number.parse().map_err(|_| invalid())?;
     match unit {
         "ms" => Ok(Duration::from_millis(number)),
         "s" => Ok(Duration::from_secs(number)),
         "m" => Ok(Duration::from_secs(60 * number)),
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }

@@ -1,4 +1,4 @@
-//! Web servers on loopback, HTTP/1.1 and HTTP/2, plain and over TLS; and probes of them.
+//! Mock web servers on loopback (HTTP/1.1 and HTTP/2, with or without TLS), and helpers to probe them.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -26,89 +26,91 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::probing::BUSY;
+use super::probing::TIMEOUT_SLACK;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
-/// The usual deadline of probes: machines stall.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
+/// The default probe timeout. It is generous because machines stall.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A target at this address, under a check with the defaults of clusters.toml, but for the timeout: no deadline is extended after connecting.
-pub(crate) fn aim(kind: CheckKind, to: SocketAddr) -> ProbeSpec {
-    let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: to.ip(), check: "c".into() };
-    let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, to.port()) };
-    ProbeSpec { key, probe_addr: to, check: Arc::new(check), named_host: None }
+/// Builds the spec for a check of `kind` at `address`. It has the defaults of clusters.toml, except that the
+/// deadline is not extended after connecting.
+pub(crate) fn probe_spec(kind: CheckKind, address: SocketAddr) -> ProbeSpec {
+    let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: address.ip(), check: "c".into() };
+    let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, address.port()) };
+    ProbeSpec { key, probe_addr: address, check: Arc::new(check), named_host: None }
 }
 
-/// A prober that keeps its memory between probes, as the schedule does.
-pub(crate) struct Prober {
-    aim: ProbeSpec,
+/// Probes one target and keeps state between probes, as the scheduler does.
+pub(crate) struct TestProber {
+    spec: ProbeSpec,
     prepared: SharedCheckState,
-    memory: TargetProbeState,
-    allowed: Duration,
+    state: TargetProbeState,
+    timeout: Duration,
 }
 
-impl Prober {
-    pub(crate) fn new(kind: CheckKind, to: SocketAddr) -> Prober {
-        let aim = aim(kind, to);
-        Prober {
-            prepared: SharedCheckState::new(&aim.check),
-            aim,
-            memory: TargetProbeState::default(),
-            allowed: DEADLINE,
+impl TestProber {
+    pub(crate) fn new(kind: CheckKind, address: SocketAddr) -> TestProber {
+        let spec = probe_spec(kind, address);
+        TestProber {
+            prepared: SharedCheckState::new(&spec.check),
+            spec,
+            state: TargetProbeState::default(),
+            timeout: DEFAULT_TIMEOUT,
         }
     }
 
-    /// Sets another deadline.
-    pub(crate) fn within(self, allowed: Duration) -> Prober {
-        Prober { allowed, ..self }
+    /// Sets the probe timeout.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> TestProber {
+        TestProber { timeout, ..self }
     }
 
     /// Sets the contents of `key_file` and `passphrase_file`.
-    pub(crate) fn knowing(mut self, key: Option<&str>, passphrase: Option<&str>) -> Prober {
+    pub(crate) fn with_secrets(mut self, key: Option<&str>, passphrase: Option<&str>) -> TestProber {
         let secrets = CheckSecrets {
             key: key.map(Into::into),
             passphrase: passphrase.map(Into::into),
             client_identity: None,
         };
-        Arc::make_mut(&mut self.aim.check).secrets = secrets;
+        Arc::make_mut(&mut self.spec.check).secrets = secrets;
         self
     }
 
-    /// Sets the address in the answers, if it differs from the probed one.
-    pub(crate) fn of(mut self, address: IpAddr) -> Prober {
-        self.aim.key.address = address;
+    /// Sets the node's address in DNS responses, if it differs from the probed address.
+    pub(crate) fn with_node_address(mut self, address: IpAddr) -> TestProber {
+        self.spec.key.address = address;
         self
     }
 
-    /// Probes once, and returns the outcome in words, with the notes. Panics if the probe exceeds its deadline.
+    /// Runs one probe, and returns its result as text together with its details. Panics if the probe overruns
+    /// its timeout.
     pub(crate) async fn probe(&self) -> (String, Vec<ProbeDetail>) {
         let started = Instant::now();
-        let (outcome, mut notes) = run_probe(&self.aim, &self.prepared, &self.memory, self.allowed).await;
-        // That is always right here.
-        notes.retain(|note| !matches!(note, ProbeDetail::Clock { ahead_secs: -5..=5 }));
-        assert!(started.elapsed() < self.allowed + BUSY, "outlived its deadline");
-        let words = match outcome {
+        let (result, mut details) = run_probe(&self.spec, &self.prepared, &self.state, self.timeout).await;
+        // Ignore the clock detail, because a local server's clock is always correct.
+        details.retain(|detail| !matches!(detail, ProbeDetail::Clock { ahead_secs: -5..=5 }));
+        assert!(started.elapsed() < self.timeout + TIMEOUT_SLACK, "outlived its deadline");
+        let text = match result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => "succeeded".into(),
             ProbeResult::Failed(cause) => cause.to_string(),
             other => format!("{other:?}"),
         };
-        (words, notes)
+        (text, details)
     }
 
-    /// The outcome alone.
-    pub(crate) async fn outcome(&self) -> String {
+    /// Runs one probe, and returns `succeeded` or a description of the failure.
+    pub(crate) async fn probe_result(&self) -> String {
         self.probe().await.0
     }
 }
 
-/// Makes a first probe, and returns the outcome in words.
-pub(crate) async fn probe(kind: CheckKind, to: SocketAddr) -> String {
-    Prober::new(kind, to).outcome().await
+/// Runs one probe without earlier state, and returns `succeeded` or a description of the failure.
+pub(crate) async fn probe_once(kind: CheckKind, address: SocketAddr) -> String {
+    TestProber::new(kind, address).probe_result().await
 }
 
-/// `GET /`, 200-299.
-pub(crate) fn http() -> HttpCheck {
+/// Returns an HTTP check that sends `GET /` and expects a status from 200 to 299.
+pub(crate) fn default_http_check() -> HttpCheck {
     HttpCheck {
         version: HttpVersion::Http1,
         method: HttpMethod::Get,
@@ -123,8 +125,8 @@ pub(crate) fn http() -> HttpCheck {
     }
 }
 
-/// TLS settings that trust only these roots (PEM); `None`: any certificate.
-pub(crate) fn tls(roots: Option<&Arc<[u8]>>) -> CheckTlsConfig {
+/// Returns TLS check settings that trust only these PEM roots. `None` accepts any certificate.
+pub(crate) fn tls_settings(roots: Option<&Arc<[u8]>>) -> CheckTlsConfig {
     CheckTlsConfig {
         sni: None,
         verify: roots.is_some(),
@@ -133,8 +135,8 @@ pub(crate) fn tls(roots: Option<&Arc<[u8]>>) -> CheckTlsConfig {
     }
 }
 
-/// A certificate for 127.0.0.1 that is valid for so many days, of which a day and an hour have passed.
-pub(crate) fn certificate(days: i64) -> CertifiedKey<KeyPair> {
+/// Generates a self-signed certificate for 127.0.0.1 that is valid for `days` days, starting 25 hours ago.
+pub(crate) fn generate_certificate(days: i64) -> CertifiedKey<KeyPair> {
     let signing_key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
     let yesterday = std::time::SystemTime::now() - Duration::from_secs(86_400 + 3600);
@@ -143,13 +145,13 @@ pub(crate) fn certificate(days: i64) -> CertifiedKey<KeyPair> {
     CertifiedKey { cert: params.self_signed(&signing_key).unwrap(), signing_key }
 }
 
-/// The root of a certificate, as PEM.
-pub(crate) fn roots(certificate: &CertifiedKey<KeyPair>) -> Arc<[u8]> {
+/// Returns a self-signed certificate as PEM, for use as a trust root.
+pub(crate) fn root_pem(certificate: &CertifiedKey<KeyPair>) -> Arc<[u8]> {
     certificate.cert.pem().into_bytes().into()
 }
 
-/// A server's TLS, which offers these protocols (ALPN, RFC 7301).
-pub(crate) fn acceptor(certificate: &CertifiedKey<KeyPair>, protocols: &[&str]) -> TlsAcceptor {
+/// Builds a TLS acceptor with this certificate and these ALPN protocols (RFC 7301).
+pub(crate) fn tls_acceptor(certificate: &CertifiedKey<KeyPair>, protocols: &[&str]) -> TlsAcceptor {
     let key = PrivateKeyDer::try_from(certificate.signing_key.serialize_der()).unwrap();
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -157,72 +159,74 @@ pub(crate) fn acceptor(certificate: &CertifiedKey<KeyPair>, protocols: &[&str]) 
         .with_no_client_auth()
         .with_single_cert(vec![certificate.cert.der().clone()], key)
         .unwrap();
-    config.alpn_protocols = protocols.iter().map(|word| word.as_bytes().to_vec()).collect();
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// A request with its body.
-pub(crate) type Asked = Request<Bytes>;
+/// An HTTP request with its complete body.
+pub(crate) type BufferedRequest = Request<Bytes>;
 
-/// An HTTP server for the version that the client begins with, over TLS if given.
-pub(crate) async fn web<F, B>(
+/// Starts an HTTP server on loopback, over TLS if `tls` is given, and returns its address. It speaks HTTP/1.1
+/// or HTTP/2, whichever the client chooses.
+pub(crate) async fn start_web_server<F, B>(
     tls: Option<TlsAcceptor>,
-    answer: impl Fn(Asked) -> F + Clone + Send + Sync + 'static,
+    handler: impl Fn(BufferedRequest) -> F + Clone + Send + Sync + 'static,
 ) -> SocketAddr
 where
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap();
+    let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (tls, answer) = (tls.clone(), answer.clone());
+            let (tls, handler) = (tls.clone(), handler.clone());
             tokio::spawn(async move {
                 let Some(tls) = tls else {
-                    // "PRI * HTTP/2.0": the preface (RFC 9113 §3.4).
+                    // The HTTP/2 connection preface starts with "PRI * HTTP/2.0" (RFC 9113 §3.4).
                     let mut first = [0; 3];
                     let _ = stream.peek(&mut first).await;
-                    return serve(stream, &first == b"PRI", answer).await;
+                    return serve_connection(stream, &first == b"PRI", handler).await;
                 };
                 let Ok(stream) = tls.accept(stream).await else { return };
-                let two = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                serve(stream, two, answer).await;
+                let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+                serve_connection(stream, is_http2, handler).await;
             });
         }
     });
-    at
+    address
 }
 
-async fn serve<F, B>(
+/// Serves one HTTP connection, passing each request with its complete body to `handler`.
+async fn serve_connection<F, B>(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    two: bool,
-    answer: impl Fn(Asked) -> F + Clone + Send + Sync + 'static,
+    is_http2: bool,
+    handler: impl Fn(BufferedRequest) -> F + Clone + Send + Sync + 'static,
 ) where
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
     let service = service_fn(move |request: Request<Incoming>| {
-        let answer = answer.clone();
+        let handler = handler.clone();
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-            Ok::<_, Infallible>(answer(Request::from_parts(head, body)).await)
+            Ok::<_, Infallible>(handler(Request::from_parts(head, body)).await)
         }
     });
     let io = TokioIo::new(stream);
-    let _ = match two {
+    let _ = match is_http2 {
         true => http2::Builder::new(TokioExecutor::new()).serve_connection(io, service).await,
         false => http1::Builder::new().serve_connection(io, service).await,
     };
 }
 
-/// A response with status 200.
-pub(crate) fn ok(body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+/// Builds a response with status 200.
+pub(crate) fn ok_response(body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     Response::new(Full::new(body.into()))
 }
 
-/// A response with this status.
-pub(crate) fn status(code: u16, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+/// Builds a response with this status code.
+pub(crate) fn status_response(code: u16, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     Response::builder().status(code).body(Full::new(body.into())).unwrap()
 }

@@ -12,7 +12,7 @@
 //! nearest cluster with spare capacity, and no cluster makes space for others. It adds hardly more latency.
 //! But when total capacity is insufficient, it overloads one cluster by half while others are overloaded by a
 //! sixth, and in one of fifty test scenarios it never converges
-//! (`a_world_that_is_short_of_capacity_is_short_everywhere_alike`, `added_cost_is_near_the_least_possible_and_nobody_is_overloaded`).
+//! (`capacity_shortage_is_spread_evenly_across_clusters`, `added_cost_is_near_optimal_and_no_cluster_is_overloaded`).
 
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};

@@ -1,26 +1,32 @@
-//! RFC 6672: DNAME.
+//! Tests DNAME (RFC 6672).
 
-use crate::support::desk::{Desk, Told};
-use crate::support::message::Said;
+use crate::support::message::ParsedMessage;
+use crate::support::packet_server::{PacketServer, RawResponse};
 use steerdns::dns::wire::name::Name;
 
-fn zone(lines: &str) -> Desk {
-    Desk::zone("a.", &format!("$TTL 60\n@ SOA ns host 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n{lines}"))
+fn server_with_records(lines: &str) -> PacketServer {
+    PacketServer::from_zone(
+        "a.",
+        &format!("$TTL 60\n@ SOA ns host 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n{lines}"),
+    )
 }
 
-/// The target of the synthesized CNAME.
-fn target(said: &Said) -> Option<String> {
-    let asked = &said.question.as_ref()?.0;
-    let cname = said.answer.iter().find(|rr| rr.rtype == 5 && rr.owner == *asked)?;
+/// Returns the target of the synthesized CNAME, if there is one.
+fn cname_target(message: &ParsedMessage) -> Option<String> {
+    let qname = &message.question.as_ref()?.0;
+    let cname = message.answer.iter().find(|rr| rr.rtype == 5 && rr.owner == *qname)?;
     Some(Name::from_wire(&cname.rdata).unwrap().to_string())
 }
 
 /// §2.2, table 1: how a name is substituted.
 #[test]
 fn s2_2_the_table_of_substitutions() {
-    // The DNAME belongs to the zone of its top label.
-    let top = |lines: &str, top: &str| {
-        Desk::zone(top, &format!("$TTL 60\n@ SOA ns.b. host.b. 1 2 3 4 5\n@ NS ns.b.\n{lines}"))
+    // Each DNAME is served from the zone of its top-level label.
+    let server_for_zone = |lines: &str, origin: &str| {
+        PacketServer::from_zone(
+            origin,
+            &format!("$TTL 60\n@ SOA ns.b. host.b. 1 2 3 4 5\n@ NS ns.b.\n{lines}"),
+        )
     };
     let short = "x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.x.";
     let long = format!("{}.{}.{}.", "y".repeat(63), "y".repeat(63), "y".repeat(63));
@@ -40,87 +46,97 @@ fn s2_2_the_table_of_substitutions() {
         (&format!("{short}example.com."), "example.com.", &long, Err(6)),
     ] {
         let last = owner.split('.').rev().nth(1).unwrap();
-        let told = top(&format!("{owner} DNAME {dname}\n"), &format!("{last}.")).ask(qname, "A");
+        let response =
+            server_for_zone(&format!("{owner} DNAME {dname}\n"), &format!("{last}.")).query(qname, "A");
         match result {
-            Ok(to) => assert_eq!(target(&told.said).as_deref(), Some(to), "{qname} at {owner}"),
-            Err(6) => assert_eq!((told.said.rcode, target(&told.said)), (6, None), "{qname}"),
-            // Some of them are empty non-terminals, which exist.
-            Err(_) => assert_eq!(target(&told.said), None, "{qname} at {owner}: {}", told.said),
+            Ok(to) => assert_eq!(cname_target(&response.message).as_deref(), Some(to), "{qname} at {owner}"),
+            Err(6) => {
+                assert_eq!((response.message.rcode, cname_target(&response.message)), (6, None), "{qname}")
+            }
+            // Some of these names are empty non-terminals, which exist.
+            Err(_) => {
+                assert_eq!(cname_target(&response.message), None, "{qname} at {owner}: {}", response.message)
+            }
         }
     }
 }
 
-/// §3.1: the CNAME has the TTL of the DNAME, which stands beside it; AA.
+/// §3.1: the response has AA set and includes the DNAME. The CNAME has the DNAME's TTL.
 #[test]
-fn s3_1_the_synthesised_cname() {
-    let told = zone("old 77 DNAME new\nx.new A 192.0.2.9\n").ask("x.old.a.", "A");
-    let mut owners = Told::owners(&told.said.answer);
+fn s3_1_the_synthesized_cname() {
+    let response = server_with_records("old 77 DNAME new\nx.new A 192.0.2.9\n").query("x.old.a.", "A");
+    let mut owners = RawResponse::summarize_section(&response.message.answer);
     owners.sort();
     assert_eq!(owners, ["old.a. 77 39", "x.new.a. 60 1", "x.old.a. 77 5"]);
-    assert!(told.said.is("aa"));
+    assert!(response.message.has_flag("aa"));
     assert_eq!(
-        told.octets[told.octets.iter().position(|octet| *octet == 39).unwrap() - 1],
+        response.bytes[response.bytes.iter().position(|byte| *byte == 39).unwrap() - 1],
         0,
         "the DNAME first"
     );
 }
 
-/// §3.2: too long: YXDOMAIN, with the DNAME.
+/// §3.2: if the substituted name is too long, the response is YXDOMAIN with the DNAME.
 #[test]
 fn s3_2_yxdomain() {
     let long = format!("{}.{}.{}", "y".repeat(63), "y".repeat(63), "y".repeat(63));
-    let told = zone(&format!("old DNAME {long}\n")).ask(&format!("{}.old.a.", "z".repeat(63)), "A");
-    assert_eq!((told.said.rcode, told.types(), told.said.is("aa")), (6, vec![39], true));
+    let response =
+        server_with_records(&format!("old DNAME {long}\n")).query(&format!("{}.old.a.", "z".repeat(63)), "A");
+    assert_eq!(
+        (response.message.rcode, response.answer_types(), response.message.has_flag("aa")),
+        (6, vec![39], true)
+    );
 }
 
-/// §2.3: the owner itself is not renamed, and its other records are answered.
+/// §2.3: the owner name itself is not substituted, and its other records are served.
 #[test]
 fn s2_3_the_owner_itself() {
-    let desk = || zone("old DNAME new\nold TXT here\n");
-    assert_eq!(desk().ask("old.a.", "TXT").types(), [16]);
-    assert_eq!(desk().ask("old.a.", "DNAME").types(), [39]);
-    assert_eq!(desk().ask("old.a.", "A").counts(), (0, 0, 1, 0));
+    let server = || server_with_records("old DNAME new\nold TXT here\n");
+    assert_eq!(server().query("old.a.", "TXT").answer_types(), [16]);
+    assert_eq!(server().query("old.a.", "DNAME").answer_types(), [39]);
+    assert_eq!(server().query("old.a.", "A").rcode_and_counts(), (0, 0, 1, 0));
 }
 
 /// §2.4: zone files with names below a DNAME are rejected.
 #[test]
 fn s2_4_names_below_a_dname() {
-    let mut files = crate::support::desk::files();
+    let mut files = crate::support::packet_server::default_config();
     files.append("zones/live.example.com.zone", "below.old A 192.0.2.1\n");
-    let issues = crate::support::world::World::start(&files).err().unwrap().to_string();
-    assert!(issues.contains("DNAME"), "{issues}");
+    let diagnostics = crate::support::sim_server::SimServer::start(&files).err().unwrap().to_string();
+    assert!(diagnostics.contains("DNAME"), "{diagnostics}");
 }
 
-/// §2.4: one DNAME at a name.
+/// §2.4: a name may have only one DNAME.
 #[test]
 fn s2_4_two_dnames() {
-    let mut files = crate::support::desk::files();
+    let mut files = crate::support::packet_server::default_config();
     files.append("zones/live.example.com.zone", "old DNAME other\n");
-    let issues = crate::support::world::World::start(&files).err().unwrap().to_string();
-    assert!(issues.contains("DNAME"), "{issues}");
+    let diagnostics = crate::support::sim_server::SimServer::start(&files).err().unwrap().to_string();
+    assert!(diagnostics.contains("DNAME"), "{diagnostics}");
 }
 
-/// §2.3: at the apex, beside SOA and NS.
+/// §2.3: a DNAME may be at the apex, together with SOA and NS.
 #[test]
 fn s2_3_at_the_apex() {
-    let desk = || Desk::zone("a.", "$TTL 60\n@ SOA ns.b. host.b. 1 2 3 4 5\n@ NS ns.b.\n@ DNAME b.\n");
-    assert_eq!(target(&desk().ask("x.y.a.", "A").said).as_deref(), Some("x.y.b."));
-    assert_eq!(desk().ask("a.", "SOA").types(), [6]);
+    let server =
+        || PacketServer::from_zone("a.", "$TTL 60\n@ SOA ns.b. host.b. 1 2 3 4 5\n@ NS ns.b.\n@ DNAME b.\n");
+    assert_eq!(cname_target(&server().query("x.y.a.", "A").message).as_deref(), Some("x.y.b."));
+    assert_eq!(server().query("a.", "SOA").answer_types(), [6]);
 }
 
-/// Chains of DNAMEs and CNAMEs are followed to their end; loops end.
+/// Chains of DNAMEs and CNAMEs are followed to their end, and loops terminate.
 #[test]
 fn chains_and_loops() {
-    let told = zone("o DNAME p\np DNAME q\nx.q CNAME ns\n").ask("x.o.a.", "A");
-    assert_eq!(told.types(), [1, 5, 5, 5, 39, 39]);
-    let told = zone("o DNAME p\np DNAME o\n").ask("x.o.a.", "A");
-    assert_eq!((told.said.rcode, told.said.twice.len()), (0, 0));
-    let told = zone("o DNAME o.o2\no2 DNAME o\n").ask("x.o.a.", "A");
-    assert!(told.said.rcode == 0 && told.octets.len() <= 512, "{}", told.said);
+    let response = server_with_records("o DNAME p\np DNAME q\nx.q CNAME ns\n").query("x.o.a.", "A");
+    assert_eq!(response.answer_types(), [1, 5, 5, 5, 39, 39]);
+    let response = server_with_records("o DNAME p\np DNAME o\n").query("x.o.a.", "A");
+    assert_eq!((response.message.rcode, response.message.duplicates.len()), (0, 0));
+    let response = server_with_records("o DNAME o.o2\no2 DNAME o\n").query("x.o.a.", "A");
+    assert!(response.message.rcode == 0 && response.bytes.len() <= 512, "{}", response.message);
 }
 
-/// §5.3.1 concerns signed zones; in unsigned ones a query for the CNAME gets both records.
+/// §5.3.1 concerns signed zones. In unsigned zones, a CNAME query gets both records.
 #[test]
-fn the_cname_is_asked_for() {
-    assert_eq!(zone("old DNAME new\n").ask("x.old.a.", "CNAME").types(), [5, 39]);
+fn cname_query_gets_both_cname_and_dname() {
+    assert_eq!(server_with_records("old DNAME new\n").query("x.old.a.", "CNAME").answer_types(), [5, 39]);
 }

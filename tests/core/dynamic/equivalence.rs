@@ -1,4 +1,5 @@
-//! A service from the files and a dynamic name with the same nodes behave alike, whatever happens to these nodes.
+//! Tests that a configured service and a dynamic name with the same nodes behave identically, whatever
+//! happens to those nodes.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -11,54 +12,58 @@ use steerdns::insight::history::period::ClockReading;
 use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
 use steerdns::serving::impact::estimate::estimate_failover;
 
-use super::{NEAR_AMS, NEAR_SIN, TOML, Zone};
-use crate::support::updates::{K8S_ZONE, keys};
-use crate::support::{cases, desk};
+use super::{DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH};
+use crate::support::updates::{K8S_ZONE, keys_toml};
+use crate::support::{packet_server, proptest_config};
 
 const CLUSTERS: [(&str, &str); 3] = [("sgp", "1.35, 103.82"), ("ams", "52.37, 4.9"), ("nyc", "40.71, -74.0")];
 
 #[derive(Clone, Debug)]
-struct Setup {
+struct ScenarioConfig {
     /// The number of addresses in each cluster, for each family.
     sizes: [usize; 3],
     has_ipv6: bool,
-    /// Whether a rule keeps viewers in Germany at `ams`.
+    /// Whether a rule pins clients in Germany to `ams`.
     has_rule: bool,
     is_servfail: bool,
-    has_ramp: bool,
+    has_slow_start: bool,
     /// Whether each cluster needs all of its nodes.
-    needs_all: bool,
+    needs_all_nodes: bool,
     /// Whether each cluster also writes another name, with an address that stays healthy.
     has_neighbor: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum ScenarioStep {
     Probe { address: usize, is_up: bool },
     ProbeCluster { cluster: usize, is_up: bool },
     Suspect { address: usize },
-    Override { word: &'static str, cluster: usize },
+    Override { command: &'static str, cluster: usize },
     Wait { secs: u64 },
 }
 
-impl Setup {
-    fn addresses(&self, cluster: usize) -> Vec<String> {
+impl ScenarioConfig {
+    fn cluster_addresses(&self, cluster: usize) -> Vec<String> {
         let numbers = || (0..self.sizes[cluster]).map(|node| 10 * (cluster + 1) + node);
         let v6 = numbers().filter(|_| self.has_ipv6).map(|number| format!("2001:db8:9::{number}"));
         numbers().map(|number| format!("203.0.113.{number}")).chain(v6).collect()
     }
 
-    fn server(&self, is_dynamic: bool) -> Zone {
+    /// Starts a server with all nodes up, where `app` is either a dynamic name or a configured service.
+    fn start_server(&self, is_dynamic: bool) -> DynamicZoneFixture {
         let mut text = String::from("[policy.app]\nclusters = [\"sgp\", \"ams\", \"nyc\"]\n");
         if self.has_rule {
             text += "rule = [{ from = { country = [\"DE\"] }, only = [\"ams\"] }]\n";
         }
-        for (at, (key, place)) in CLUSTERS.iter().enumerate() {
-            let min_nodes = if self.needs_all { self.sizes[at] } else { 1 };
-            let ramp = if self.has_ramp { 60 } else { 0 };
-            writeln!(text, "[cluster.{key}]\nplace = [{place}]\nmin_nodes = {min_nodes}\nramp = \"{ramp}s\"")
-                .unwrap();
-            for address in self.addresses(at).iter().filter(|_| !is_dynamic) {
+        for (index, (key, location)) in CLUSTERS.iter().enumerate() {
+            let min_nodes = if self.needs_all_nodes { self.sizes[index] } else { 1 };
+            let ramp = if self.has_slow_start { 60 } else { 0 };
+            writeln!(
+                text,
+                "[cluster.{key}]\nplace = [{location}]\nmin_nodes = {min_nodes}\nramp = \"{ramp}s\""
+            )
+            .unwrap();
+            for address in self.cluster_addresses(index).iter().filter(|_| !is_dynamic) {
                 writeln!(text, "node.{} = [\"{address}\"]", address.replace(['.', ':'], "-")).unwrap();
             }
         }
@@ -70,56 +75,60 @@ impl Setup {
             false => "[service.app]",
         };
         let all_down = if self.is_servfail { "servfail" } else { "serve-all" };
-        let mut files = desk::files();
-        files.append("steerdns.toml", &keys(&CLUSTERS.map(|(key, _)| key)));
+        let mut files = packet_server::default_config();
+        files.append("steerdns.toml", &keys_toml(&CLUSTERS.map(|(key, _)| key)));
         files.append("zones/clusters.toml", &text);
-        files.put("zones/k8s.example.com.zone", K8S_ZONE);
-        files.put(TOML, &format!("{table}\npolicy = \"app\"\ncheck = \"edge\"\nall_down = \"{all_down}\"\n"));
-        let mut zone = Zone::of(&files);
-        for (at, (key, _)) in CLUSTERS.iter().enumerate().filter(|_| is_dynamic) {
+        files.insert("zones/k8s.example.com.zone", K8S_ZONE);
+        files.insert(
+            ZONE_TOML_PATH,
+            &format!("{table}\npolicy = \"app\"\ncheck = \"edge\"\nall_down = \"{all_down}\"\n"),
+        );
+        let mut zone = DynamicZoneFixture::from_files(&files);
+        for (index, (key, _)) in CLUSTERS.iter().enumerate().filter(|_| is_dynamic) {
             let add = |ip: String| format!("add app 60 {} {ip}", if ip.contains(':') { "AAAA" } else { "A" });
-            let mut lines: Vec<String> = self.addresses(at).into_iter().map(add).collect();
-            lines.extend(self.has_neighbor.then(|| format!("add other 60 A 203.0.113.{}", 200 + at)));
-            assert_eq!(zone.update(key, &lines), "NOERROR");
+            let mut lines: Vec<String> = self.cluster_addresses(index).into_iter().map(add).collect();
+            lines.extend(self.has_neighbor.then(|| format!("add other 60 A 203.0.113.{}", 200 + index)));
+            assert_eq!(zone.send_update(key, &lines), "NOERROR");
         }
-        zone.probe("all", true);
+        zone.set_health("all", true);
         zone
     }
 
-    fn apply(&self, zone: &mut Zone, step: &Step) {
-        let all: Vec<String> = (0..CLUSTERS.len()).flat_map(|at| self.addresses(at)).collect();
+    fn apply_step(&self, zone: &mut DynamicZoneFixture, step: &ScenarioStep) {
+        let all: Vec<String> = (0..CLUSTERS.len()).flat_map(|index| self.cluster_addresses(index)).collect();
         match *step {
-            Step::Probe { address, is_up } => zone.probe(&all[address % all.len()], is_up),
-            Step::ProbeCluster { cluster, is_up } => {
-                self.addresses(cluster).iter().for_each(|address| zone.probe(address, is_up));
+            ScenarioStep::Probe { address, is_up } => zone.set_health(&all[address % all.len()], is_up),
+            ScenarioStep::ProbeCluster { cluster, is_up } => {
+                self.cluster_addresses(cluster).iter().for_each(|address| zone.set_health(address, is_up));
             }
-            Step::Suspect { address } => {
-                let targets = &zone.desk.world.snapshot.plan.targets;
+            ScenarioStep::Suspect { address } => {
+                let targets = &zone.server.sim.snapshot.plan.targets;
                 let target = targets
                     .iter()
-                    .find(|of| of.spec.format_address() == all[address % all.len()])
+                    .find(|target| target.spec.format_address() == all[address % all.len()])
                     .unwrap()
                     .clone();
-                zone.desk.world.suspect(&target, Duration::from_secs(3));
+                zone.server.sim.record_late_probe(&target, Duration::from_secs(3));
             }
             // Only dynamic names raise an alert if an override removes the one cluster that a rule allows.
-            Step::Override { word: "hold-down" | "drain", cluster: 1 } if self.has_rule => {}
-            Step::Override { word, cluster } => {
-                zone.desk.world.order(word, CLUSTERS[cluster].0, None).unwrap()
+            ScenarioStep::Override { command: "hold-down" | "drain", cluster: 1 } if self.has_rule => {}
+            ScenarioStep::Override { command, cluster } => {
+                zone.server.sim.apply_override(command, CLUSTERS[cluster].0, None).unwrap()
             }
-            Step::Wait { secs } => zone.desk.world.after(Duration::from_secs(secs)),
+            ScenarioStep::Wait { secs } => zone.server.sim.advance(Duration::from_secs(secs)),
         }
         if self.has_neighbor {
             // Recovered clusters wait for each other only after an outage of all names.
-            zone.desk.world.after(Duration::from_secs(5));
+            zone.server.sim.advance(Duration::from_secs(5));
         }
     }
 }
 
-fn answers(zone: &mut Zone) -> Vec<String> {
+/// Returns the formatted A and AAAA answers for `app` from several client networks.
+fn sample_answers(zone: &mut DynamicZoneFixture) -> Vec<String> {
     let networks = [NEAR_SIN, NEAR_AMS, "11.1.7.0/24", "11.17.9.0/24", "11.2.3.0/24"];
     let answer = |(network, rtype)| {
-        let answer = zone.answer("app", rtype, network);
+        let answer = zone.query_from_network("app", rtype, network);
         let (mut addresses, ttl) =
             (answer.addresses(), answer.message.answers.first().map(|record| record.ttl));
         addresses.sort();
@@ -128,27 +137,28 @@ fn answers(zone: &mut Zone) -> Vec<String> {
     networks.into_iter().flat_map(|network| [(network, "A"), (network, "AAAA")]).map(answer).collect()
 }
 
-/// What `status` shows, which includes all alerts.
-fn status(zone: &Zone) -> Vec<String> {
-    let world = &zone.desk.world;
-    let conditions = health_conditions(&world.snapshot, world.now, Duration::ZERO).unwrap();
-    let ProblemSummary { viewers, headline, problems: wrong } =
-        ProblemSummary::new(&world.snapshot, &conditions, &Default::default());
-    let entries =
-        wrong.iter().map(|one| format!("{} {:?} {:?} {}", one.alert, one.labels, one.viewers, one.summary));
+/// Returns what `status` shows, which includes all alerts.
+fn status_lines(zone: &DynamicZoneFixture) -> Vec<String> {
+    let sim = &zone.server.sim;
+    let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
+    let ProblemSummary { viewers, headline, problems } =
+        ProblemSummary::new(&sim.snapshot, &conditions, &Default::default());
+    let entries = problems.iter().map(|problem| {
+        format!("{} {:?} {:?} {}", problem.alert, problem.labels, problem.viewers, problem.summary)
+    });
     [viewers, headline].into_iter().chain(entries).map(|line| line.replace("*.k8s", "app.k8s")).collect()
 }
 
-/// The moves of `app` that the history has open for `report`.
-fn moves(zone: &Zone, moves: &mut TrafficShiftTracker) -> Vec<String> {
-    let world = &zone.desk.world;
-    let at = ClockReading { instant: world.now, unix_ms: 0 };
-    moves.observe_snapshot(&Arc::new(world.snapshot.clone()), at);
-    moves.poll_changes(ClockReading { instant: moves.next_scan_at().unwrap_or(at.instant), ..at });
-    let own =
+/// Updates the history's open moves, which `report` uses, and returns those of `app` as sorted lines.
+fn open_move_lines(zone: &DynamicZoneFixture, moves: &mut TrafficShiftTracker) -> Vec<String> {
+    let sim = &zone.server.sim;
+    let time = ClockReading { instant: sim.now, unix_ms: 0 };
+    moves.observe_snapshot(&Arc::new(sim.snapshot.clone()), time);
+    moves.poll_changes(ClockReading { instant: moves.next_scan_at().unwrap_or(time.instant), ..time });
+    let app_moves =
         moves.ongoing_shifts().filter(|state| state.key.services.iter().any(|name| name.starts_with("app.")));
     // Names with the same moves are reported together.
-    let each = own.map(|state| (&state.key, state.share, state.added_ms));
+    let each = app_moves.map(|state| (&state.key, state.share, state.added_ms));
     let mut lines: Vec<String> = each
         .map(|(key, share, added_ms)| {
             let route = format!("{} {} -> {:?}", key.rtype, key.from, key.to);
@@ -165,54 +175,65 @@ fn moves(zone: &Zone, moves: &mut TrafficShiftTracker) -> Vec<String> {
     lines
 }
 
-/// Where `drain sgp` says that clients go.
-fn prediction(zone: &Zone) -> Vec<String> {
-    let world = &zone.desk.world;
+/// Returns the clusters, with their shares, that `drain sgp` predicts clients will move to.
+fn predict_drain(zone: &DynamicZoneFixture) -> Vec<String> {
+    let sim = &zone.server.sim;
     let [before, after] = [false, true].map(|is_out| {
-        world.publisher().simulate_failure(|of| is_out && &*of.spec.key.cluster == "sgp", world.now)
+        sim.publisher().simulate_failure(|target| is_out && &*target.spec.key.cluster == "sgp", sim.now)
     });
     let key = |id| &before.plan.inventory.cluster(id).key;
     let elsewhere = estimate_failover(&before, &after).takeovers;
-    let mut lines: Vec<_> =
-        elsewhere.iter().map(|gets| format!("{} {:.3}", key(gets.cluster), gets.share)).collect();
+    let mut lines: Vec<_> = elsewhere
+        .iter()
+        .map(|destination| format!("{} {:.3}", key(destination.cluster), destination.share))
+        .collect();
     lines.sort();
     lines
 }
 
-fn setups() -> impl Strategy<Value = Setup> {
+fn arb_config() -> impl Strategy<Value = ScenarioConfig> {
     ([1..=3usize, 1..=3usize, 1..=3usize], any::<[bool; 6]>()).prop_map(|(sizes, flags)| {
-        let [has_ipv6, has_rule, is_servfail, has_ramp, needs_all, has_neighbor] = flags;
-        Setup { sizes, has_ipv6, has_rule, is_servfail, has_ramp, needs_all, has_neighbor }
+        let [has_ipv6, has_rule, is_servfail, has_slow_start, needs_all_nodes, has_neighbor] = flags;
+        ScenarioConfig {
+            sizes,
+            has_ipv6,
+            has_rule,
+            is_servfail,
+            has_slow_start,
+            needs_all_nodes,
+            has_neighbor,
+        }
     })
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn arb_steps() -> impl Strategy<Value = Vec<ScenarioStep>> {
     let is_up = || prop::bool::weighted(0.4);
-    let word = prop::sample::select(&["drain", "hold-down", "hold-up", "clear", "clear"][..]);
+    let command = prop::sample::select(&["drain", "hold-down", "hold-up", "clear", "clear"][..]);
     let step = prop_oneof![
-        4 => (0..18usize, is_up()).prop_map(|(address, is_up)| Step::Probe { address, is_up }),
-        4 => (0..3usize, is_up()).prop_map(|(cluster, is_up)| Step::ProbeCluster { cluster, is_up }),
-        1 => (0..18usize).prop_map(|address| Step::Suspect { address }),
-        2 => (word, 0..3usize).prop_map(|(word, cluster)| Step::Override { word, cluster }),
-        2 => (1..40u64).prop_map(|secs| Step::Wait { secs }),
+        4 => (0..18usize, is_up()).prop_map(|(address, is_up)| ScenarioStep::Probe { address, is_up }),
+        4 => (0..3usize, is_up()).prop_map(|(cluster, is_up)| ScenarioStep::ProbeCluster { cluster, is_up }),
+        1 => (0..18usize).prop_map(|address| ScenarioStep::Suspect { address }),
+        2 => (command, 0..3usize).prop_map(|(command, cluster)| ScenarioStep::Override { command, cluster }),
+        2 => (1..40u64).prop_map(|secs| ScenarioStep::Wait { secs }),
     ];
     prop::collection::vec(step, 1..16)
 }
 
 proptest! {
-    #![proptest_config(cases(16))]
+    #![proptest_config(proptest_config(16))]
 
     #[test]
-    fn a_dynamic_name_has_the_answers_status_alerts_and_report_of_a_service_from_files(setup in setups(), steps in steps()) {
-        let mut servers = [false, true].map(|is_dynamic| (setup.server(is_dynamic), TrafficShiftTracker::default()));
+    fn dynamic_name_matches_a_configured_service_in_answers_status_alerts_and_report(setup in arb_config(), steps in arb_steps()) {
+        let mut servers = [false, true].map(|is_dynamic| (setup.start_server(is_dynamic), TrafficShiftTracker::default()));
         for step in &steps {
-            let [of_files, dynamic] = servers.each_mut().map(|(zone, open)| {
-                setup.apply(zone, step);
-                // With a neighbor, the clusters have more nodes than the service, so cluster alerts and totals differ.
-                let whole = (!setup.has_neighbor).then(|| (status(zone), prediction(zone)));
-                (answers(zone), moves(zone, open), whole)
+            let [configured, dynamic] = servers.each_mut().map(|(zone, open)| {
+                setup.apply_step(zone, step);
+                // With a neighbor, the clusters have more nodes than the service, so cluster alerts and
+                // totals differ.
+                let cluster_views = (!setup.has_neighbor).then(|| (status_lines(zone), predict_drain(zone)));
+                (sample_answers(zone), open_move_lines(zone, open), cluster_views)
             });
-            prop_assert_eq!(dynamic, of_files, "after {:?}", step);
+            prop_assert_eq!(dynamic, configured, "after {:?}", step);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What two servers make of particular concurrent changes, and what replication costs.
+//! Tests how two servers resolve specific concurrent changes, and how much data replication sends and stores.
 
 use std::sync::Arc;
 
@@ -13,18 +13,21 @@ use steerdns::dns::dynamic::rrset_write::{ChallengeLease, RrsetWrite};
 use steerdns::dns::dynamic::sync::{DeltaTransfer, PAGE_BYTES, SyncSession, TransferProgress};
 use steerdns::dns::wire::name::Name;
 
-use super::{TXT, author, rdata, subject, values, write};
-use crate::support::dice::Dice;
+use super::{TXT, make_authorship, make_rdata, make_write, rdata_values, rrset_key};
+use crate::support::seeded_rng::SeededRng;
 
 #[derive(Clone)]
-struct Server {
+struct TestServer {
     journal: RecordJournal,
     replica: DotIssuer,
 }
 
-impl Server {
-    fn new(seed: u64) -> Server {
-        Server { journal: RecordJournal::default(), replica: DotIssuer::new(Dice::new(seed).next()) }
+impl TestServer {
+    fn new(seed: u64) -> TestServer {
+        TestServer {
+            journal: RecordJournal::default(),
+            replica: DotIssuer::new(SeededRng::new(seed).next_u64()),
+        }
     }
 
     fn commit(&mut self, edit: RrSetEdit) -> JournalDelta {
@@ -38,50 +41,50 @@ impl Server {
         delta
     }
 
-    /// Adds or deletes `named`, which leaves `result`.
-    fn edit(&mut self, name: u8, named: u8, ttl_s: u32, result: &[u8]) -> JournalDelta {
-        let result = write(subject(name, TXT), ttl_s, result, &author(0, 1));
-        self.commit(RrSetEdit { result, explicit_rdatas: vec![rdata(named)], is_replacement: false })
+    /// Commits an edit that adds or deletes `value` at `name`. `result` is the RRset after the edit.
+    fn edit_record(&mut self, name: u8, value: u8, ttl_secs: u32, result: &[u8]) -> JournalDelta {
+        let result = make_write(rrset_key(name, TXT), ttl_secs, result, &make_authorship(0, 1));
+        self.commit(RrSetEdit { result, explicit_rdatas: vec![make_rdata(value)], is_replacement: false })
     }
 
-    fn import(&mut self, clock: u64, values: &[u8]) {
-        let writes = vec![write(subject(0, TXT), 60, values, &author(9, clock))];
+    fn import_legacy(&mut self, clock: u64, values: &[u8]) {
+        let writes = vec![make_write(rrset_key(0, TXT), 60, values, &make_authorship(9, clock))];
         let delta = JournalDraft::default().stage_legacy_writes(&self.journal, &mut self.replica, writes);
         self.journal.apply(&delta);
     }
 
-    fn pull(&mut self, from: &Server) -> JournalDelta {
+    fn pull_from(&mut self, from: &TestServer) -> JournalDelta {
         let delta = from.journal.delta_for_peer(self.journal.context(), self.journal.digest());
         self.journal.apply(&delta);
         delta
     }
 
-    fn served(&self) -> (u32, Vec<u8>) {
-        let current = self.journal.current_rrset(&subject(0, TXT));
-        (current.map_or(0, |write| write.ttl_secs), values(current))
+    fn served_rrset(&self) -> (u32, Vec<u8>) {
+        let current = self.journal.current_rrset(&rrset_key(0, TXT));
+        (current.map_or(0, |write| write.ttl_secs), rdata_values(current))
     }
 }
 
-/// Lets two servers exchange everything, and returns what both serve.
-fn merged(one: &mut Server, other: &mut Server) -> (u32, Vec<u8>) {
-    one.pull(other);
-    other.pull(one);
-    assert_eq!((one.served(), one.journal.digest()), (other.served(), other.journal.digest()));
-    one.served()
+/// Synchronizes two servers in both directions. Returns the TTL and values that both then serve.
+fn sync_both(one: &mut TestServer, other: &mut TestServer) -> (u32, Vec<u8>) {
+    one.pull_from(other);
+    other.pull_from(one);
+    assert_eq!((one.served_rrset(), one.journal.digest()), (other.served_rrset(), other.journal.digest()));
+    one.served_rrset()
 }
 
 #[test]
 fn concurrent_additions_get_the_lower_ttl_and_a_later_ttl_outlives_its_record() {
-    let (mut one, mut other) = (Server::new(1), Server::new(2));
-    one.edit(0, 1, 300, &[1]);
-    other.edit(0, 2, 60, &[2]);
-    assert_eq!(merged(&mut one, &mut other), (60, vec![1, 2]));
-    one.edit(0, 3, 900, &[1, 2, 3]);
-    one.edit(0, 3, 900, &[1, 2]);
-    assert_eq!(merged(&mut one, &mut other), (900, vec![1, 2]));
-    one.edit(0, 1, 900, &[2]);
-    other.edit(0, 2, 900, &[1]);
-    assert!(merged(&mut one, &mut other).1.is_empty());
+    let (mut one, mut other) = (TestServer::new(1), TestServer::new(2));
+    one.edit_record(0, 1, 300, &[1]);
+    other.edit_record(0, 2, 60, &[2]);
+    assert_eq!(sync_both(&mut one, &mut other), (60, vec![1, 2]));
+    one.edit_record(0, 3, 900, &[1, 2, 3]);
+    one.edit_record(0, 3, 900, &[1, 2]);
+    assert_eq!(sync_both(&mut one, &mut other), (900, vec![1, 2]));
+    one.edit_record(0, 1, 900, &[2]);
+    other.edit_record(0, 2, 900, &[1]);
+    assert!(sync_both(&mut one, &mut other).1.is_empty());
     let delta = build_deletion_delta(
         &mut one.replica,
         find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, 0),
@@ -91,89 +94,92 @@ fn concurrent_additions_get_the_lower_ttl_and_a_later_ttl_outlives_its_record() 
 }
 
 #[test]
-fn a_merged_rrset_fits_into_a_response_and_keeps_the_excess() {
-    let mut servers = [1, 2, 3].map(Server::new);
+fn merged_rrset_is_capped_to_fit_a_response_and_the_excess_stays_stored() {
+    let mut servers = [1, 2, 3].map(TestServer::new);
     let large = |number: u8, records: u8| {
         let rdatas = (0..records).map(|record| [&[number, record][..], &[0; 3998]].concat().into()).collect();
-        RrSetEdit::from_replacement(RrsetWrite { rdatas, ..write(subject(0, TXT), 60, &[], &author(0, 1)) })
+        RrSetEdit::from_replacement(RrsetWrite {
+            rdatas,
+            ..make_write(rrset_key(0, TXT), 60, &[], &make_authorship(0, 1))
+        })
     };
     (0..).zip(&mut servers).for_each(|(number, server)| _ = server.commit(large(number, 4)));
-    let mut all = Server::new(4);
-    servers.iter().for_each(|server| _ = all.pull(server));
-    assert_eq!((all.served().1.len(), all.journal.entry_count()), (8, 12));
-    all.commit(large(0, 0));
-    assert_eq!(all.journal.entry_count(), 0);
+    let mut merged = TestServer::new(4);
+    servers.iter().for_each(|server| _ = merged.pull_from(server));
+    assert_eq!((merged.served_rrset().1.len(), merged.journal.entry_count()), (8, 12));
+    merged.commit(large(0, 0));
+    assert_eq!(merged.journal.entry_count(), 0);
 }
 
 #[test]
 fn a_returning_server_gets_only_what_it_missed_and_deletions_leave_no_history() {
-    let (mut one, mut other) = (Server::new(1), Server::new(2));
+    let (mut one, mut other) = (TestServer::new(1), TestServer::new(2));
     for round in 0..50 {
         (0..20).for_each(|name| {
-            _ = one.commit(RrSetEdit::from_replacement(write(
-                subject(name, TXT),
+            _ = one.commit(RrSetEdit::from_replacement(make_write(
+                rrset_key(name, TXT),
                 60,
                 &[round],
-                &author(0, 1),
+                &make_authorship(0, 1),
             )))
         });
     }
-    assert_eq!(other.pull(&one).added.len(), 20);
+    assert_eq!(other.pull_from(&one).added.len(), 20);
     assert_eq!((other.journal.entry_count(), dot_ranges(other.journal.context()).count()), (20, 1));
-    one.edit(3, 7, 60, &[7, 49]);
-    assert_eq!(other.pull(&one).added.len(), 1);
-    assert!(other.pull(&one).is_empty());
-    assert!(one.edit(21, 1, 0, &[]).is_empty(), "deleting what does not exist stores nothing");
+    one.edit_record(3, 7, 60, &[7, 49]);
+    assert_eq!(other.pull_from(&one).added.len(), 1);
+    assert!(other.pull_from(&one).is_empty());
+    assert!(one.edit_record(21, 1, 0, &[]).is_empty(), "deleting what does not exist stores nothing");
 }
 
 #[test]
 fn a_legacy_journal_that_is_restored_later_undoes_no_deletion() {
-    let (mut one, mut restored) = (Server::new(1), Server::new(2));
-    one.import(5, &[1, 2]);
-    one.edit(0, 1, 60, &[2]);
-    restored.import(5, &[1, 2]);
-    assert_eq!(merged(&mut one, &mut restored), (60, vec![2]));
-    one.import(5, &[1, 2]);
-    assert_eq!((one.served().1, one.journal.entry_count()), (vec![2], 1));
-    one.import(9, &[3]);
-    assert_eq!(merged(&mut one, &mut restored), (60, vec![3]), "a later legacy write replaces the RRset");
+    let (mut one, mut restored) = (TestServer::new(1), TestServer::new(2));
+    one.import_legacy(5, &[1, 2]);
+    one.edit_record(0, 1, 60, &[2]);
+    restored.import_legacy(5, &[1, 2]);
+    assert_eq!(sync_both(&mut one, &mut restored), (60, vec![2]));
+    one.import_legacy(5, &[1, 2]);
+    assert_eq!((one.served_rrset().1, one.journal.entry_count()), (vec![2], 1));
+    one.import_legacy(9, &[3]);
+    assert_eq!(sync_both(&mut one, &mut restored), (60, vec![3]), "a later legacy write replaces the RRset");
 }
 
 #[test]
-fn restarts_stop_growing_the_context_but_a_rolled_back_identity_is_not_continued() {
-    let (mut server, mut dice) = (Server::new(1), Dice::new(7));
-    let restart = |server: &mut Server, previous: DotIssuer, random| {
+fn context_growth_from_restarts_is_bounded_and_a_rolled_back_identity_is_not_reused() {
+    let (mut server, mut rng) = (TestServer::new(1), SeededRng::new(7));
+    let restart = |server: &mut TestServer, previous: DotIssuer, random| {
         server.replica = DotIssuer::resume_or_create(Some(previous), server.journal.context(), random);
     };
     for _ in 0..REPLICAS_MAX + 20 {
-        server.edit(0, 1, 60, &[1]);
+        server.edit_record(0, 1, 60, &[1]);
         let previous = DotIssuer::resume(server.replica.peek_dot(), server.journal.context()).unwrap();
-        restart(&mut server, previous, dice.next());
+        restart(&mut server, previous, rng.next_u64());
     }
     assert_eq!(dot_ranges(server.journal.context()).count(), REPLICAS_MAX);
     let mut snapshot = server.clone();
-    server.edit(0, 2, 60, &[1, 2]);
-    snapshot.pull(&server);
+    server.edit_record(0, 2, 60, &[1, 2]);
+    snapshot.pull_from(&server);
     let previous = snapshot.replica;
-    restart(&mut snapshot, previous, dice.next());
+    restart(&mut snapshot, previous, rng.next_u64());
     assert!(!snapshot.replica.has_same_identity(&previous));
 }
 
 #[test]
 fn a_server_whose_journal_lost_a_deletion_is_repaired() {
-    let (mut one, mut damaged) = (Server::new(1), Server::new(2));
-    damaged.journal.apply(&one.edit(0, 1, 60, &[1]));
-    let mut delta = one.edit(0, 1, 0, &[]);
+    let (mut one, mut damaged) = (TestServer::new(1), TestServer::new(2));
+    damaged.journal.apply(&one.edit_record(0, 1, 60, &[1]));
+    let mut delta = one.edit_record(0, 1, 0, &[]);
     delta.deleted.remove_dots_in(damaged.journal.context());
     damaged.journal.apply(&delta);
     let head = damaged.journal.head();
-    assert_eq!(merged(&mut damaged, &mut one), (0, vec![]));
+    assert_eq!(sync_both(&mut damaged, &mut one), (0, vec![]));
     assert!(damaged.journal.head() > head);
 }
 
 #[test]
 fn a_challenge_expires_by_the_clock_of_each_server_and_is_collected_later() {
-    let (mut one, mut other) = (Server::new(1), Server::new(2));
+    let (mut one, mut other) = (TestServer::new(1), TestServer::new(2));
     let lease = Some(ChallengeLease { until_ms: 1600, client: None });
     let delta = one.commit(RrSetEdit::from_replacement(RrsetWrite::from_acme_challenge(
         Name::root(),

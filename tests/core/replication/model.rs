@@ -1,36 +1,38 @@
-//! The specification that simulated servers are checked against. It knows no dots, clocks or deltas: a server must serve exactly those
-//! additions that have reached it, minus those that were seen by a deletion that has reached it.
+//! The reference model for the replication simulation. It has no dots, clocks or deltas: a server must serve
+//! exactly the additions that have reached it, minus those observed by a deletion that has reached it.
 
-/// The most additions of a run.
+/// The maximum number of additions in one run.
 pub(super) const ADDITIONS_MAX: usize = 128;
 
-/// The additions and deletions that have reached a server, a disk or a message: a bit for each addition.
+/// The additions and deletions that have reached a server, a disk or a message. Each mask has one bit per
+/// addition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Knowledge {
+pub(super) struct KnownChanges {
     pub(super) added: u128,
     pub(super) deleted: u128,
 }
 
-impl Knowledge {
-    pub(super) fn merge(&mut self, other: Knowledge) {
+impl KnownChanges {
+    pub(super) fn merge(&mut self, other: KnownChanges) {
         self.added |= other.added;
         self.deleted |= other.deleted;
     }
 
-    pub(super) fn includes(self, other: Knowledge) -> bool {
+    pub(super) fn includes(self, other: KnownChanges) -> bool {
         other.added & !self.added == 0 && other.deleted & !self.deleted == 0
     }
 
-    pub(super) fn live(self) -> u128 {
+    /// Returns the mask of additions that have not been deleted.
+    pub(super) fn live_additions(self) -> u128 {
         self.added & !self.deleted
     }
 }
 
 /// The name and value of each addition so far.
 #[derive(Default)]
-pub(super) struct Additions(Vec<(u8, u8)>);
+pub(super) struct AdditionLog(Vec<(u8, u8)>);
 
-impl Additions {
+impl AdditionLog {
     /// Registers an addition, and returns its bit.
     pub(super) fn add(&mut self, name: u8, value: u8) -> u128 {
         assert!(self.0.len() < ADDITIONS_MAX);
@@ -38,18 +40,22 @@ impl Additions {
         1 << (self.0.len() - 1)
     }
 
-    /// The additions at a name: of one value, or of all.
-    pub(super) fn matching(&self, name: u8, value: Option<u8>) -> u128 {
-        let matches =
-            |(_, (at, of)): &(usize, &(u8, u8))| *at == name && value.is_none_or(|value| value == *of);
+    /// Returns the mask of additions at `name` that have `value`, or any value if it is `None`.
+    pub(super) fn matching_mask(&self, name: u8, value: Option<u8>) -> u128 {
+        let matches = |(_, (added_name, added_value)): &(usize, &(u8, u8))| {
+            *added_name == name && value.is_none_or(|value| value == *added_value)
+        };
         self.0.iter().enumerate().filter(matches).map(|(bit, _)| 1 << bit).sum()
     }
 
-    /// The values that a server with this knowledge has at a name, in ascending order.
-    pub(super) fn values(&self, knowledge: Knowledge, name: u8) -> Vec<u8> {
-        let live = knowledge.live();
-        let additions =
-            self.0.iter().enumerate().filter(|(bit, (at, _))| *at == name && live >> bit & 1 == 1);
+    /// Returns the values that a server with the `known` changes must serve at `name`, in ascending order.
+    pub(super) fn expected_values(&self, known: KnownChanges, name: u8) -> Vec<u8> {
+        let live = known.live_additions();
+        let additions = self
+            .0
+            .iter()
+            .enumerate()
+            .filter(|(bit, (added_name, _))| *added_name == name && live >> bit & 1 == 1);
         let mut values: Vec<u8> = additions.map(|(_, (_, value))| *value).collect();
         values.sort_unstable();
         values.dedup();

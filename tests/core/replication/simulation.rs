@@ -1,5 +1,6 @@
-//! Two to five servers in virtual time, with concurrent writers, crashes, partitions, slow links, long absences, restored backups, lost
-//! disks and clock jumps. They run the server's journal, encoding, protocol and catch-up logic; only sockets and files are simulated.
+//! Simulates two to five servers in virtual time, with concurrent writers, crashes, partitions, slow links,
+//! long downtime, restored backups, lost disks and clock jumps. The servers run the real journal, encoding,
+//! protocol and catch-up logic; only sockets and files are simulated.
 //!
 //! After each change, a server is compared with the [model](super::model).
 
@@ -19,220 +20,226 @@ use steerdns::dns::dynamic::replica::DotIssuer;
 use steerdns::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
 use steerdns::dns::dynamic::sync::{DeltaTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress};
 
-use super::model::{Additions, Knowledge};
-use super::{CNAME, TXT, author, rdata, subject, values, write};
-use crate::support::dice::Dice;
+use super::model::{AdditionLog, KnownChanges};
+use super::{CNAME, TXT, make_authorship, make_rdata, make_write, rdata_values, rrset_key};
+use crate::support::seeded_rng::SeededRng;
 
 /// The number of names; the last one has a CNAME.
-const NAMES: u8 = 4;
-/// The number of values that clients choose from. Few, so that changes collide.
-const VALUES: usize = 4;
+const NAME_COUNT: u8 = 4;
+/// The number of values that clients choose from. It is small so that changes collide.
+const VALUE_COUNT: usize = 4;
 /// The number of updates and faults in a run.
-const STEPS: usize = 30;
-const PULL_EVERY_MS: u64 = 6000;
+const STEP_COUNT: usize = 30;
+const PULL_INTERVAL_MS: u64 = 6000;
 const CONNECT_TIMEOUT_MS: u64 = 5000;
 const YEAR_MS: u64 = 365 * 86_400_000;
 
-/// A violated guarantee.
-type Outcome = Result<(), String>;
+/// The error describes the invariant that was violated.
+type InvariantResult = Result<(), String>;
 
 #[derive(Clone, Default)]
-struct Disk {
+struct SimulatedDisk {
     lines: Vec<Rc<str>>,
-    knowledge: Knowledge,
+    known: KnownChanges,
     /// The journal's head when the last line was written.
     head: u64,
 }
 
-struct Server {
-    disk: Disk,
-    backups: Vec<Disk>,
+struct SimulatedServer {
+    disk: SimulatedDisk,
+    backups: Vec<SimulatedDisk>,
     /// The wall clock at virtual time 0.
     clock_ms: u64,
-    process: Option<Process>,
+    process: Option<ServerProcess>,
 }
 
-struct Process {
+struct ServerProcess {
     journal: RecordJournal,
     replica: DotIssuer,
     started_ms: u64,
     catch_up: CatchUpState,
     is_starting: bool,
     is_waiting: bool,
-    peers: Vec<Peer>,
+    peers: Vec<PeerState>,
 }
 
 #[derive(Clone)]
-struct Peer {
+struct PeerState {
     session: SyncSession,
-    progressed_ms: u64,
-    /// What the peer had when the link was made.
-    at_link: Knowledge,
-    /// What this server had when it answered the peer's last pull.
-    offered: Knowledge,
+    last_progress_ms: u64,
+    /// The changes that the peer had when the connection was established.
+    known_at_connect: KnownChanges,
+    /// The changes that this server had when it answered the peer's last pull.
+    offered: KnownChanges,
 }
 
 #[derive(Clone, Copy)]
-struct Link {
-    is_cut: bool,
+struct SimulatedLink {
+    is_partitioned: bool,
     latency_ms: u64,
-    /// Changes whenever the connection ends, which drops its messages.
-    connection: u64,
+    /// Incremented whenever the connection ends, which drops its in-flight messages.
+    connection_id: u64,
 }
 
-enum Message {
-    /// The receiver's timer for its next pull from the sender.
+enum SyncMessage {
+    /// Fires the receiver's timer for its next pull from the sender.
     PullDue,
     Request(SyncRequest),
-    Reply(SyncReply, Vec<u8>, Knowledge),
-    Push(Rc<DeltaTransfer>, Knowledge),
+    Reply(SyncReply, Vec<u8>, KnownChanges),
+    Push(Rc<DeltaTransfer>, KnownChanges),
 }
 
-struct Envelope {
+struct InFlightMessage {
     from: usize,
     to: usize,
-    connection: u64,
-    message: Message,
+    connection_id: u64,
+    message: SyncMessage,
 }
 
-struct Simulation {
-    dice: Dice,
+struct FleetSimulation {
+    rng: SeededRng,
     now_ms: u64,
-    servers: Vec<Server>,
-    links: Vec<Link>,
-    /// By arrival time, then by order of sending.
-    in_flight: BTreeMap<(u64, u64), Envelope>,
-    sent: u64,
+    servers: Vec<SimulatedServer>,
+    links: Vec<SimulatedLink>,
+    /// Keyed by arrival time, then by send order.
+    in_flight: BTreeMap<(u64, u64), InFlightMessage>,
+    sent_count: u64,
     page_bytes: usize,
     log_bytes: usize,
     subjects: Vec<RrsetKey>,
-    additions: Additions,
+    additions: AdditionLog,
     /// The additions that were migrated from a legacy journal.
     migrated: u128,
-    issued: BTreeSet<Dot>,
+    issued_dots: BTreeSet<Dot>,
 }
 
-/// Runs one seed.
-pub(super) fn run(seed: u64) -> Outcome {
-    let mut simulation = Simulation::new(seed);
-    if simulation.dice.chance(40) {
-        simulation.migrate()?;
+/// Runs the simulation for one seed.
+pub(super) fn run_seed(seed: u64) -> InvariantResult {
+    let mut simulation = FleetSimulation::new(seed);
+    if simulation.rng.next_bool(40) {
+        simulation.migrate_legacy_journal()?;
     }
-    (0..simulation.servers.len()).try_for_each(|at| simulation.start(at))?;
+    (0..simulation.servers.len()).try_for_each(|index| simulation.start_server(index))?;
     simulation.advance(CONNECT_TIMEOUT_MS)?;
-    for _ in 0..STEPS {
-        simulation.step()?;
-        let pause_ms = [0, 0, 30, 700, 3000][simulation.dice.below(5)];
+    for _ in 0..STEP_COUNT {
+        simulation.run_random_step()?;
+        let pause_ms = [0, 0, 30, 700, 3000][simulation.rng.next_below(5)];
         simulation.advance(pause_ms)?;
     }
     simulation.converge()
 }
 
-impl Simulation {
-    fn new(seed: u64) -> Simulation {
-        let mut dice = Dice::new(seed);
-        let count = [2, 2, 2, 3, 3, 3, 4, 5][dice.below(8)];
-        let server = |_| Server {
-            disk: Disk::default(),
-            backups: vec![Disk::default()],
+impl FleetSimulation {
+    fn new(seed: u64) -> FleetSimulation {
+        let mut rng = SeededRng::new(seed);
+        let count = [2, 2, 2, 3, 3, 3, 4, 5][rng.next_below(8)];
+        let server = |_| SimulatedServer {
+            disk: SimulatedDisk::default(),
+            backups: vec![SimulatedDisk::default()],
             clock_ms: 50 * YEAR_MS,
             process: None,
         };
-        let link = |_| Link { is_cut: false, latency_ms: [1, 20, 100, 900][dice.below(4)], connection: 0 };
-        Simulation {
+        let link = |_| SimulatedLink {
+            is_partitioned: false,
+            latency_ms: [1, 20, 100, 900][rng.next_below(4)],
+            connection_id: 0,
+        };
+        FleetSimulation {
             now_ms: 0,
             servers: (0..count).map(server).collect(),
             links: (0..count * count).map(link).collect(),
             in_flight: BTreeMap::new(),
-            sent: 0,
-            page_bytes: [400, 60_000][dice.below(2)],
-            log_bytes: [0, 500, 1 << 20][dice.below(3)],
-            subjects: (0..NAMES)
-                .map(|name| subject(name, if name + 1 == NAMES { CNAME } else { TXT }))
+            sent_count: 0,
+            page_bytes: [400, 60_000][rng.next_below(2)],
+            log_bytes: [0, 500, 1 << 20][rng.next_below(3)],
+            subjects: (0..NAME_COUNT)
+                .map(|name| rrset_key(name, if name + 1 == NAME_COUNT { CNAME } else { TXT }))
                 .collect(),
-            additions: Additions::default(),
+            additions: AdditionLog::default(),
             migrated: 0,
-            issued: BTreeSet::new(),
-            dice,
+            issued_dots: BTreeSet::new(),
+            rng,
         }
     }
 
-    /// Lets each server migrate the same legacy journal, which has a deletion with a timestamp in the future.
-    fn migrate(&mut self) -> Outcome {
-        let content: [&[u8]; NAMES as usize] = [&[0, 1, 2], &[], &[3], &[1]];
+    /// Migrates the same legacy journal on every server. The journal contains a deletion with a timestamp in
+    /// the future.
+    fn migrate_legacy_journal(&mut self) -> InvariantResult {
+        let content: [&[u8]; NAME_COUNT as usize] = [&[0, 1, 2], &[], &[3], &[1]];
         let mut writes: Vec<RrsetWrite> = Vec::new();
         for (name, values) in (0..).zip(content) {
             self.migrated |= values.iter().map(|value| self.additions.add(name, *value)).sum::<u128>();
-            let by = author(0, if values.is_empty() { 60 } else { 49 } * YEAR_MS * 1000);
-            writes.push(write(self.subjects[usize::from(name)].clone(), 60, values, &by));
+            let author = make_authorship(0, if values.is_empty() { 60 } else { 49 } * YEAR_MS * 1000);
+            writes.push(make_write(self.subjects[usize::from(name)].clone(), 60, values, &author));
         }
-        for at in 0..self.servers.len() {
-            let mut replica = DotIssuer::new(self.dice.next());
+        for index in 0..self.servers.len() {
+            let mut replica = DotIssuer::new(self.rng.next_u64());
             let delta = JournalDraft::default().stage_legacy_writes(
                 &RecordJournal::default(),
                 &mut replica,
                 writes.clone(),
             );
-            self.check_dots(&delta)?;
-            let knowledge = Knowledge { added: self.migrated, deleted: 0 };
-            let disk = Disk { lines: encode_delta(&delta).map(Rc::from).collect(), knowledge, head: 0 };
-            self.servers[at].backups.push(disk.clone());
-            self.servers[at].disk = disk;
+            self.check_dots_unique(&delta)?;
+            let known = KnownChanges { added: self.migrated, deleted: 0 };
+            let disk = SimulatedDisk { lines: encode_delta(&delta).map(Rc::from).collect(), known, head: 0 };
+            self.servers[index].backups.push(disk.clone());
+            self.servers[index].disk = disk;
         }
         Ok(())
     }
 
-    fn step(&mut self) -> Outcome {
-        let (at, other) = (self.dice.below(self.servers.len()), self.dice.below(self.servers.len()));
-        let roll = self.dice.below(100);
-        if self.servers[at].process.is_none() {
+    fn run_random_step(&mut self) -> InvariantResult {
+        let (index, other) =
+            (self.rng.next_below(self.servers.len()), self.rng.next_below(self.servers.len()));
+        let roll = self.rng.next_below(100);
+        if self.servers[index].process.is_none() {
             match roll {
-                // It stays away while the others go on.
-                0..45 => return self.update(other),
+                // The server stays down while the others continue.
+                0..45 => return self.send_update(other),
                 45..65 => {
-                    // Its own backup or snapshot, a copy of another server's disk, or an empty disk.
-                    let backups = &self.servers[if roll < 60 { at } else { other }].backups;
-                    self.servers[at].disk = backups[self.dice.below(backups.len())].clone();
+                    // Restore its own backup or snapshot, a copy of another server's disk, or an empty disk.
+                    let backups = &self.servers[if roll < 60 { index } else { other }].backups;
+                    self.servers[index].disk = backups[self.rng.next_below(backups.len())].clone();
                 }
                 _ => {}
             }
-            return self.start(at);
+            return self.start_server(index);
         }
         match roll {
-            0..58 => return self.update(at),
+            0..58 => return self.send_update(index),
             58..70 => {
-                self.servers[at].process = None;
-                (0..self.servers.len()).for_each(|peer| self.reconnect(at, peer));
+                self.servers[index].process = None;
+                (0..self.servers.len()).for_each(|peer| self.reconnect(index, peer));
             }
             70..83 => {
-                self.link(at, other).is_cut ^= true;
-                self.reconnect(at, other);
+                self.link_mut(index, other).is_partitioned ^= true;
+                self.reconnect(index, other);
             }
             83..90 => {
-                let server = &mut self.servers[at];
+                let server = &mut self.servers[index];
                 server.backups.push(server.disk.clone());
             }
-            90..95 => self.servers[at].clock_ms = (48 + self.dice.below(5) as u64) * YEAR_MS,
-            _ => return self.compact(at),
+            90..95 => self.servers[index].clock_ms = (48 + self.rng.next_below(5) as u64) * YEAR_MS,
+            _ => return self.compact_journal(index),
         }
         Ok(())
     }
 
-    fn start(&mut self, at: usize) -> Outcome {
+    fn start_server(&mut self, index: usize) -> InvariantResult {
         let (mut journal, mut decoder) =
             (RecordJournal::with_log_size(self.log_bytes), DeltaDecoder::default());
-        for line in &self.servers[at].disk.lines {
+        for line in &self.servers[index].disk.lines {
             let delta = decoder.decode_line(line.as_bytes()).map_err(|_| format!("invalid line {line}"))?;
             delta.iter().for_each(|delta| _ = journal.apply(delta));
         }
-        let peer = Peer {
+        let peer = PeerState {
             session: SyncSession::new(self.page_bytes),
-            progressed_ms: self.now_ms,
-            at_link: Knowledge::default(),
-            offered: Knowledge::default(),
+            last_progress_ms: self.now_ms,
+            known_at_connect: KnownChanges::default(),
+            offered: KnownChanges::default(),
         };
-        self.servers[at].process = Some(Process {
-            replica: DotIssuer::resume_or_create(None, journal.context(), self.dice.next()),
+        self.servers[index].process = Some(ServerProcess {
+            replica: DotIssuer::resume_or_create(None, journal.context(), self.rng.next_u64()),
             journal,
             started_ms: self.now_ms,
             catch_up: CatchUpState::new(Duration::from_millis(CONNECT_TIMEOUT_MS)),
@@ -240,70 +247,76 @@ impl Simulation {
             is_waiting: true,
             peers: vec![peer; self.servers.len()],
         });
-        (0..self.servers.len()).for_each(|peer| self.reconnect(at, peer));
-        self.check_records(at)
+        (0..self.servers.len()).for_each(|peer| self.reconnect(index, peer));
+        self.check_records(index)
     }
 
-    fn compact(&mut self, at: usize) -> Outcome {
-        let Process { journal, replica, .. } = self.process(at);
+    fn compact_journal(&mut self, index: usize) -> InvariantResult {
+        let ServerProcess { journal, replica, .. } = self.process_mut(index);
         let delta = build_deletion_delta(replica, find_obsolete_dots(journal, MergeRules::ObservedRemove, 0));
-        self.apply(at, &[delta], Knowledge::default())?;
-        let snapshot = self.process(at).journal.snapshot();
-        self.servers[at].disk.lines = encode_snapshot(&snapshot).map(Rc::from).collect();
+        self.apply_deltas(index, &[delta], KnownChanges::default())?;
+        let snapshot = self.process_mut(index).journal.snapshot();
+        self.servers[index].disk.lines = encode_snapshot(&snapshot).map(Rc::from).collect();
         Ok(())
     }
 
-    /// Sends an UPDATE of one or two names to a server, if that accepts any.
-    fn update(&mut self, at: usize) -> Outcome {
-        if self.servers[at].process.as_ref().is_none_or(|process| process.is_waiting) {
+    /// Sends an UPDATE for one or two names to a server, if it is accepting updates.
+    fn send_update(&mut self, index: usize) -> InvariantResult {
+        if self.servers[index].process.as_ref().is_none_or(|process| process.is_waiting) {
             return Ok(());
         }
-        let first = self.dice.below(NAMES.into()) as u8;
-        let names = &[first, (first + 1) % NAMES][..1 + self.dice.below(2)];
-        let mut effect = Knowledge::default();
-        let edits = names.iter().map(|name| self.edit(at, *name, &mut effect)).collect();
-        let Process { journal, replica, .. } = self.process(at);
+        let first = self.rng.next_below(NAME_COUNT.into()) as u8;
+        let names = &[first, (first + 1) % NAME_COUNT][..1 + self.rng.next_below(2)];
+        let mut effect = KnownChanges::default();
+        let edits = names.iter().map(|name| self.random_edit(index, *name, &mut effect)).collect();
+        let ServerProcess { journal, replica, .. } = self.process_mut(index);
         let delta = JournalDraft::default().stage_edits(journal, replica, edits, MergeRules::ObservedRemove);
-        self.check_dots(&delta)?;
-        self.apply(at, std::slice::from_ref(&delta), effect)?;
-        let transfer = Rc::new(DeltaTransfer::new([&delta], 0, self.clock_ms(at)));
+        self.check_dots_unique(&delta)?;
+        self.apply_deltas(index, std::slice::from_ref(&delta), effect)?;
+        let transfer = Rc::new(DeltaTransfer::new([&delta], 0, self.clock_ms(index)));
         for peer in 0..self.servers.len() {
-            self.send(at, peer, 0, Message::Push(Rc::clone(&transfer), effect));
+            self.send(index, peer, 0, SyncMessage::Push(Rc::clone(&transfer), effect));
         }
         Ok(())
     }
 
-    /// A random edit of a name. Adds what it means to `effect`.
-    fn edit(&mut self, at: usize, name: u8, effect: &mut Knowledge) -> RrSetEdit {
-        let (subject, value) = (self.subjects[usize::from(name)].clone(), self.dice.below(VALUES) as u8);
-        let mut result = values(self.process(at).journal.current_rrset(&subject));
-        let (adds, is_replacement) = (self.dice.chance(65), self.dice.chance(25) || subject.rtype == CNAME);
-        result.retain(|known| !is_replacement && *known != value);
-        let live = self.servers[at].disk.knowledge.live();
-        let deleted = live & self.additions.matching(name, (!is_replacement).then_some(value));
+    /// Builds a random edit of `name`, and adds its effect on the model to `effect`.
+    fn random_edit(&mut self, index: usize, name: u8, effect: &mut KnownChanges) -> RrSetEdit {
+        let (key, value) = (self.subjects[usize::from(name)].clone(), self.rng.next_below(VALUE_COUNT) as u8);
+        let mut result = rdata_values(self.process_mut(index).journal.current_rrset(&key));
+        let (adds, is_replacement) = (self.rng.next_bool(65), self.rng.next_bool(25) || key.rtype == CNAME);
+        result.retain(|existing| !is_replacement && *existing != value);
+        let live = self.servers[index].disk.known.live_additions();
+        let deleted = live & self.additions.matching_mask(name, (!is_replacement).then_some(value));
         effect.deleted |= deleted;
         if deleted & self.migrated != 0 {
-            // Deleting from a migrated RRset sends what is left of it.
-            let migrated = self.migrated & self.additions.matching(name, None);
-            effect.merge(Knowledge { added: migrated, deleted: migrated & !live });
+            // A deletion from a migrated RRset also sends the remaining records.
+            let migrated = self.migrated & self.additions.matching_mask(name, None);
+            effect.merge(KnownChanges { added: migrated, deleted: migrated & !live });
         }
         if adds {
             result.push(value);
             result.sort_unstable();
             effect.added |= self.additions.add(name, value);
         }
-        let (ttl_s, by) = (60 + self.dice.below(2) as u32, author(at, self.clock_ms(at) * 1000));
+        let (ttl_secs, author) =
+            (60 + self.rng.next_below(2) as u32, make_authorship(index, self.clock_ms(index) * 1000));
         RrSetEdit {
-            result: write(subject, ttl_s, &result, &by),
-            explicit_rdatas: vec![rdata(value)],
+            result: make_write(key, ttl_secs, &result, &author),
+            explicit_rdatas: vec![make_rdata(value)],
             is_replacement,
         }
     }
 
-    /// Applies and stores deltas, which bring this knowledge.
-    fn apply(&mut self, at: usize, deltas: &[JournalDelta], knowledge: Knowledge) -> Outcome {
-        let Server { disk, process, .. } = &mut self.servers[at];
-        if deltas.is_empty() && disk.knowledge.includes(knowledge) {
+    /// Applies and persists `deltas`. `known` is the model's view of the changes that they carry.
+    fn apply_deltas(
+        &mut self,
+        index: usize,
+        deltas: &[JournalDelta],
+        known: KnownChanges,
+    ) -> InvariantResult {
+        let SimulatedServer { disk, process, .. } = &mut self.servers[index];
+        if deltas.is_empty() && disk.known.includes(known) {
             return Ok(());
         }
         let journal = &mut process.as_mut().unwrap().journal;
@@ -311,61 +324,61 @@ impl Simulation {
             let head = journal.head();
             let applied = journal.apply(delta);
             if !applied.changed.is_empty() && journal.head() <= head {
-                return Err(format!("records of ns{at} changed, but its serial did not"));
+                return Err(format!("records of ns{index} changed, but its serial did not"));
             }
             disk.lines.extend(encode_delta(&applied.delta).map(Rc::from));
         }
-        disk.knowledge.merge(knowledge);
-        self.check_records(at)
+        disk.known.merge(known);
+        self.check_records(index)
     }
 
-    /// Ends the connection between two servers, and makes a new one if that is possible.
+    /// Closes the connection between two servers, and opens a new one if possible.
     fn reconnect(&mut self, one: usize, other: usize) {
-        self.link(one, other).connection += 1;
-        for (at, peer) in [(one, other), (other, one)] {
-            let (at_link, now_ms) = (self.servers[peer].disk.knowledge, self.now_ms);
-            if let Some(process) = &mut self.servers[at].process {
+        self.link_mut(one, other).connection_id += 1;
+        for (index, peer) in [(one, other), (other, one)] {
+            let (known_at_connect, now_ms) = (self.servers[peer].disk.known, self.now_ms);
+            if let Some(process) = &mut self.servers[index].process {
                 let state = &mut process.peers[peer];
                 state.session.mark_interrupted();
-                (state.at_link, state.progressed_ms) = (at_link, now_ms);
+                (state.known_at_connect, state.last_progress_ms) = (known_at_connect, now_ms);
             }
-            self.send(peer, at, 0, Message::PullDue);
+            self.send(peer, index, 0, SyncMessage::PullDue);
         }
     }
 
-    fn send(&mut self, from: usize, to: usize, delay_ms: u64, message: Message) {
+    fn send(&mut self, from: usize, to: usize, delay_ms: u64, message: SyncMessage) {
         if self.is_linked(from, to) {
-            let Link { latency_ms, connection, .. } = *self.link(from, to);
-            self.sent += 1;
+            let SimulatedLink { latency_ms, connection_id, .. } = *self.link_mut(from, to);
+            self.sent_count += 1;
             self.in_flight.insert(
-                (self.now_ms + delay_ms + latency_ms, self.sent),
-                Envelope { from, to, connection, message },
+                (self.now_ms + delay_ms + latency_ms, self.sent_count),
+                InFlightMessage { from, to, connection_id, message },
             );
         }
     }
 
-    fn advance(&mut self, duration_ms: u64) -> Outcome {
+    fn advance(&mut self, duration_ms: u64) -> InvariantResult {
         let end_ms = self.now_ms + duration_ms;
         while let Some(next) = self.in_flight.first_entry().filter(|next| next.key().0 <= end_ms) {
-            let ((at_ms, _), Envelope { from, to, connection, message }) = next.remove_entry();
-            self.now_ms = at_ms;
-            if self.link(from, to).connection == connection {
+            let ((arrival_ms, _), InFlightMessage { from, to, connection_id, message }) = next.remove_entry();
+            self.now_ms = arrival_ms;
+            if self.link_mut(from, to).connection_id == connection_id {
                 self.receive(from, to, message)?;
                 self.check_catch_up(to)?;
             }
         }
         self.now_ms = end_ms;
-        (0..self.servers.len()).try_for_each(|at| self.check_catch_up(at))
+        (0..self.servers.len()).try_for_each(|index| self.check_catch_up(index))
     }
 
-    fn receive(&mut self, from: usize, at: usize, message: Message) -> Outcome {
-        let (now_ms, clock_ms, page_bytes) = (self.now_ms, self.clock_ms(at), self.page_bytes);
-        let knowledge = self.servers[at].disk.knowledge;
-        let Process { journal, peers, .. } = self.process(at);
+    fn receive(&mut self, from: usize, index: usize, message: SyncMessage) -> InvariantResult {
+        let (now_ms, clock_ms, page_bytes) = (self.now_ms, self.clock_ms(index), self.page_bytes);
+        let known = self.servers[index].disk.known;
+        let ServerProcess { journal, peers, .. } = self.process_mut(index);
         let peer = &mut peers[from];
         let response = match message {
-            Message::PullDue => Message::Request(peer.session.next_pull_request(journal)),
-            Message::Request(SyncRequest::Pull { context, digest }) => {
+            SyncMessage::PullDue => SyncMessage::Request(peer.session.next_pull_request(journal)),
+            SyncMessage::Request(SyncRequest::Pull { context, digest }) => {
                 let context = context.decode().ok_or("invalid context")?;
                 let delta = journal.delta_for_peer(&context, digest);
                 if delta.added.iter().any(|(dot, _)| context.dot_in(*dot)) {
@@ -373,58 +386,58 @@ impl Simulation {
                 }
                 let (reply, body) =
                     peer.session.start_pull_reply(DeltaTransfer::new([&delta], journal.digest(), clock_ms));
-                peer.offered = knowledge;
-                Message::Reply(reply, body, knowledge)
+                peer.offered = known;
+                SyncMessage::Reply(reply, body, known)
             }
-            Message::Request(SyncRequest::Fetch { transfer, offset }) => {
+            SyncMessage::Request(SyncRequest::Fetch { transfer, offset }) => {
                 let (reply, body) = peer.session.handle_fetch(transfer, offset);
-                Message::Reply(reply, body, peer.offered)
+                SyncMessage::Reply(reply, body, peer.offered)
             }
-            Message::Request(SyncRequest::Push(_)) => unreachable!("pushes have their own message"),
-            Message::Reply(reply, body, offered) => {
-                peer.progressed_ms = now_ms;
+            SyncMessage::Request(SyncRequest::Push(_)) => unreachable!("pushes have their own message"),
+            SyncMessage::Reply(reply, body, offered) => {
+                peer.last_progress_ms = now_ms;
                 if let TransferProgress::Complete(received) = peer.session.receive_pulled(reply, &body) {
-                    self.apply(at, &received.decode(clock_ms).ok_or("invalid transfer")?, offered)?;
-                    let session = &mut self.process(at).peers[from].session;
+                    self.apply_deltas(index, &received.decode(clock_ms).ok_or("invalid transfer")?, offered)?;
+                    let session = &mut self.process_mut(index).peers[from].session;
                     session.finish_pull();
-                    let pause_ms = if session.is_synced() { PULL_EVERY_MS } else { 0 };
-                    self.send(from, at, pause_ms, Message::PullDue);
+                    let pause_ms = if session.is_synced() { PULL_INTERVAL_MS } else { 0 };
+                    self.send(from, index, pause_ms, SyncMessage::PullDue);
                     return Ok(());
                 }
-                Message::Request(peer.session.next_pull_request(journal))
+                SyncMessage::Request(peer.session.next_pull_request(journal))
             }
-            Message::Push(transfer, effect) => {
+            SyncMessage::Push(transfer, effect) => {
                 let mut last = TransferProgress::Failed;
                 for (page, body) in transfer.pages(page_bytes) {
                     last = peer.session.receive_pushed(page, body);
                 }
                 let TransferProgress::Complete(received) = last else { return Err("incomplete push".into()) };
-                return self.apply(at, &received.decode(clock_ms).ok_or("invalid push")?, effect);
+                return self.apply_deltas(index, &received.decode(clock_ms).ok_or("invalid push")?, effect);
             }
         };
-        self.send(at, from, 0, response);
+        self.send(index, from, 0, response);
         Ok(())
     }
 
-    /// Ends all faults. Then all servers must get everything that any disk has, and agree.
-    fn converge(&mut self) -> Outcome {
-        let (count, mut all) = (self.servers.len(), Knowledge::default());
-        for at in 0..count {
-            all.merge(self.servers[at].disk.knowledge);
-            for peer in 0..at {
-                if std::mem::take(&mut self.link(at, peer).is_cut) {
-                    self.reconnect(at, peer);
+    /// Clears all faults, then checks that the servers converge on every change that any disk has.
+    fn converge(&mut self) -> InvariantResult {
+        let (count, mut all) = (self.servers.len(), KnownChanges::default());
+        for index in 0..count {
+            all.merge(self.servers[index].disk.known);
+            for peer in 0..index {
+                if std::mem::take(&mut self.link_mut(index, peer).is_partitioned) {
+                    self.reconnect(index, peer);
                 }
             }
         }
-        for at in 0..count {
-            if self.servers[at].process.is_none() {
-                self.start(at)?;
+        for index in 0..count {
+            if self.servers[index].process.is_none() {
+                self.start_server(index)?;
             }
         }
         for _ in 0..100 {
-            self.advance(PULL_EVERY_MS)?;
-            let processes: Vec<&Process> =
+            self.advance(PULL_INTERVAL_MS)?;
+            let processes: Vec<&ServerProcess> =
                 self.servers.iter().filter_map(|server| server.process.as_ref()).collect();
             let first = &processes[0].journal;
             if processes
@@ -433,63 +446,62 @@ impl Simulation {
             {
                 continue;
             }
-            let serves_the_same = |Process { journal, .. }: &&Process| {
+            let serves_the_same = |ServerProcess { journal, .. }: &&ServerProcess| {
                 journal.head() == first.head()
-                    && self
-                        .subjects
-                        .iter()
-                        .all(|subject| journal.current_rrset(subject) == first.current_rrset(subject))
+                    && self.subjects.iter().all(|key| journal.current_rrset(key) == first.current_rrset(key))
             };
             if !processes.iter().all(serves_the_same) {
                 return Err("servers with equal digests serve different records".into());
             }
-            self.servers[0].disk.knowledge.merge(all);
+            self.servers[0].disk.known.merge(all);
             return self.check_records(0);
         }
         Err("the servers do not converge".into())
     }
 
-    fn check_records(&mut self, at: usize) -> Outcome {
-        let Server { disk, process, .. } = &mut self.servers[at];
+    fn check_records(&mut self, index: usize) -> InvariantResult {
+        let SimulatedServer { disk, process, .. } = &mut self.servers[index];
         let journal = &process.as_ref().unwrap().journal;
-        for (name, subject) in (0..).zip(&self.subjects) {
+        for (name, key) in (0..).zip(&self.subjects) {
             let (served, expected) =
-                (values(journal.current_rrset(subject)), self.additions.values(disk.knowledge, name));
-            let is_one_cname = subject.rtype == CNAME && served.len() == 1 && expected.contains(&served[0]);
-            if !is_one_cname && (served != expected || subject.rtype == CNAME && served.len() > 1) {
+                (rdata_values(journal.current_rrset(key)), self.additions.expected_values(disk.known, name));
+            let is_one_cname = key.rtype == CNAME && served.len() == 1 && expected.contains(&served[0]);
+            if !is_one_cname && (served != expected || key.rtype == CNAME && served.len() > 1) {
                 return Err(format!(
-                    "at {} ms, ns{at} serves {served:?} instead of {expected:?} at name {name}",
+                    "at {} ms, ns{index} serves {served:?} instead of {expected:?} at name {name}",
                     self.now_ms
                 ));
             }
         }
         match std::mem::replace(&mut disk.head, journal.head()) {
-            before if before > disk.head => Err(format!("the serial of ns{at} went backwards")),
+            before if before > disk.head => Err(format!("the serial of ns{index} went backwards")),
             _ => Ok(()),
         }
     }
 
-    /// A server that has just started may deny names only once it has what its reachable peers had.
-    fn check_catch_up(&mut self, at: usize) -> Outcome {
-        let Some(process) = &self.servers[at].process else { return Ok(()) };
-        let others = || (0..).zip(&process.peers).filter(|(peer, _)| *peer != at);
-        let progress = |(peer, state): (usize, &Peer)| PeerProgress {
-            is_connected: self.is_linked(at, peer),
+    /// Checks that a newly started server sends no negative answers until it has the changes that its
+    /// reachable peers had.
+    fn check_catch_up(&mut self, index: usize) -> InvariantResult {
+        let Some(process) = &self.servers[index].process else { return Ok(()) };
+        let others = || (0..).zip(&process.peers).filter(|(peer, _)| *peer != index);
+        let progress = |(peer, state): (usize, &PeerState)| PeerProgress {
+            is_connected: self.is_linked(index, peer),
             is_synced: state.session.is_synced(),
             has_backlog: state.session.has_backlog(),
-            idle: Duration::from_millis(self.now_ms - state.progressed_ms),
+            idle: Duration::from_millis(self.now_ms - state.last_progress_ms),
         };
         let progress: Vec<PeerProgress> = others().map(progress).collect();
-        let knowledge = self.servers[at].disk.knowledge;
-        let is_ahead = |(peer, state): &(usize, &Peer)| {
-            self.is_linked(at, *peer) && state.at_link.live() & !(knowledge.added | knowledge.deleted) != 0
+        let known = self.servers[index].disk.known;
+        let is_ahead = |(peer, state): &(usize, &PeerState)| {
+            self.is_linked(index, *peer)
+                && state.known_at_connect.live_additions() & !(known.added | known.deleted) != 0
         };
         let ahead = others().find(is_ahead).map(|(peer, _)| peer);
         let uptime = Duration::from_millis(self.now_ms - process.started_ms);
-        let process = self.process(at);
+        let process = self.process_mut(index);
         process.is_waiting = process.catch_up.is_waiting(&progress, uptime);
         match ahead.filter(|_| process.is_starting && !process.is_waiting) {
-            Some(peer) => Err(format!("ns{at} denies names that ns{peer} is still sending")),
+            Some(peer) => Err(format!("ns{index} denies names that ns{peer} is still sending")),
             None => {
                 process.is_starting &= process.is_waiting;
                 Ok(())
@@ -497,25 +509,25 @@ impl Simulation {
         }
     }
 
-    fn check_dots(&mut self, delta: &JournalDelta) -> Outcome {
-        let reused = delta.added.iter().find(|(dot, _)| !self.issued.insert(*dot));
+    fn check_dots_unique(&mut self, delta: &JournalDelta) -> InvariantResult {
+        let reused = delta.added.iter().find(|(dot, _)| !self.issued_dots.insert(*dot));
         reused.map_or(Ok(()), |(dot, _)| Err(format!("dot {dot:?} is issued twice")))
     }
 
-    fn process(&mut self, at: usize) -> &mut Process {
-        self.servers[at].process.as_mut().unwrap()
+    fn process_mut(&mut self, index: usize) -> &mut ServerProcess {
+        self.servers[index].process.as_mut().unwrap()
     }
 
-    fn clock_ms(&self, at: usize) -> u64 {
-        self.servers[at].clock_ms + self.now_ms
+    fn clock_ms(&self, index: usize) -> u64 {
+        self.servers[index].clock_ms + self.now_ms
     }
 
-    fn link(&mut self, one: usize, other: usize) -> &mut Link {
+    fn link_mut(&mut self, one: usize, other: usize) -> &mut SimulatedLink {
         &mut self.links[one.min(other) * self.servers.len() + one.max(other)]
     }
 
     fn is_linked(&self, one: usize, other: usize) -> bool {
-        let is_cut = self.links[one.min(other) * self.servers.len() + one.max(other)].is_cut;
-        one != other && !is_cut && [one, other].iter().all(|at| self.servers[*at].process.is_some())
+        let is_cut = self.links[one.min(other) * self.servers.len() + one.max(other)].is_partitioned;
+        one != other && !is_cut && [one, other].iter().all(|index| self.servers[*index].process.is_some())
     }
 }

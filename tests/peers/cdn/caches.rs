@@ -1,4 +1,5 @@
-//! Resolvers with caches between viewers and steerdns: a viewer gets what steerdns would give it, now or up to one TTL ago.
+//! Tests caching resolvers between viewers and steerdns. A viewer must get what steerdns would answer it now,
+//! or did up to one TTL ago.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::env;
@@ -6,237 +7,256 @@ use std::net::UdpSocket;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{CDNS, Stage, TTL, WATCH};
-use crate::daemons::{Daemon, Zones};
-use crate::support::ask::{Answer, Question};
-use crate::support::dice::Dice;
-use crate::support::served::{client, exchange};
+use super::{CDN_ZONE, CdnFixture, SERVICE_NAME, TTL};
+use crate::daemons::{DnsDaemon, StubZones};
+use crate::support::dns_client::{TestQuery, TestResponse};
+use crate::support::seeded_rng::SeededRng;
+use crate::support::server_process::{connect_udp, udp_exchange};
 
 const ORIGIN: &str = "live.example.com.";
-/// The names in the zone of steerdns to which a chain may lead.
+/// The names in the steerdns zone that a CNAME chain may include.
 const OWNERS: [&str; 3] =
-    [WATCH, "fra.watch.steerdns.live.example.com.", "sin.watch.steerdns.live.example.com."];
+    [SERVICE_NAME, "fra.watch.steerdns.live.example.com.", "sin.watch.steerdns.live.example.com."];
 const TYPES: [&str; 3] = ["A", "AAAA", "HTTPS"];
-/// Networks in Singapore and Germany, as many in each.
-const VIEWERS: usize = 8;
+/// The number of subnets in each of Singapore and Germany.
+const SUBNETS_PER_COUNTRY: usize = 8;
 /// Resolvers count whole seconds.
-const ROUNDED: Duration = Duration::from_secs(1);
-/// How often the truth is looked at, and how long a viewer waits before its next question.
-const LOOK: Duration = Duration::from_millis(250);
+const TTL_ROUNDING: Duration = Duration::from_secs(1);
+/// How often the authoritative answers are refreshed, and the pause between viewer queries.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// A record set: each record as its type and data, but an HTTPS record as its words, since the hints of both families change apart.
-type Records = BTreeSet<String>;
-/// Who asks (`None`: a resolver that sends no client subnet), for which owner and type.
-type Asked = (Option<String>, &'static str, &'static str);
+/// An RRset, with each record as its type and data. An HTTPS record is split into tokens, because the address
+/// hints of the two families change independently.
+type RecordSet = BTreeSet<String>;
+/// The client subnet (`None` for a resolver that sends none), owner name and type of a query.
+type QueryKey = (Option<String>, &'static str, &'static str);
 
-/// What steerdns says to whom, and since when.
-struct Truth {
+/// The answers that steerdns gave to each query, and when each first appeared.
+struct AnswerHistory {
     server: UdpSocket,
-    said: HashMap<Asked, Vec<(Instant, Records)>>,
-    looked: Instant,
+    answers: HashMap<QueryKey, Vec<(Instant, RecordSet)>>,
+    refreshed_at: Instant,
 }
 
-/// A resolver, and what became of the questions to it.
-struct Resolver {
+/// A resolver under test and its query statistics.
+struct CachingResolver {
     name: &'static str,
-    daemon: Daemon,
+    daemon: DnsDaemon,
     sends_subnets: bool,
-    questions: usize,
-    /// How many answers had an age.
+    queries: usize,
+    /// The number of answers with a decremented TTL.
     from_cache: usize,
-    /// Where viewers were led, and how often.
-    led: BTreeMap<String, usize>,
+    /// The number of answers per CNAME target.
+    targets: BTreeMap<String, usize>,
 }
 
-/// The viewers, their resolvers, and what they may be told.
-struct Crowd {
+/// The viewers, their resolvers, and the answers that they may receive.
+struct ViewerSimulation {
     viewers: Vec<String>,
-    resolvers: Vec<Resolver>,
-    truth: Truth,
-    dice: Dice,
+    resolvers: Vec<CachingResolver>,
+    history: AnswerHistory,
+    rng: SeededRng,
 }
 
-fn question(viewer: Option<&str>, owner: &str, qtype: &str) -> Question {
-    let question = Question { edns: Some(1232), ..Question::new(owner, qtype) };
+/// Builds an EDNS query, with `viewer` as the client subnet if it is given.
+fn build_query(viewer: Option<&str>, owner: &str, qtype: &str) -> TestQuery {
+    let query = TestQuery { edns: Some(1232), ..TestQuery::new(owner, qtype) };
     match viewer {
-        Some(viewer) => question.subnet(viewer),
-        None => question,
+        Some(viewer) => query.with_subnet(viewer),
+        None => query,
     }
 }
 
-/// The records of an owner in an answer.
-fn records(answer: &Answer, owner: &str) -> Records {
+/// Returns the records of `owner` in the answer section.
+fn extract_records(answer: &TestResponse, owner: &str) -> RecordSet {
     let lines = answer.answers();
     let own = lines.iter().filter_map(|line| line.strip_prefix(owner)?.strip_prefix(' ')?.split_once(' '));
-    let words = |(_ttl, record): (&str, &str)| match record.starts_with("HTTPS") {
+    let tokenize = |(_ttl, record): (&str, &str)| match record.starts_with("HTTPS") {
         true => record.split([' ', ',']).map(str::to_owned).collect(),
         false => vec![record.to_owned()],
     };
-    own.flat_map(words).collect()
+    own.flat_map(tokenize).collect()
 }
 
-impl Truth {
-    fn new(stage: &Stage, viewers: &[String]) -> Truth {
-        let whose = viewers.iter().cloned().map(Some).chain([None]);
-        let asked = whose.flat_map(|viewer| {
+impl AnswerHistory {
+    fn new(fixture: &CdnFixture, viewers: &[String]) -> AnswerHistory {
+        let subnets = viewers.iter().cloned().map(Some).chain([None]);
+        let entries = subnets.flat_map(|viewer| {
             let each = OWNERS.iter().flat_map(|owner| TYPES.map(|qtype| (*owner, qtype)));
             each.map(move |(owner, qtype)| ((viewer.clone(), owner, qtype), Vec::new()))
         });
-        let server = client(stage.served.addresses[0]);
-        let mut truth = Truth { server, said: asked.collect(), looked: Instant::now() };
-        truth.look();
-        truth
+        let server = connect_udp(fixture.server.addresses[0]);
+        let mut history = AnswerHistory { server, answers: entries.collect(), refreshed_at: Instant::now() };
+        history.refresh();
+        history
     }
 
-    /// Asks steerdns everything.
-    fn look(&mut self) {
-        for ((viewer, owner, qtype), said) in &mut self.said {
-            let octets = exchange(&self.server, &question(viewer.as_deref(), owner, qtype).octets());
-            let records = records(&Answer::read(&octets.unwrap(), None), owner);
-            if said.last().is_none_or(|(_, last)| *last != records) {
-                said.push((Instant::now(), records));
+    /// Sends every query directly to steerdns, and records the answers that changed.
+    fn refresh(&mut self) {
+        for ((viewer, owner, qtype), changes) in &mut self.answers {
+            let response =
+                udp_exchange(&self.server, &build_query(viewer.as_deref(), owner, qtype).to_bytes());
+            let records = extract_records(&TestResponse::parse(&response.unwrap(), None), owner);
+            if changes.last().is_none_or(|(_, last)| *last != records) {
+                changes.push((Instant::now(), records));
             }
         }
-        self.looked = Instant::now();
+        self.refreshed_at = Instant::now();
     }
 
-    /// What steerdns said to a viewer, with the age of each change.
-    fn told(&self, viewer: Option<&str>, qtype: &'static str) -> String {
-        let of = |owner| {
-            let said = &self.said[&(viewer.map(Into::into), owner, qtype)];
-            let said: Vec<_> = said.iter().map(|(at, records)| (at.elapsed(), records)).collect();
-            format!("{owner} {qtype} was {said:?}\n")
+    /// Formats the answers that steerdns gave to `viewer`, with the age of each change.
+    fn format_history(&self, viewer: Option<&str>, qtype: &'static str) -> String {
+        let format_owner = |owner| {
+            let changes = &self.answers[&(viewer.map(Into::into), owner, qtype)];
+            let changes: Vec<_> = changes.iter().map(|(time, records)| (time.elapsed(), records)).collect();
+            format!("{owner} {qtype} was {changes:?}\n")
         };
-        OWNERS.map(of).concat()
+        OWNERS.map(format_owner).concat()
     }
 
-    /// Whether steerdns said each of these since `since`, or that there are none.
-    fn has(&self, asked: &Asked, records: &Records, since: Instant) -> bool {
-        let said = &self.said[asked];
-        let ends = said.iter().skip(1).map(|(next, _)| Some(*next)).chain([None]);
-        let recent = said.iter().zip(ends).filter(|(_, end)| end.is_none_or(|end| end > since));
+    /// Returns whether steerdns has served each of `records` since `since`. If `records` is empty, returns
+    /// whether it has served an empty answer.
+    fn was_served(&self, key: &QueryKey, records: &RecordSet, since: Instant) -> bool {
+        let changes = &self.answers[key];
+        let ends = changes.iter().skip(1).map(|(next, _)| Some(*next)).chain([None]);
+        let recent = changes.iter().zip(ends).filter(|(_, end)| end.is_none_or(|end| end > since));
         let mut recent = recent.map(|((_, records), _)| records);
         match records.is_empty() {
-            true => recent.any(Records::is_empty),
+            true => recent.any(RecordSet::is_empty),
             false => records.is_subset(&recent.flatten().cloned().collect()),
         }
     }
 }
 
-/// Follows the chain of an answer. The error is the first record set that is not for this viewer.
-fn judge(
-    truth: &Truth,
-    cdns: &Daemon,
+/// Follows the CNAME chain in `answer`, and checks each RRset against what was served to `viewer` since
+/// `since`. The error is the first RRset that is wrong for this viewer.
+fn check_chain(
+    history: &AnswerHistory,
+    cdn_nameserver: &DnsDaemon,
     viewer: Option<&str>,
     qtype: &'static str,
-    answer: &Answer,
+    answer: &TestResponse,
     since: Instant,
 ) -> Result<(), String> {
-    let mut owner = WATCH.to_owned();
+    let mut owner = SERVICE_NAME.to_owned();
     loop {
-        let got = records(answer, &owner);
-        let is_right = match OWNERS.iter().find(|own| **own == owner) {
-            Some(own) => truth.has(&(viewer.map(Into::into), own, qtype), &got, since),
-            // The CDNs say the same to everybody.
-            None => owner.ends_with(CDNS) && got == records(&cdns.ask(&Question::new(&owner, qtype)), &owner),
+        let actual = extract_records(answer, &owner);
+        let is_correct = match OWNERS.iter().find(|own| **own == owner) {
+            Some(own) => history.was_served(&(viewer.map(Into::into), own, qtype), &actual, since),
+            // The CDNs give all clients the same answer.
+            None => {
+                owner.ends_with(CDN_ZONE)
+                    && actual
+                        == extract_records(&cdn_nameserver.query(&TestQuery::new(&owner, qtype)), &owner)
+            }
         };
-        if !is_right {
-            return Err(format!("{owner} {got:?}"));
+        if !is_correct {
+            return Err(format!("{owner} {actual:?}"));
         }
-        match got.iter().find_map(|record| record.strip_prefix("CNAME ")) {
+        match actual.iter().find_map(|record| record.strip_prefix("CNAME ")) {
             Some(target) => owner = target.to_owned(),
             None => return Ok(()),
         }
     }
 }
 
-/// Starts each resolver with and without client subnets.
-fn resolvers(stage: &Stage) -> Vec<Resolver> {
-    let zones: &Zones<'_> = &[(ORIGIN, stage.served.addresses[0]), (CDNS, stage.names.at)];
+/// Starts each installed resolver twice: with and without EDNS Client Subnet.
+fn start_resolvers(fixture: &CdnFixture) -> Vec<CachingResolver> {
+    let zones: &StubZones<'_> = &[(ORIGIN, fixture.server.addresses[0]), (CDN_ZONE, fixture.nameserver.addr)];
     let started = [
-        ("unbound", Daemon::unbound(zones, None), false),
-        ("unbound with client subnets", Daemon::unbound(zones, Some("127.0.0.1")), true),
-        ("PowerDNS Recursor", Daemon::recursor(zones, None), false),
-        ("PowerDNS Recursor with client subnets", Daemon::recursor(zones, Some(ORIGIN)), true),
+        ("unbound", DnsDaemon::start_unbound(zones, None), false),
+        ("unbound with client subnets", DnsDaemon::start_unbound(zones, Some("127.0.0.1")), true),
+        ("PowerDNS Recursor", DnsDaemon::start_recursor(zones, None), false),
+        ("PowerDNS Recursor with client subnets", DnsDaemon::start_recursor(zones, Some(ORIGIN)), true),
     ];
-    let resolver = |(name, daemon, sends_subnets): (_, Option<Daemon>, _)| {
-        Some(Resolver {
+    let resolver = |(name, daemon, sends_subnets): (_, Option<DnsDaemon>, _)| {
+        Some(CachingResolver {
             name,
             daemon: daemon?,
             sends_subnets,
-            questions: 0,
+            queries: 0,
             from_cache: 0,
-            led: BTreeMap::new(),
+            targets: BTreeMap::new(),
         })
     };
     started.into_iter().filter_map(resolver).collect()
 }
 
-impl Crowd {
-    /// Lets random viewers ask for so many seconds.
-    fn ask_for(&mut self, seconds: u64, stage: &Stage) {
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(seconds) {
-            if self.truth.looked.elapsed() > LOOK {
-                self.truth.look();
+impl ViewerSimulation {
+    /// Sends queries from random viewers for `seconds`.
+    fn run_queries(&mut self, seconds: u64, fixture: &CdnFixture) {
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_secs(seconds) {
+            if self.history.refreshed_at.elapsed() > REFRESH_INTERVAL {
+                self.history.refresh();
             }
-            self.ask(stage);
+            self.query_and_check(fixture);
             thread::sleep(PAUSE);
         }
     }
 
-    /// Lets a random viewer ask a random resolver. Panics if the answer is not for that viewer.
-    fn ask(&mut self, stage: &Stage) {
-        let (at, viewer) = (self.dice.below(self.resolvers.len()), self.dice.below(self.viewers.len()));
-        let (resolver, qtype) = (&mut self.resolvers[at], TYPES[self.dice.below(TYPES.len())]);
+    /// Sends one query from a random viewer to a random resolver. Panics if the answer is wrong for that
+    /// viewer.
+    fn query_and_check(&mut self, fixture: &CdnFixture) {
+        let (index, viewer) =
+            (self.rng.next_below(self.resolvers.len()), self.rng.next_below(self.viewers.len()));
+        let (resolver, qtype) = (&mut self.resolvers[index], TYPES[self.rng.next_below(TYPES.len())]);
         let viewer = resolver.sends_subnets.then_some(&*self.viewers[viewer]);
-        let since = Instant::now() - TTL - ROUNDED;
-        let answer = resolver.daemon.ask(&question(viewer, WATCH, qtype));
-        let judged = |truth: &Truth| judge(truth, &stage.names, viewer, qtype, &answer, since);
-        if judged(&self.truth).is_err() {
-            // The truth may have changed since the last look.
-            self.truth.look();
+        let since = Instant::now() - TTL - TTL_ROUNDING;
+        let answer = resolver.daemon.query(&build_query(viewer, SERVICE_NAME, qtype));
+        let check = |history: &AnswerHistory| {
+            check_chain(history, &fixture.nameserver, viewer, qtype, &answer, since)
+        };
+        if check(&self.history).is_err() {
+            // The authoritative answer may have changed since the last refresh.
+            self.history.refresh();
         }
-        if let Err(wrong) = judged(&self.truth) {
-            let said = self.truth.told(viewer, qtype);
-            panic!("{} to {viewer:?}: {wrong} in {:#?}\n{said}", resolver.name, answer.answers());
+        if let Err(error) = check(&self.history) {
+            let history_text = self.history.format_history(viewer, qtype);
+            panic!("{} to {viewer:?}: {error} in {:#?}\n{history_text}", resolver.name, answer.answers());
         }
-        resolver.count(&answer);
+        resolver.count_answer(&answer);
     }
 }
 
 /// RFC 7871 §7.3.1: an answer for one network must not reach another one outside its scope.
 #[test]
-fn no_cache_gives_a_viewer_what_is_for_others() {
-    let Some(mut stage) = Stage::start() else { return };
+fn resolvers_never_serve_a_cached_answer_outside_its_scope() {
+    let Some(mut fixture) = CdnFixture::start() else { return };
     let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("seed {seed}");
-    let viewers: Vec<String> =
-        (0..VIEWERS).flat_map(|at| [0, 16].map(|country| format!("11.{country}.{at}.0/24"))).collect();
-    let truth = Truth::new(&stage, &viewers);
-    let mut crowd = Crowd { viewers, resolvers: resolvers(&stage), truth, dice: Dice::new(seed) };
-    crowd.ask_for(2, &stage);
-    // Longer than the detection of a death and a TTL.
-    stage.fra.close();
-    crowd.ask_for(6, &stage);
-    stage.fra.open();
-    // One change at a time, so that no look misses one.
-    crowd.ask_for(3, &stage);
-    stage.a.close();
-    crowd.ask_for(6, &stage);
-    for Resolver { name, sends_subnets, questions, from_cache, led, .. } in &crowd.resolvers {
-        println!("{name}: {questions} answers, {from_cache} with an age; led to {led:?}");
+    let viewers: Vec<String> = (0..SUBNETS_PER_COUNTRY)
+        .flat_map(|index| [0, 16].map(|country| format!("11.{country}.{index}.0/24")))
+        .collect();
+    let history = AnswerHistory::new(&fixture, &viewers);
+    let mut simulation = ViewerSimulation {
+        viewers,
+        resolvers: start_resolvers(&fixture),
+        history,
+        rng: SeededRng::new(seed),
+    };
+    simulation.run_queries(2, &fixture);
+    // Longer than failure detection plus one TTL.
+    fixture.fra.close();
+    simulation.run_queries(6, &fixture);
+    fixture.fra.open();
+    // Make one change at a time, so that no refresh misses one.
+    simulation.run_queries(3, &fixture);
+    fixture.cdn_a.close();
+    simulation.run_queries(6, &fixture);
+    for CachingResolver { name, sends_subnets, queries, from_cache, targets, .. } in &simulation.resolvers {
+        println!("{name}: {queries} answers, {from_cache} with an age; led to {targets:?}");
         assert!(*from_cache > 0, "{name} has no cache");
-        assert!(!sends_subnets || led.len() == 4, "{name} leads all to {led:?}");
+        assert!(!sends_subnets || targets.len() == 4, "{name} leads all to {targets:?}");
     }
 }
 
-impl Resolver {
-    fn count(&mut self, answer: &Answer) {
-        self.questions += 1;
+impl CachingResolver {
+    fn count_answer(&mut self, answer: &TestResponse) {
+        self.queries += 1;
         let first = &answer.message.answers[0];
         self.from_cache += usize::from(u64::from(first.ttl) < TTL.as_secs());
-        *self.led.entry(first.data.to_string()).or_default() += 1;
+        *self.targets.entry(first.data.to_string()).or_default() += 1;
     }
 }

@@ -1,99 +1,107 @@
-//! Compares two answers to one question, with licences for permitted differences.
+//! Compares two responses to one query, ignoring allowed differences.
 
 use std::collections::BTreeSet;
 
 use steerdns::dns::wire::name::Name;
 
-use super::facts::Facts;
-use super::licences::LICENCES;
-use crate::support::ask::Question;
-use crate::support::message::{Rr, Said};
+use super::allowed_differences::ALLOWED_DIFFERENCES;
+use super::zone_model::ZoneModel;
+use crate::support::dns_client::TestQuery;
+use crate::support::message::{ParsedMessage, ParsedRecord};
 
-/// One question with two answers to it.
-pub struct Case<'a> {
-    /// What was asked.
-    pub question: &'a Question,
-    /// The name that was asked for.
+/// A query, and the context for comparing two responses to it.
+pub struct ComparisonCase<'a> {
+    /// The query.
+    pub question: &'a TestQuery,
+    /// The query name.
     pub name: Name,
     /// The contents of the zone files.
-    pub facts: &'a Facts,
-    /// Sends another question to our server.
-    pub ask_ours: &'a dyn Fn(&Question) -> Said,
-    /// Sends another question to the peer.
-    pub ask_theirs: &'a dyn Fn(&Question) -> Said,
+    pub model: &'a ZoneModel,
+    /// Sends a follow-up query to our server.
+    pub query_ours: &'a dyn Fn(&TestQuery) -> ParsedMessage,
+    /// Sends a follow-up query to the peer.
+    pub query_theirs: &'a dyn Fn(&TestQuery) -> ParsedMessage,
 }
 
-/// Two answers that no licence makes the same.
-pub struct Difference {
-    /// What differs.
-    pub what: String,
-    /// Our answer, after the licences.
-    pub ours: Said,
-    /// The peer's answer, after the licences.
-    pub theirs: Said,
+/// Two responses that still differ after all allowed differences are removed.
+pub struct ResponseMismatch {
+    /// A description of the difference.
+    pub description: String,
+    /// Our normalized response.
+    pub ours: ParsedMessage,
+    /// The peer's normalized response.
+    pub theirs: ParsedMessage,
 }
 
-/// The licences that make the two answers the same, or what still differs.
-pub fn compare(case: &Case<'_>, ours: &Said, theirs: &Said) -> Result<Vec<&'static str>, Box<Difference>> {
-    if !ours.twice.is_empty() {
-        let what = format!("ours has a record twice: {:?}", ours.twice);
-        return Err(Box::new(Difference { what, ours: ours.clone(), theirs: theirs.clone() }));
+/// Compares two responses. Returns the names of the allowed differences that make them equal, or the
+/// remaining mismatch.
+pub fn compare_responses(
+    case: &ComparisonCase<'_>,
+    ours: &ParsedMessage,
+    theirs: &ParsedMessage,
+) -> Result<Vec<&'static str>, Box<ResponseMismatch>> {
+    if !ours.duplicates.is_empty() {
+        let description = format!("ours has a record twice: {:?}", ours.duplicates);
+        return Err(Box::new(ResponseMismatch { description, ours: ours.clone(), theirs: theirs.clone() }));
     }
     let (mut ours, mut theirs) = (ours.clone(), theirs.clone());
-    settle_sizes(&mut ours, &mut theirs);
+    normalize_sizes(&mut ours, &mut theirs);
     let mut used = Vec::new();
-    for licence in LICENCES {
+    for allowed in ALLOWED_DIFFERENCES {
         if ours == theirs {
             break;
         }
         let before = (ours.clone(), theirs.clone());
-        (licence.settle)(case, &mut ours, &mut theirs);
-        settle_sizes(&mut ours, &mut theirs);
+        (allowed.normalize)(case, &mut ours, &mut theirs);
+        normalize_sizes(&mut ours, &mut theirs);
         if (&before.0, &before.1) != (&ours, &theirs) {
-            used.push(licence.name);
+            used.push(allowed.name);
         }
     }
     if ours == theirs {
         return Ok(used);
     }
-    Err(Box::new(Difference { what: difference(&ours, &theirs), ours, theirs }))
+    Err(Box::new(ResponseMismatch { description: describe_difference(&ours, &theirs), ours, theirs }))
 }
 
-/// Ignores the peer's compression and duplicate records.
-fn settle_sizes(ours: &mut Said, theirs: &mut Said) {
+/// Overwrites the peer's sizes and duplicates with ours, so that its compression and duplicate records are
+/// ignored.
+fn normalize_sizes(ours: &mut ParsedMessage, theirs: &mut ParsedMessage) {
     theirs.len = ours.len;
-    theirs.extra = ours.extra;
-    theirs.twice.clone_from(&ours.twice);
+    theirs.additional_len = ours.additional_len;
+    theirs.duplicates.clone_from(&ours.duplicates);
 }
 
-fn difference(ours: &Said, theirs: &Said) -> String {
-    let mut words = Vec::new();
+fn describe_difference(ours: &ParsedMessage, theirs: &ParsedMessage) -> String {
+    let mut parts = Vec::new();
     let pairs = [
         ("answer", &ours.answer, &theirs.answer),
         ("authority", &ours.authority, &theirs.authority),
         ("additional", &ours.additional, &theirs.additional),
     ];
     if ours.rcode != theirs.rcode {
-        words.push(format!("rcode {} against {}", ours.rcode, theirs.rcode));
+        parts.push(format!("rcode {} against {}", ours.rcode, theirs.rcode));
     }
     if ours.flags != theirs.flags {
-        words.push(format!("flags {:?} against {:?}", ours.flags, theirs.flags));
+        parts.push(format!("flags {:?} against {:?}", ours.flags, theirs.flags));
     }
     if ours.question != theirs.question {
-        words.push(format!("question {:?} against {:?}", ours.question, theirs.question));
+        parts.push(format!("question {:?} against {:?}", ours.question, theirs.question));
     }
     if ours.opt != theirs.opt {
-        words.push(format!("OPT {:?} against {:?}", ours.opt, theirs.opt));
+        parts.push(format!("OPT {:?} against {:?}", ours.opt, theirs.opt));
     }
-    for (word, ours, theirs) in pairs {
-        let some = |a: &BTreeSet<Rr>, b: &BTreeSet<Rr>| a.difference(b).take(4).cloned().collect::<Vec<_>>();
+    for (section, ours, theirs) in pairs {
+        let sample = |a: &BTreeSet<ParsedRecord>, b: &BTreeSet<ParsedRecord>| {
+            a.difference(b).take(4).cloned().collect::<Vec<_>>()
+        };
         if ours != theirs {
-            words.push(format!(
-                "{word}: ours alone {:?}, theirs alone {:?}",
-                some(ours, theirs),
-                some(theirs, ours)
+            parts.push(format!(
+                "{section}: ours alone {:?}, theirs alone {:?}",
+                sample(ours, theirs),
+                sample(theirs, ours)
             ));
         }
     }
-    words.join("; ")
+    parts.join("; ")
 }

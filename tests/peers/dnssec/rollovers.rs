@@ -1,4 +1,5 @@
-//! Rollovers in accelerated time: a parent zone, whose registry takes over CDS records, and a validator that trusts that parent alone.
+//! Tests key rollovers in accelerated time, with a parent zone whose registry follows CDS records and a
+//! validator that trusts only that parent.
 
 use std::fs;
 use std::path::Path;
@@ -6,81 +7,87 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::transferred;
-use super::validators::{Anchor, unbound};
-use crate::support::ask::Question;
-use crate::support::missing;
+use super::transfer_zone_to_file;
+use super::validators::{TrustAnchor, start_unbound};
+use crate::support::dns_client::TestQuery;
+use crate::support::fixture::ServerFixture;
 use crate::support::ports::free_port;
-use crate::support::served::{PATIENCE, Served, steerdns, steerdns_with, until};
-use crate::support::signed::{NAMES, ORIGIN, ZONE, is_asked, toml};
-use crate::support::site::World;
+use crate::support::report_missing;
+use crate::support::server_process::{
+    ServerProcess, TEST_TIMEOUT, run_steerdns, run_steerdns_with_env, wait_until,
+};
+use crate::support::signed_zone::{ORIGIN, QUERY_NAMES, ZONE_TEXT, is_authoritative_for, zone_toml};
 
 const PARENT: &str = "example.com.";
-/// Debian's place of libfaketime for programs with threads: the other one gives them the real time now and then.
+/// Debian's path of the thread-safe libfaketime. The other variant occasionally gives threaded programs the
+/// real time.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
-/// A server with a signed zone and its parent, and a clock that the test sets.
-struct Stage {
-    world: World,
-    served: Served,
+/// A server with a signed zone and its parent zone, running on a clock that the test sets.
+struct RolloverFixture {
+    fixture: ServerFixture,
+    server: ServerProcess,
     hours: u64,
     serial: u32,
     /// The DS records in the parent zone.
     ds: Vec<String>,
 }
 
-impl Stage {
-    fn variables(world: &World) -> Vec<(&'static str, String)> {
+impl RolloverFixture {
+    /// Returns the environment variables that make a program use the test's clock.
+    fn faketime_env(fixture: &ServerFixture) -> Vec<(&'static str, String)> {
         vec![
             ("LD_PRELOAD", FAKETIME.into()),
-            ("FAKETIME_TIMESTAMP_FILE", world.path("clock").display().to_string()),
+            ("FAKETIME_TIMESTAMP_FILE", fixture.path("clock").display().to_string()),
             ("FAKETIME_NO_CACHE", "1".into()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
         ]
     }
 
-    fn start(keys: &str) -> Stage {
-        let (world, at) = (World::new(), free_port());
-        let server = format!(
-            "listen = [\"{at}\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n\
+    /// Starts the server. `keys` holds additional lines for the `[dnssec]` table of the child zone.
+    fn start(keys: &str) -> RolloverFixture {
+        let (fixture, addr) = (ServerFixture::new(), free_port());
+        let server_config = format!(
+            "listen = [\"{addr}\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n\
              [transfer]\nallow = [\"127.0.0.0/8\"]\n"
         );
-        world.write("steerdns.toml", &server);
-        world.write("clock", "+0");
-        world.write("zones/live.example.com.zone", ZONE);
-        world.write(
+        fixture.write_file("steerdns.toml", &server_config);
+        fixture.write_file("clock", "+0");
+        fixture.write_file("zones/live.example.com.zone", ZONE_TEXT);
+        fixture.write_file(
             "zones/live.example.com.toml",
-            &toml(&format!("sign = true\nparent = [\"{at}\"]\n{keys}")),
+            &zone_toml(&format!("sign = true\nparent = [\"{addr}\"]\n{keys}")),
         );
-        // The real one has other keys.
-        world.write("zones/example.com.toml", "[dnssec]\nsign = true\nparent = [\"127.0.0.1:9\"]\n");
-        let mut variables = Stage::variables(&world);
-        let variables: Vec<(&str, &str)> =
-            variables.iter_mut().map(|(name, value)| (*name, &**value)).collect();
-        world.write("zones/example.com.zone", &parent(1, &[]));
-        let served = Served::start_with(&world.config(), &variables);
-        Stage { world, served, hours: 0, serial: 1, ds: Vec::new() }
+        // The real example.com has different keys.
+        fixture.write_file("zones/example.com.toml", "[dnssec]\nsign = true\nparent = [\"127.0.0.1:9\"]\n");
+        let mut env_vars = RolloverFixture::faketime_env(&fixture);
+        let env_vars: Vec<(&str, &str)> =
+            env_vars.iter_mut().map(|(name, value)| (*name, &**value)).collect();
+        fixture.write_file("zones/example.com.zone", &parent_zone_file(1, &[]));
+        let server = ServerProcess::start_with_env(&fixture.config_path(), &env_vars);
+        RolloverFixture { fixture, server, hours: 0, serial: 1, ds: Vec::new() }
     }
 
-    /// What a command about keys says, by the clock of the server.
-    fn key(&self, words: &[&str]) -> String {
-        let variables = Stage::variables(&self.world);
-        let variables: Vec<(&str, &str)> = variables.iter().map(|(name, value)| (*name, &**value)).collect();
-        let output = steerdns_with(&[&["key"], words].concat(), &self.served.config, &variables);
-        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    /// Runs `steerdns key` with `args` on the server's clock, and returns its output.
+    fn run_key_command(&self, args: &[&str]) -> String {
+        let env_vars = RolloverFixture::faketime_env(&self.fixture);
+        let env_vars: Vec<(&str, &str)> = env_vars.iter().map(|(name, value)| (*name, &**value)).collect();
+        let output = run_steerdns_with_env(&[&["key"], args].concat(), &self.server.config, &env_vars);
+        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Lets an hour pass, then the registry looks for CDS records. The server looks at its keys every second; what it does not see in time
-    /// waits for the next hour.
-    fn hour(&mut self) {
+    /// Advances the clock by one hour, then updates the parent's DS records from the CDS records, as a
+    /// registry does. The server checks its keys every second; a change that it makes too late is picked up
+    /// in the next hour.
+    fn advance_hour(&mut self) {
         self.hours += 1;
-        self.world.write("clock", &format!("+{}h", self.hours));
+        self.fixture.write_file("clock", &format!("+{}h", self.hours));
         thread::sleep(Duration::from_millis(2300));
-        let cds = Question { dnssec_ok: false, edns: Some(4096), ..Question::new(ORIGIN, "TYPE59") };
+        let cds = TestQuery { dnssec_ok: false, edns: Some(4096), ..TestQuery::new(ORIGIN, "TYPE59") };
         let mut ds: Vec<String> = self
-            .served
-            .ask(&cds)
+            .server
+            .query(&cds)
             .message
             .answers
             .iter()
@@ -88,9 +95,9 @@ impl Stage {
                 let hickory_proto::rr::RData::Unknown { rdata, .. } = &record.data else {
                     panic!("{record}")
                 };
-                let octets = &rdata.anything;
-                let hex: String = octets[4..].iter().map(|octet| format!("{octet:02x}")).collect();
-                format!("{} {} {} {hex}", u16::from_be_bytes([octets[0], octets[1]]), octets[2], octets[3])
+                let bytes = &rdata.anything;
+                let hex: String = bytes[4..].iter().map(|byte| format!("{byte:02x}")).collect();
+                format!("{} {} {} {hex}", u16::from_be_bytes([bytes[0], bytes[1]]), bytes[2], bytes[3])
             })
             .collect();
         ds.sort();
@@ -98,152 +105,178 @@ impl Stage {
         ds.retain(|ds| ds != "0 0 0 00");
         if ds != self.ds {
             self.serial += 1;
-            self.world.write("zones/example.com.zone", &parent(self.serial, &ds));
-            self.served.told(&["reload"]);
+            self.fixture.write_file("zones/example.com.zone", &parent_zone_file(self.serial, &ds));
+            self.server.cli_stdout(&["reload"]);
             self.ds = ds;
         }
     }
 
-    /// Lets hours pass until something is the case.
-    fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Stage) -> bool) {
-        let begun = Instant::now();
-        while !is_so(self) {
-            assert!(begun.elapsed() < PATIENCE, "after {} hours, not yet: {what}", self.hours);
-            self.hour();
+    /// Advances the clock hour by hour until `condition` is true.
+    fn advance_until(&mut self, description: &str, mut condition: impl FnMut(&mut RolloverFixture) -> bool) {
+        let start = Instant::now();
+        while !condition(self) {
+            assert!(start.elapsed() < TEST_TIMEOUT, "after {} hours, not yet: {description}", self.hours);
+            self.advance_hour();
         }
     }
 }
 
-fn parent(serial: u32, ds: &[String]) -> String {
+fn parent_zone_file(serial: u32, ds: &[String]) -> String {
     let ds: String = ds.iter().map(|ds| format!("live DS {ds}\n")).collect();
     format!(
         "$TTL 1h\n@ SOA ns1 hostmaster {serial} 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\nlive NS ns1.live\nns1.live A 192.0.2.53\n{ds}"
     )
 }
 
-/// What changes.
+/// One kind of key rollover.
 #[derive(Debug)]
-struct Change {
-    /// The keys of the zone at first, as its `[dnssec]` says.
-    keys: &'static str,
-    /// What it says before the rollover.
-    then: &'static str,
+struct RolloverCase {
+    /// The zone's initial key settings in `[dnssec]`.
+    initial_settings: &'static str,
+    /// The settings that are applied just before the rollover, if any.
+    new_settings: &'static str,
     /// The options of `steerdns key roll`.
-    role: &'static [&'static str],
-    /// How many keys go.
-    gone: usize,
+    roll_args: &'static [&'static str],
+    /// The number of keys that the rollover removes.
+    removed_keys: usize,
 }
 
-/// A key is replaced, and at every hour of it a validator finds a valid path from the parent's key to the data.
-fn rolls(change: &Change) {
-    let Change { keys, then, role, gone } = *change;
-    let mut stage = Stage::start(keys);
-    let anchor = Anchor::of(&stage.served, PARENT);
-    let Some(validator) = unbound(stage.served.addresses[0], &anchor, &Stage::variables(&stage.world)) else {
+/// Runs a rollover, and asserts every hour that a validator finds a valid chain of trust from the parent's
+/// key to the data.
+fn run_rollover(case: &RolloverCase) {
+    let RolloverCase { initial_settings, new_settings, roll_args, removed_keys } = *case;
+    let mut setup = RolloverFixture::start(initial_settings);
+    let anchor = TrustAnchor::from_server(&setup.server, PARENT);
+    let Some(validator) =
+        start_unbound(setup.server.addresses[0], &anchor, &RolloverFixture::faketime_env(&setup.fixture))
+    else {
         return;
     };
-    stage.until("the parent has a DS record", |stage| stage.ds.len() == 1);
-    let before = stage.key(&["list", ORIGIN]);
-    let last = |told: &str| {
-        told.lines()
+    setup.advance_until("the parent has a DS record", |setup| setup.ds.len() == 1);
+    let before = setup.run_key_command(&["list", ORIGIN]);
+    let key_tags = |listing: &str| {
+        listing
+            .lines()
             .skip(1)
             .map(|line| line.split_whitespace().nth(1).unwrap().to_owned())
             .collect::<Vec<_>>()
     };
-    let known = last(&before);
-    if !then.is_empty() {
-        let parent = format!("parent = [\"{}\"]", stage.served.addresses[0]);
-        stage.world.write("zones/live.example.com.toml", &toml(&format!("sign = true\n{parent}\n{then}")));
-        stage.served.told(&["reload"]);
+    let old_tags = key_tags(&before);
+    if !new_settings.is_empty() {
+        let parent = format!("parent = [\"{}\"]", setup.server.addresses[0]);
+        setup.fixture.write_file(
+            "zones/live.example.com.toml",
+            &zone_toml(&format!("sign = true\n{parent}\n{new_settings}")),
+        );
+        setup.server.cli_stdout(&["reload"]);
     }
-    stage.key(&[&["roll", ORIGIN], role].concat());
-    let (begun, mut is_done) = (Instant::now(), false);
+    setup.run_key_command(&[&["roll", ORIGIN], roll_args].concat());
+    let (start, mut is_done) = (Instant::now(), false);
     while !is_done {
-        stage.hour();
-        let when = format!("hour {} of {change:?}", stage.hours);
-        validator.accepts(ORIGIN, "DNSKEY", &when);
-        for name in NAMES.into_iter().filter(|name| is_asked(name, "A")) {
-            validator.accepts(&format!("{name}{ORIGIN}"), "A", &when);
+        setup.advance_hour();
+        let context = format!("hour {} of {case:?}", setup.hours);
+        validator.assert_authenticated(ORIGIN, "DNSKEY", &context);
+        for name in QUERY_NAMES.into_iter().filter(|name| is_authoritative_for(name, "A")) {
+            validator.assert_authenticated(&format!("{name}{ORIGIN}"), "A", &context);
         }
-        let told = stage.key(&["list", ORIGIN]);
-        // The DS record of the old key goes last.
-        let are = |state: &str| told.lines().skip(1).filter(|line| line.ends_with(state)).count();
-        is_done =
-            are(" gone") == gone && are(" signs") + gone == told.lines().count() - 1 && stage.ds.len() == 1;
-        assert!(begun.elapsed() < 4 * PATIENCE, "{told}");
+        let listing = setup.run_key_command(&["list", ORIGIN]);
+        // The old key's DS record is removed last.
+        let count_in_state =
+            |state: &str| listing.lines().skip(1).filter(|line| line.ends_with(state)).count();
+        is_done = count_in_state(" gone") == removed_keys
+            && count_in_state(" signs") + removed_keys == listing.lines().count() - 1
+            && setup.ds.len() == 1;
+        assert!(start.elapsed() < 4 * TEST_TIMEOUT, "{listing}");
         if is_done {
-            assert_eq!(last(&told).iter().filter(|key| !known.contains(key)).count(), 1, "{told}");
+            assert_eq!(
+                key_tags(&listing).iter().filter(|key| !old_tags.contains(key)).count(),
+                1,
+                "{listing}"
+            );
         }
     }
 }
 
 #[test]
-fn a_key_is_replaced_and_no_answer_is_refused_meanwhile() {
+fn answers_stay_valid_throughout_key_rollovers() {
     if !Path::new(FAKETIME).exists() {
-        return missing("faketime");
+        return report_missing("faketime");
     }
     let two = "keys = \"two\"";
-    let change = |keys, then, role, gone| Change { keys, then, role, gone };
-    let changes = [
-        change("", "", &[], 1),
-        change(two, "", &[], 1),
-        change(two, "", &["--data"], 1),
-        change("", "algorithm = \"ed25519\"", &[], 1),
-        change("", two, &["--data"], 0),
+    let new_case = |initial_settings, new_settings, roll_args, removed_keys| RolloverCase {
+        initial_settings,
+        new_settings,
+        roll_args,
+        removed_keys,
+    };
+    let cases = [
+        new_case("", "", &[], 1),
+        new_case(two, "", &[], 1),
+        new_case(two, "", &["--data"], 1),
+        new_case("", "algorithm = \"ed25519\"", &[], 1),
+        new_case("", two, &["--data"], 0),
     ];
     thread::scope(|scope| {
-        changes.iter().for_each(|change| _ = scope.spawn(move || rolls(change)));
+        cases.iter().for_each(|case| _ = scope.spawn(move || run_rollover(case)));
     });
 }
 
 #[test]
-fn a_zone_goes_unsigned_only_once_its_parent_lets_it() {
+fn zone_becomes_unsigned_only_after_its_parent_removes_the_ds_record() {
     if !Path::new(FAKETIME).exists() {
-        return missing("faketime");
+        return report_missing("faketime");
     }
-    let mut stage = Stage::start("");
-    stage.until("the parent has a DS record", |stage| stage.ds.len() == 1);
-    stage.hour();
-    // Two months on one start: signatures are renewed before they end.
-    let anchor = Anchor::of(&stage.served, PARENT);
-    let Some(validator) = unbound(stage.served.addresses[0], &anchor, &Stage::variables(&stage.world)) else {
+    let mut setup = RolloverFixture::start("");
+    setup.advance_until("the parent has a DS record", |setup| setup.ds.len() == 1);
+    setup.advance_hour();
+    // Two months without a restart: signatures must be renewed before they expire.
+    let anchor = TrustAnchor::from_server(&setup.server, PARENT);
+    let Some(validator) =
+        start_unbound(setup.server.addresses[0], &anchor, &RolloverFixture::faketime_env(&setup.fixture))
+    else {
         return;
     };
     for _ in 0..20 {
-        stage.hours += 72;
-        stage.world.write("clock", &format!("+{}h", stage.hours));
-        // The server looks at the wall clock four times a second.
+        setup.hours += 72;
+        setup.fixture.write_file("clock", &format!("+{}h", setup.hours));
+        // The server reads the wall clock four times per second.
         thread::sleep(Duration::from_millis(300));
         for (name, rtype) in [("play.", "A"), ("mail.", "A"), ("nix.", "A"), ("", "DNSKEY"), ("www.", "AAAA")]
         {
-            validator.accepts(&format!("{name}{ORIGIN}"), rtype, &format!("after {} days", stage.hours / 24));
+            validator.assert_authenticated(
+                &format!("{name}{ORIGIN}"),
+                rtype,
+                &format!("after {} days", setup.hours / 24),
+            );
         }
-        // Secondaries keep what they got for as long as the zone does not change.
+        // Secondaries keep their copy for as long as the zone does not change.
         let is_valid = || {
-            let file = transferred(&stage.world, &stage.served).unwrap();
-            let variables = Stage::variables(&stage.world);
+            let file = transfer_zone_to_file(&setup.fixture, &setup.server).unwrap();
+            let env_vars = RolloverFixture::faketime_env(&setup.fixture);
             Command::new("ldns-verify-zone")
-                .envs(variables)
+                .envs(env_vars)
                 .arg(file)
                 .output()
-                .is_ok_and(|told| told.status.success())
+                .is_ok_and(|output| output.status.success())
         };
-        until("secondaries get valid signatures", is_valid);
+        wait_until("secondaries get valid signatures", is_valid);
     }
     let path = "zones/live.example.com.toml";
-    let signed = fs::read_to_string(stage.world.path(path)).unwrap();
-    stage.world.write(path, &toml(""));
-    let refused = steerdns(&["reload"], &stage.served.config);
-    let said =
-        String::from_utf8_lossy(&refused.stderr).into_owned() + &String::from_utf8_lossy(&refused.stdout);
-    assert!(!refused.status.success() && said.contains("cannot go unsigned yet"), "{said}");
-    stage.world.write(path, &format!("{signed}withdraw = true\n"));
-    stage.served.told(&["reload"]);
-    stage.until("the registry has removed them", |stage| stage.ds.is_empty());
-    stage.world.write(path, &toml(""));
-    let refused = steerdns(&["reload"], &stage.served.config);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("until then caches may have its DS record"), "{said}");
-    // Their TTL is an hour, and the server has learnt of their end a little later.
-    stage.until("the zone is unsigned", |stage| steerdns(&["reload"], &stage.served.config).status.success());
+    let signed = fs::read_to_string(setup.fixture.path(path)).unwrap();
+    setup.fixture.write_file(path, &zone_toml(""));
+    let output = run_steerdns(&["reload"], &setup.server.config);
+    let message =
+        String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
+    assert!(!output.status.success() && message.contains("cannot go unsigned yet"), "{message}");
+    setup.fixture.write_file(path, &format!("{signed}withdraw = true\n"));
+    setup.server.cli_stdout(&["reload"]);
+    setup.advance_until("the registry has removed them", |setup| setup.ds.is_empty());
+    setup.fixture.write_file(path, &zone_toml(""));
+    let output = run_steerdns(&["reload"], &setup.server.config);
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(message.contains("until then caches may have its DS record"), "{message}");
+    // The DS records have a TTL of one hour, and the server detected their removal slightly later.
+    setup.advance_until("the zone is unsigned", |setup| {
+        run_steerdns(&["reload"], &setup.server.config).status.success()
+    });
 }

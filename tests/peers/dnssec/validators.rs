@@ -1,33 +1,33 @@
-//! Validating resolvers, each with one trust anchor, and caches that keep nothing for long.
+//! Runs validating resolvers, each with one trust anchor and short cache lifetimes.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
-use crate::daemons::Daemon;
-use crate::support::ask::Question;
-use crate::support::served::Served;
+use crate::daemons::DnsDaemon;
+use crate::support::dns_client::TestQuery;
+use crate::support::server_process::ServerProcess;
 
-/// What a validator must know of a zone.
-pub(super) struct Anchor {
+/// The DNSSEC trust anchor of a zone.
+pub(super) struct TrustAnchor {
     pub(super) origin: String,
     /// The DNSKEY record, and the RDATA of the DS record.
     dnskey: String,
     ds: String,
 }
 
-impl Anchor {
-    /// That of a zone, as `steerdns key ds` prints it.
-    pub(super) fn of(served: &Served, origin: &str) -> Anchor {
-        let told = served.told(&["key", "ds", origin]);
-        let dnskey = told.lines().find(|line| line.contains(" DNSKEY ")).unwrap().to_owned();
-        let (_, ds) = told.lines().next().unwrap().split_once(" DS ").unwrap();
-        Anchor { origin: origin.into(), dnskey, ds: ds.into() }
+impl TrustAnchor {
+    /// Reads the trust anchor of `origin` from the output of `steerdns key ds`.
+    pub(super) fn from_server(server: &ServerProcess, origin: &str) -> TrustAnchor {
+        let output = server.cli_stdout(&["key", "ds", origin]);
+        let dnskey = output.lines().find(|line| line.contains(" DNSKEY ")).unwrap().to_owned();
+        let (_, ds) = output.lines().next().unwrap().split_once(" DS ").unwrap();
+        TrustAnchor { origin: origin.into(), dnskey, ds: ds.into() }
     }
 }
 
-impl Anchor {
-    /// The text of a file of anchors.
-    pub(super) fn for_delv(&self) -> String {
+impl TrustAnchor {
+    /// Formats the anchor as a `trust-anchors` file for delv.
+    pub(super) fn to_delv_config(&self) -> String {
         let (_, key) = self.dnskey.split_once(" DNSKEY ").unwrap();
         let mut parts = key.splitn(4, ' ');
         let mut next = || parts.next().unwrap();
@@ -41,20 +41,31 @@ impl Anchor {
 }
 
 /// A validating resolver.
-pub(super) struct Validator {
+pub(super) struct ValidatingResolver {
     name: &'static str,
-    daemon: Daemon,
+    daemon: DnsDaemon,
 }
 
-/// unbound, PowerDNS Recursor and Knot Resolver; `None` if one is missing.
-pub(super) fn validators(served: &Served, anchor: &Anchor) -> Option<Vec<Validator>> {
-    let at = served.addresses[0];
-    Some(vec![unbound(at, anchor, &[])?, recursor(at, anchor)?, knot(at, anchor)?])
+/// Starts unbound, PowerDNS Recursor and Knot Resolver. Returns `None` if one is not installed.
+pub(super) fn start_validators(
+    server: &ServerProcess,
+    anchor: &TrustAnchor,
+) -> Option<Vec<ValidatingResolver>> {
+    let addr = server.addresses[0];
+    Some(vec![
+        start_unbound(addr, anchor, &[])?,
+        start_recursor(addr, anchor)?,
+        start_knot_resolver(addr, anchor)?,
+    ])
 }
 
-/// unbound with these environment variables.
-pub(super) fn unbound(at: SocketAddr, anchor: &Anchor, variables: &[(&str, String)]) -> Option<Validator> {
-    let Anchor { origin, dnskey, .. } = anchor;
+/// Starts a validating unbound that queries the server at `addr`.
+pub(super) fn start_unbound(
+    addr: SocketAddr,
+    anchor: &TrustAnchor,
+    env_vars: &[(&str, String)],
+) -> Option<ValidatingResolver> {
+    let TrustAnchor { origin, dnskey, .. } = anchor;
     let config = |directory: &str, port: u16| {
         format!(
             "server:\n username: \"\"\n chroot: \"\"\n directory: \"{directory}\"\n pidfile: \"\"\n do-daemonize: no\n use-syslog: no\n \
@@ -62,70 +73,72 @@ pub(super) fn unbound(at: SocketAddr, anchor: &Anchor, variables: &[(&str, Strin
              module-config: \"validator iterator\"\n trust-anchor: \"{dnskey}\"\n val-log-level: 2\n cache-max-ttl: 1\n \
              cache-max-negative-ttl: 1\nremote-control:\n control-enable: no\n\
              stub-zone:\n name: \"{origin}\"\n stub-addr: {}@{}\n",
-            at.ip(),
-            at.port()
+            addr.ip(),
+            addr.port()
         )
     };
-    let words = |directory: &Path| vec!["-dc".into(), directory.join("conf").display().to_string()];
-    let daemon = Daemon::start("unbound", "conf", config, words, None, origin, variables)?;
-    Some(Validator { name: "unbound", daemon })
+    let args = |directory: &Path| vec!["-dc".into(), directory.join("conf").display().to_string()];
+    let daemon = DnsDaemon::start("unbound", "conf", config, args, None, origin, env_vars)?;
+    Some(ValidatingResolver { name: "unbound", daemon })
 }
 
-fn recursor(at: SocketAddr, anchor: &Anchor) -> Option<Validator> {
-    let Anchor { origin, ds, .. } = anchor;
+fn start_recursor(addr: SocketAddr, anchor: &TrustAnchor) -> Option<ValidatingResolver> {
+    let TrustAnchor { origin, ds, .. } = anchor;
     let config = |directory: &str, port: u16| {
         format!(
-            "local-address=127.0.0.1\nlocal-port={port}\nquery-local-address=127.0.0.1\ndont-query=\nforward-zones={origin}={at}\n\
+            "local-address=127.0.0.1\nlocal-port={port}\nquery-local-address=127.0.0.1\ndont-query=\nforward-zones={origin}={addr}\n\
              hint-file=no\nsecurity-poll-suffix=\ndnssec=validate\nnetwork-timeout=10000\nthreads=1\nsocket-dir={directory}\nwrite-pid=no\ndisable-syslog=yes\n\
              max-cache-ttl=15\nmax-cache-bogus-ttl=1\nlua-config-file={directory}/zone\n"
         )
     };
-    let words =
-        |directory: &Path| vec!["--daemon=no".into(), format!("--config-dir={}", directory.display())];
+    let args = |directory: &Path| vec!["--daemon=no".into(), format!("--config-dir={}", directory.display())];
     let anchors = format!("clearTA()\naddTA(\"{origin}\", \"{ds}\")\n");
-    let daemon = Daemon::start("pdns_recursor", "recursor.conf", config, words, Some(&anchors), origin, &[])?;
-    Some(Validator { name: "PowerDNS Recursor", daemon })
+    let daemon =
+        DnsDaemon::start("pdns_recursor", "recursor.conf", config, args, Some(&anchors), origin, &[])?;
+    Some(ValidatingResolver { name: "PowerDNS Recursor", daemon })
 }
 
-fn knot(at: SocketAddr, anchor: &Anchor) -> Option<Validator> {
-    let Anchor { origin, ds, .. } = anchor;
+fn start_knot_resolver(addr: SocketAddr, anchor: &TrustAnchor) -> Option<ValidatingResolver> {
+    let TrustAnchor { origin, ds, .. } = anchor;
     let config = |_: &str, port: u16| {
         format!(
             "net.listen('127.0.0.1', {port}, {{ kind = 'dns' }})\nmodules.unload('ta_update')\nmodules.unload('ta_signal_query')\n\
              modules.unload('priming')\nmodules.unload('detect_time_skew')\ncache.size = 10*MB\ncache.max_ttl(5)\n\
              trust_anchors.remove('.')\ntrust_anchors.add('{origin} 3600 IN DS {ds}')\n\
              policy.add(policy.suffix(policy.FORWARD('{}@{}'), {{todname('{origin}')}}))\n",
-            at.ip(),
-            at.port()
+            addr.ip(),
+            addr.port()
         )
     };
-    let words = |directory: &Path| {
+    let args = |directory: &Path| {
         let directory = directory.display();
         vec!["-n".into(), "-c".into(), format!("{directory}/conf"), directory.to_string()]
     };
-    let daemon = Daemon::start("kresd", "conf", config, words, None, origin, &[])?;
-    Some(Validator { name: "Knot Resolver", daemon })
+    let daemon = DnsDaemon::start("kresd", "conf", config, args, None, origin, &[])?;
+    Some(ValidatingResolver { name: "Knot Resolver", daemon })
 }
 
-impl Validator {
-    /// Asks a question, whose answer must be valid. A chain of trust ends at a zone without DS records: there, no answer has the AD flag.
-    pub(super) fn accepts(&self, name: &str, rtype: &str, when: &str) {
-        let is_authentic = self.answers(name, rtype, when);
+impl ValidatingResolver {
+    /// Queries the resolver and asserts that the response has the AD flag. A chain of trust ends at a zone
+    /// without DS records, where no response has that flag.
+    pub(super) fn assert_authenticated(&self, name: &str, rtype: &str, context: &str) {
+        let is_authentic = self.assert_not_bogus(name, rtype, context);
         assert!(
             is_authentic,
-            "{}, {when}: {name} {rtype} is not authentic\n{}",
+            "{}, {context}: {name} {rtype} is not authentic\n{}",
             self.name,
-            self.daemon.log()
+            self.daemon.read_log()
         );
     }
 
-    /// Asks a question whose answer it must not take for forged. Returns whether it could check it: nobody signs signatures.
-    pub(super) fn answers(&self, name: &str, rtype: &str, when: &str) -> bool {
-        let question = Question { edns: Some(4096), dnssec_ok: true, ..Question::new(name, rtype) };
-        let answer = self.daemon.ask(&question);
+    /// Queries the resolver and asserts that it does not consider the answer bogus. Returns whether the
+    /// response has the AD flag, which it cannot have for RRSIG records because they are not signed.
+    pub(super) fn assert_not_bogus(&self, name: &str, rtype: &str, context: &str) -> bool {
+        let question = TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(name, rtype) };
+        let answer = self.daemon.query(&question);
         let status = answer.status();
         let is_answer = ["NOERROR", "NXDOMAIN"].contains(&&*status);
-        assert!(is_answer, "{}, {when}: {name} {rtype}: {status}\n{}", self.name, self.daemon.log());
-        answer.octets[3] & 0x20 != 0
+        assert!(is_answer, "{}, {context}: {name} {rtype}: {status}\n{}", self.name, self.daemon.read_log());
+        answer.bytes[3] & 0x20 != 0
     }
 }

@@ -1,4 +1,4 @@
-//! Faults, and the probes that see them.
+//! Defines the injected faults and the probes that must detect them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,92 +8,93 @@ use steerdns::health::check::{
 };
 use steerdns::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 
-use super::farm::{Ports, Role};
-use super::relay::Over;
+use super::backends::{ListenAddrs, MediaProcess};
+use super::relay::RelayTransport;
 
 /// The check's `max_age`.
 const MAX_AGE: Duration = Duration::from_secs(4);
-/// node-media-server caches a second of a stream, some fifty tags, and sends it without a publisher: the check requires more.
-const TAGS: u32 = 80;
+/// The number of FLV tags that the check requires. node-media-server caches one second of a stream, about
+/// fifty tags, and sends it even without a publisher.
+const REQUIRED_FLV_TAGS: u32 = 80;
 
-/// A fault.
+/// A fault that the test injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fault {
+pub(crate) enum FaultKind {
     /// kill -9: the kernel refuses connections.
     Killed,
-    /// kill -STOP: the kernel accepts connections, but nothing answers.
-    Held,
+    /// kill -STOP: the kernel accepts connections, but nothing responds.
+    Frozen,
     /// A firewall drops every packet.
     Dropped,
-    /// A relay in front of the server accepts connections, but never answers.
+    /// A relay in front of the server accepts connections but never responds.
     Hung,
-    /// `Hung`, with a latency of 40 to 80 ms before.
-    HungFar,
-    /// A relay in front of the server gives wrong answers.
-    Wrong,
-    /// The publisher is stopped: the server goes on with what it has.
-    PublisherHeld,
-    /// Its publisher is gone.
-    PublisherGone,
+    /// Like `Hung`, after a period with 40 to 80 ms of latency.
+    HungWithLatency,
+    /// A relay in front of the server sends error responses.
+    ErrorResponse,
+    /// The publisher is frozen; the server keeps serving the media that it has.
+    PublisherFrozen,
+    /// The publisher is killed.
+    PublisherKilled,
 }
 
-impl Fault {
-    /// All faults, with the one that needs a cable third.
-    pub(crate) const ALL: [Fault; 8] = [
-        Fault::Killed,
-        Fault::Held,
-        Fault::Dropped,
-        Fault::Hung,
-        Fault::Wrong,
-        Fault::PublisherHeld,
-        Fault::PublisherGone,
-        Fault::HungFar,
+impl FaultKind {
+    /// All faults. The third requires a network namespace.
+    pub(crate) const ALL: [FaultKind; 8] = [
+        FaultKind::Killed,
+        FaultKind::Frozen,
+        FaultKind::Dropped,
+        FaultKind::Hung,
+        FaultKind::ErrorResponse,
+        FaultKind::PublisherFrozen,
+        FaultKind::PublisherKilled,
+        FaultKind::HungWithLatency,
     ];
 
-    /// What it is called in tables.
-    pub(crate) fn word(self) -> &'static str {
+    /// Returns the label used in tables.
+    pub(crate) fn label(self) -> &'static str {
         match self {
-            Fault::Killed => "killed with -9",
-            Fault::Held => "held with -STOP",
-            Fault::Dropped => "all packets dropped",
-            Fault::Hung => "accepts and says nothing",
-            Fault::HungFar => "says nothing, 40 to 80 ms away",
-            Fault::Wrong => "answers an error",
-            Fault::PublisherHeld => "publisher held with -STOP",
-            Fault::PublisherGone => "publisher killed with -9",
+            FaultKind::Killed => "killed with -9",
+            FaultKind::Frozen => "held with -STOP",
+            FaultKind::Dropped => "all packets dropped",
+            FaultKind::Hung => "accepts and says nothing",
+            FaultKind::HungWithLatency => "says nothing, 40 to 80 ms away",
+            FaultKind::ErrorResponse => "answers an error",
+            FaultKind::PublisherFrozen => "publisher held with -STOP",
+            FaultKind::PublisherKilled => "publisher killed with -9",
         }
     }
 
-    /// Whether it is a fault of relays.
-    pub(crate) fn in_relays(self) -> bool {
-        matches!(self, Fault::Hung | Fault::HungFar | Fault::Wrong)
+    /// Returns whether the fault is injected into the relays.
+    pub(crate) fn affects_relays(self) -> bool {
+        matches!(self, FaultKind::Hung | FaultKind::HungWithLatency | FaultKind::ErrorResponse)
     }
 
-    /// Whether it is a fault of publishers.
-    pub(crate) fn of_publishers(self) -> bool {
-        matches!(self, Fault::PublisherHeld | Fault::PublisherGone)
+    /// Returns whether the fault is injected into the publishers.
+    pub(crate) fn affects_publishers(self) -> bool {
+        matches!(self, FaultKind::PublisherFrozen | FaultKind::PublisherKilled)
     }
 }
 
-/// What is probed.
+/// A kind of probe and the server that it probes.
 #[derive(Debug)]
-pub(crate) struct Subject {
-    /// What it is called in tables.
-    pub(crate) word: &'static str,
+pub(crate) struct ProbeCase {
+    /// The label used in tables.
+    pub(crate) label: &'static str,
     pub(crate) kind: CheckKind,
-    pub(crate) at: SocketAddr,
-    pub(crate) server: Role,
-    /// Whether the probe judges a stream.
-    pub(crate) of_stream: bool,
-    pub(crate) over: Over,
-    /// A wrong answer for this protocol.
-    pub(crate) wrong: fn(&[u8]) -> Vec<u8>,
+    pub(crate) addr: SocketAddr,
+    pub(crate) server: MediaProcess,
+    /// Whether the probe checks a live stream.
+    pub(crate) checks_stream: bool,
+    pub(crate) transport: RelayTransport,
+    /// Builds this protocol's error response to a request.
+    pub(crate) error_response: fn(&[u8]) -> Vec<u8>,
     /// The extra time that this kind of probe needs by design.
-    pub(crate) rule: Duration,
+    pub(crate) extra_delay: Duration,
 }
 
-/// All probed subjects.
-pub(crate) fn subjects(at: &Ports) -> Vec<Subject> {
+/// Returns one case for each kind of probe.
+pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
     let rtmp = |play: Option<&str>| {
         CheckKind::Rtmp(RtmpCheck {
             app: "live".into(),
@@ -102,26 +103,82 @@ pub(crate) fn subjects(at: &Ports) -> Vec<Subject> {
             publish: None,
         })
     };
-    let hls = HlsCheck { resource: resource("/hls/show.m3u8"), live: true, max_age: Some(MAX_AGE) };
-    let flv = FlvCheck { resource: resource("/live/show.flv"), min_tags: TAGS };
+    let hls = HlsCheck { resource: http_resource("/hls/show.m3u8"), live: true, max_age: Some(MAX_AGE) };
+    let flv = FlvCheck { resource: http_resource("/live/show.flv"), min_tags: REQUIRED_FLV_TAGS };
     let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None };
-    let subject = |word, kind, at, server, of_stream, over, wrong: fn(&[u8]) -> Vec<u8>| {
-        let rule = if word == "hls" { MAX_AGE } else { Duration::ZERO };
-        Subject { word, kind, at, server, of_stream, over, wrong, rule }
+    let case = |label, kind, addr, server, checks_stream, transport, error_response: fn(&[u8]) -> Vec<u8>| {
+        let extra_delay = if label == "hls" { MAX_AGE } else { Duration::ZERO };
+        ProbeCase { label, kind, addr, server, checks_stream, transport, error_response, extra_delay }
     };
     vec![
-        subject("http", CheckKind::Http(alive()), at.http, Role::Nginx, false, Over::Tcp, unavailable),
-        subject("rtmp", rtmp(None), at.rtmp, Role::Nginx, false, Over::Tcp, other_version),
-        subject("rtmp, play", rtmp(Some("show")), at.rtmp, Role::Nginx, true, Over::Tcp, other_version),
-        subject("hls", CheckKind::Hls(hls), at.http, Role::Nginx, true, Over::Tcp, unavailable),
-        subject("flv", CheckKind::Flv(flv), at.node_http, Role::Node, true, Over::Tcp, unavailable),
-        subject("srt", CheckKind::Srt(srt), at.srt, Role::Srt, false, Over::Udp, old_srt),
-        subject("stun", CheckKind::Stun, at.stun, Role::Turn, false, Over::Udp, unauthorized),
+        case(
+            "http",
+            CheckKind::Http(alive_http_check()),
+            addrs.http,
+            MediaProcess::Nginx,
+            false,
+            RelayTransport::Tcp,
+            http_503_response,
+        ),
+        case(
+            "rtmp",
+            rtmp(None),
+            addrs.rtmp,
+            MediaProcess::Nginx,
+            false,
+            RelayTransport::Tcp,
+            rtmp_wrong_version_response,
+        ),
+        case(
+            "rtmp, play",
+            rtmp(Some("show")),
+            addrs.rtmp,
+            MediaProcess::Nginx,
+            true,
+            RelayTransport::Tcp,
+            rtmp_wrong_version_response,
+        ),
+        case(
+            "hls",
+            CheckKind::Hls(hls),
+            addrs.http,
+            MediaProcess::Nginx,
+            true,
+            RelayTransport::Tcp,
+            http_503_response,
+        ),
+        case(
+            "flv",
+            CheckKind::Flv(flv),
+            addrs.node_http,
+            MediaProcess::NodeMediaServer,
+            true,
+            RelayTransport::Tcp,
+            http_503_response,
+        ),
+        case(
+            "srt",
+            CheckKind::Srt(srt),
+            addrs.srt,
+            MediaProcess::Srt,
+            false,
+            RelayTransport::Udp,
+            srt_v4_response,
+        ),
+        case(
+            "stun",
+            CheckKind::Stun,
+            addrs.stun,
+            MediaProcess::Turn,
+            false,
+            RelayTransport::Udp,
+            stun_401_response,
+        ),
     ]
 }
 
-/// A request for a file that contains `alive`.
-fn alive() -> HttpCheck {
+/// Returns an HTTP check of a file that contains `alive`.
+fn alive_http_check() -> HttpCheck {
     HttpCheck {
         version: HttpVersion::Http1,
         method: HttpMethod::Get,
@@ -136,36 +193,36 @@ fn alive() -> HttpCheck {
     }
 }
 
-fn resource(path: &str) -> HttpResource {
+fn http_resource(path: &str) -> HttpResource {
     HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
 }
 
-/// An HTTP response with status 503.
-fn unavailable(_: &[u8]) -> Vec<u8> {
+/// Returns an HTTP response with status 503.
+fn http_503_response(_: &[u8]) -> Vec<u8> {
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".to_vec()
 }
 
-/// S0, S1 and S2 of another RTMP version.
-fn other_version(_: &[u8]) -> Vec<u8> {
+/// Returns the handshake messages S0, S1 and S2 of a different RTMP version.
+fn rtmp_wrong_version_response(_: &[u8]) -> Vec<u8> {
     let mut handshake = vec![0; 1 + 2 * 1536];
     handshake[0] = 6;
     handshake
 }
 
-/// An induction response of SRT version 4.
-fn old_srt(heard: &[u8]) -> Vec<u8> {
-    let mut answer = heard.to_vec();
-    answer.resize(64, 0);
-    answer.copy_within(40..44, 12);
-    answer[16..20].copy_from_slice(&4u32.to_be_bytes());
-    answer
+/// Returns an SRT version 4 induction response to `request`.
+fn srt_v4_response(request: &[u8]) -> Vec<u8> {
+    let mut response = request.to_vec();
+    response.resize(64, 0);
+    response.copy_within(40..44, 12);
+    response[16..20].copy_from_slice(&4u32.to_be_bytes());
+    response
 }
 
-/// Error 401 to a STUN binding request (RFC 8489 §14.8).
-fn unauthorized(heard: &[u8]) -> Vec<u8> {
-    let mut answer = heard.to_vec();
-    answer.resize(20, 0);
-    answer[..4].copy_from_slice(&[0x01, 0x11, 0, 8]);
-    answer.extend([0, 9, 0, 4, 0, 0, 4, 1]);
-    answer
+/// Returns error 401 in response to a STUN binding request (RFC 8489 §14.8).
+fn stun_401_response(request: &[u8]) -> Vec<u8> {
+    let mut response = request.to_vec();
+    response.resize(20, 0);
+    response[..4].copy_from_slice(&[0x01, 0x11, 0, 8]);
+    response.extend([0, 9, 0, 4, 0, 0, 4, 1]);
+    response
 }

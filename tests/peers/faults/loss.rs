@@ -1,4 +1,5 @@
-//! Probes many addresses behind lossy cables, and counts doubts and false deaths.
+//! Probes many addresses over lossy links, and counts how often healthy addresses become suspect or are
+//! marked down.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Stdio;
@@ -8,120 +9,126 @@ use std::time::{Duration, Instant};
 
 use steerdns::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck};
 
-use super::watch::{Watch, check};
-use crate::support::home::{Home, command};
+use super::observer::{ProberObserver, default_check};
+use crate::support::netns::{NetNamespace, command_in};
 use crate::support::nginx;
 use crate::support::ports::free_port;
-use crate::support::programs::Program;
+use crate::support::programs::ChildProcess;
 
-/// The loss of each cable in each direction, in percent.
-const LOSSES: [u8; 3] = [1, 5, 10];
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The packet loss of each link in each direction, in percent.
+const LOSS_PERCENTAGES: [u8; 3] = [1, 5, 10];
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A server behind a cable.
-struct Lossy {
-    percent: u8,
-    home: Home,
+/// An nginx server behind a lossy link.
+struct LossyServer {
+    loss_percent: u8,
+    netns: NetNamespace,
     addresses: Vec<IpAddr>,
-    _scratch: tempfile::TempDir,
-    _server: Program,
+    _dir: tempfile::TempDir,
+    _server: ChildProcess,
 }
 
-/// The extent of the test.
-struct Extent {
+/// The number of addresses per server and the duration of the lossy phase.
+struct TestSize {
     addresses: u8,
-    lossy: Duration,
+    lossy_duration: Duration,
 }
 
-/// With `STEERDNS_RECORD=directory` it only records which packets are lost. Otherwise it measures and prints, and in the long version
-/// requires less than one false death per address and hour at 5 % loss.
-pub(crate) fn prove(long: bool) {
+/// Measures and prints the effect of packet loss. The `long` version requires fewer than one false positive
+/// per address and hour at 5% loss. With `STEERDNS_RECORD=directory`, it only records which packets are lost.
+pub(crate) fn measure_false_positives(long: bool) {
     if let Some(directory) = std::env::var_os("STEERDNS_RECORD") {
-        return super::record::record(std::path::Path::new(&directory));
+        return super::record::record_loss_patterns(std::path::Path::new(&directory));
     }
-    let extent = match long {
-        true => Extent { addresses: 100, lossy: Duration::from_secs(900) },
-        false => Extent { addresses: 30, lossy: Duration::from_secs(30) },
+    let size = match long {
+        true => TestSize { addresses: 100, lossy_duration: Duration::from_secs(900) },
+        false => TestSize { addresses: 30, lossy_duration: Duration::from_secs(30) },
     };
     let [http, rtmp] = [(); 2].map(|()| free_port().port());
-    let lossy: Vec<_> =
-        LOSSES.into_iter().zip(1..).map(|(percent, n)| Lossy::new(percent, n, http, rtmp, &extent)).collect();
+    let servers: Vec<_> = LOSS_PERCENTAGES
+        .into_iter()
+        .zip(1..)
+        .map(|(loss_percent, n)| LossyServer::new(loss_percent, n, http, rtmp, &size))
+        .collect();
     let checks = [
-        (check("tcp", CheckKind::Tcp), http),
-        (check("http", CheckKind::Http(asked())), http),
+        (default_check("tcp", CheckKind::Tcp), http),
+        (default_check("http", CheckKind::Http(alive_http_check())), http),
         (
-            check(
+            default_check(
                 "rtmp",
                 CheckKind::Rtmp(RtmpCheck { app: "live".into(), host: None, play: None, publish: None }),
             ),
             rtmp,
         ),
     ];
-    let targets = |lossy: &Lossy| -> Vec<(Arc<HealthCheck>, SocketAddr)> {
-        let to = |(check, port): &(Arc<HealthCheck>, u16)| {
+    let targets = |server: &LossyServer| -> Vec<(Arc<HealthCheck>, SocketAddr)> {
+        let expand = |(check, port): &(Arc<HealthCheck>, u16)| {
             let (check, port) = (check.clone(), *port);
-            lossy
+            server
                 .addresses
                 .iter()
                 .map(move |ip| (check.clone(), SocketAddr::new(*ip, port)))
                 .collect::<Vec<_>>()
         };
-        checks.iter().flat_map(to).collect()
+        checks.iter().flat_map(expand).collect()
     };
-    let all: Vec<_> = lossy.iter().flat_map(targets).collect();
-    let watch = Watch::start(&all);
-    let begun = Instant::now();
+    let all: Vec<_> = servers.iter().flat_map(targets).collect();
+    let observer = ProberObserver::start(&all);
+    let start = Instant::now();
     for target in 0..all.len() {
-        while !watch.up(target) {
-            assert!(begun.elapsed() < PATIENCE, "not up: {}", watch.told(target));
+        while !observer.is_up(target) {
+            assert!(start.elapsed() < STARTUP_TIMEOUT, "not up: {}", observer.describe_target(target));
             thread::sleep(Duration::from_millis(5));
         }
     }
-    let counted = || (0..all.len()).map(|target| watch.counted(target)).collect::<Vec<_>>();
-    let before = counted();
-    lossy.iter().for_each(|lossy| lossy.home.lose(lossy.percent));
-    thread::sleep(extent.lossy);
-    lossy.iter().for_each(|lossy| lossy.home.drop_nothing());
-    let behind = counted();
+    let read_counts = || (0..all.len()).map(|target| observer.transition_counts(target)).collect::<Vec<_>>();
+    let before = read_counts();
+    servers.iter().for_each(|server| server.netns.set_packet_loss(server.loss_percent));
+    thread::sleep(size.lossy_duration);
+    servers.iter().for_each(|server| server.netns.stop_dropping());
+    let after = read_counts();
 
     println!(
         "| check | loss each way | address-hours | doubts an hour | false deaths | an hour |\n| --- | --- | --- | --- | --- | --- |"
     );
-    let each = usize::from(extent.addresses);
-    let hours = extent.lossy.as_secs_f64() / 3600.0 * each as f64;
-    for (group, at) in all.chunks(each).zip((0..).step_by(each)) {
-        let sum = |of: fn(&super::watch::Transitions) -> u64| -> u64 {
-            (at..at + each).map(|target| of(&behind[target]) - of(&before[target])).sum()
+    let per_group = usize::from(size.addresses);
+    let hours = size.lossy_duration.as_secs_f64() / 3600.0 * per_group as f64;
+    for (group, offset) in all.chunks(per_group).zip((0..).step_by(per_group)) {
+        let sum = |field: fn(&super::observer::TransitionCounts) -> u64| -> u64 {
+            (offset..offset + per_group).map(|target| field(&after[target]) - field(&before[target])).sum()
         };
-        let (doubts, deaths) = (sum(|counted| counted.suspect), sum(|counted| counted.down));
-        let (word, percent) = (&group[0].0.key, LOSSES[at / (each * checks.len())]);
+        let (suspects, false_positives) = (sum(|counts| counts.suspect), sum(|counts| counts.down));
+        let (label, loss_percent) = (&group[0].0.key, LOSS_PERCENTAGES[offset / (per_group * checks.len())]);
         println!(
-            "| {word} | {percent} % | {hours:.1} | {:.0} | {deaths} | {:.3} |",
-            doubts as f64 / hours,
-            deaths as f64 / hours
+            "| {label} | {loss_percent} % | {hours:.1} | {:.0} | {false_positives} | {:.3} |",
+            suspects as f64 / hours,
+            false_positives as f64 / hours
         );
-        assert!(doubts > 0, "no packet was lost, or nobody noticed");
-        if percent <= 5 {
-            // Fewer than 0.01 an hour are expected, plus those caused by stalls of the machine.
-            assert!(deaths as f64 <= (hours * 0.1).max(1.0), "{deaths} false deaths in {hours:.1} h");
+        assert!(suspects > 0, "no packet was lost, or nobody noticed");
+        if loss_percent <= 5 {
+            // Fewer than 0.01 per hour are expected, plus those caused by machine stalls.
+            assert!(
+                false_positives as f64 <= (hours * 0.1).max(1.0),
+                "{false_positives} false deaths in {hours:.1} h"
+            );
         }
     }
 }
 
-impl Lossy {
-    fn new(percent: u8, number: u8, http: u16, rtmp: u16, extent: &Extent) -> Lossy {
-        let home = Home::new(number);
-        let addresses = home.more_addresses(extent.addresses);
-        let scratch = tempfile::tempdir().unwrap();
+impl LossyServer {
+    fn new(loss_percent: u8, number: u8, http: u16, rtmp: u16, size: &TestSize) -> LossyServer {
+        let netns = NetNamespace::new(number);
+        let addresses = netns.add_addresses(size.addresses);
+        let dir = tempfile::tempdir().unwrap();
         let any = |port| [SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port)];
-        nginx::prepare(scratch.path(), "edge.test", &any(http), &any(free_port().port()), &any(rtmp));
-        let mut server = command(Some(&home), &nginx::words(scratch.path()));
+        nginx::write_config(dir.path(), "edge.test", &any(http), &any(free_port().port()), &any(rtmp));
+        let mut server = command_in(Some(&netns), &nginx::command_line(dir.path()));
         server.stderr(Stdio::null());
-        Lossy { percent, home, addresses, _scratch: scratch, _server: Program::spawn(server) }
+        LossyServer { loss_percent, netns, addresses, _dir: dir, _server: ChildProcess::spawn(server) }
     }
 }
 
-fn asked() -> HttpCheck {
+fn alive_http_check() -> HttpCheck {
     HttpCheck {
         version: HttpVersion::Http1,
         method: HttpMethod::Get,

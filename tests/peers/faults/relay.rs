@@ -1,4 +1,4 @@
-//! Relays in front of servers, over TCP and UDP, which forward, delay, stay silent, or give other answers.
+//! TCP and UDP relays in front of servers that can forward, delay, stay silent, or send their own responses.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,138 +10,146 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 
-use crate::support::chance::Chance;
+use crate::support::rng::SplitMix64;
 
-/// The longest piece that is forwarded at once.
-const PIECE: usize = 16 * 1024;
-/// The most pieces in transit in one direction.
-const UNDER_WAY: usize = 256;
-/// A UDP flow ends after this silence.
-const IDLE: Duration = Duration::from_secs(5);
+/// The maximum number of bytes forwarded at once.
+const CHUNK_SIZE: usize = 16 * 1024;
+/// The maximum number of chunks in transit in one direction.
+const MAX_IN_FLIGHT: usize = 256;
+/// A UDP flow ends after being idle for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The behaviour of a relay.
+/// The behavior of a relay.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Way {
-    /// Forwards at once.
-    Through,
-    /// Forwards each piece after `least` plus up to `jitter`, in order.
-    Delayed { least: Duration, jitter: Duration },
-    /// Accepts and reads, but never answers.
-    Mute,
-    /// Answers the first data with this function, and closes.
-    Says(fn(&[u8]) -> Vec<u8>),
+pub(crate) enum RelayMode {
+    /// Forwards immediately.
+    Forward,
+    /// Forwards each chunk in order, after `min` plus up to `jitter`.
+    Delayed { min: Duration, jitter: Duration },
+    /// Accepts and reads, but never responds.
+    Silent,
+    /// Responds to the first data with the result of this function, then closes.
+    Respond(fn(&[u8]) -> Vec<u8>),
 }
 
-/// The transport.
+/// The transport protocol of a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Over {
+pub(crate) enum RelayTransport {
     Tcp,
     Udp,
 }
 
-/// A relay.
+/// A relay that can inject faults in front of a server.
 #[derive(Debug)]
-pub(crate) struct Relay {
-    pub(crate) at: SocketAddr,
-    way: Arc<Mutex<Way>>,
+pub(crate) struct FaultRelay {
+    pub(crate) addr: SocketAddr,
+    mode: Arc<Mutex<RelayMode>>,
 }
 
-impl Relay {
-    /// Starts a relay in front of a server.
-    pub(crate) async fn start(over: Over, to: SocketAddr) -> Relay {
-        let way = Arc::new(Mutex::new(Way::Through));
-        let at = match over {
-            Over::Tcp => {
+impl FaultRelay {
+    /// Starts a relay on loopback that forwards to `upstream`.
+    pub(crate) async fn start(transport: RelayTransport, upstream: SocketAddr) -> FaultRelay {
+        let mode = Arc::new(Mutex::new(RelayMode::Forward));
+        let addr = match transport {
+            RelayTransport::Tcp => {
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-                let at = listener.local_addr().unwrap();
-                tokio::spawn(connections(listener, to, way.clone()));
-                at
+                let addr = listener.local_addr().unwrap();
+                tokio::spawn(accept_connections(listener, upstream, mode.clone()));
+                addr
             }
-            Over::Udp => {
+            RelayTransport::Udp => {
                 let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-                let at = socket.local_addr().unwrap();
-                tokio::spawn(datagrams(Arc::new(socket), to, way.clone()));
-                at
+                let addr = socket.local_addr().unwrap();
+                tokio::spawn(relay_datagrams(Arc::new(socket), upstream, mode.clone()));
+                addr
             }
         };
-        Relay { at, way }
+        FaultRelay { addr, mode }
     }
 
-    /// Changes the behaviour, from the next connection or datagram on.
-    pub(crate) fn go(&self, way: Way) {
-        *self.way.lock().unwrap() = way;
+    /// Changes the mode, starting with the next connection or datagram.
+    pub(crate) fn set_mode(&self, mode: RelayMode) {
+        *self.mode.lock().unwrap() = mode;
     }
 }
 
-async fn connections(listener: TcpListener, to: SocketAddr, way: Arc<Mutex<Way>>) {
+async fn accept_connections(listener: TcpListener, upstream: SocketAddr, mode: Arc<Mutex<RelayMode>>) {
     while let Ok((stream, _)) = listener.accept().await {
-        let way = *way.lock().unwrap();
-        tokio::spawn(connection(stream, to, way));
+        let mode = *mode.lock().unwrap();
+        tokio::spawn(relay_connection(stream, upstream, mode));
     }
 }
 
-async fn connection(mut near: TcpStream, to: SocketAddr, way: Way) -> io::Result<()> {
-    near.set_nodelay(true)?;
-    match way {
-        Way::Mute => while near.read(&mut [0; PIECE]).await? > 0 {},
-        Way::Says(says) => {
-            let mut heard = vec![0; PIECE];
-            let len = near.read(&mut heard).await?;
-            near.write_all(&says(&heard[..len])).await?;
+async fn relay_connection(mut client: TcpStream, upstream: SocketAddr, mode: RelayMode) -> io::Result<()> {
+    client.set_nodelay(true)?;
+    match mode {
+        RelayMode::Silent => while client.read(&mut [0; CHUNK_SIZE]).await? > 0 {},
+        RelayMode::Respond(respond) => {
+            let mut buf = vec![0; CHUNK_SIZE];
+            let len = client.read(&mut buf).await?;
+            client.write_all(&respond(&buf[..len])).await?;
         }
-        Way::Through => {
-            let mut far = TcpStream::connect(to).await?;
-            tokio::io::copy_bidirectional(&mut near, &mut far).await?;
+        RelayMode::Forward => {
+            let mut server = TcpStream::connect(upstream).await?;
+            tokio::io::copy_bidirectional(&mut client, &mut server).await?;
         }
-        Way::Delayed { .. } => {
-            let (from_near, to_near) = near.into_split();
-            let (from_far, to_far) = TcpStream::connect(to).await?.into_split();
-            tokio::try_join!(late(from_near, to_far, way), late(from_far, to_near, way))?;
+        RelayMode::Delayed { .. } => {
+            let (from_client, to_client) = client.into_split();
+            let (from_server, to_server) = TcpStream::connect(upstream).await?.into_split();
+            tokio::try_join!(
+                copy_delayed(from_client, to_server, mode),
+                copy_delayed(from_server, to_client, mode)
+            )?;
         }
     }
     Ok(())
 }
 
-/// Forwards one direction of a connection.
-async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, way: Way) -> io::Result<()> {
-    let (on_its_way, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
-    let hears = async move {
-        let mut delay = Delay::new(way);
+/// Forwards one direction of a connection, with the delay that `mode` specifies.
+async fn copy_delayed(
+    mut reader: impl AsyncRead + Unpin,
+    mut writer: impl AsyncWrite + Unpin,
+    mode: RelayMode,
+) -> io::Result<()> {
+    let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_IN_FLIGHT);
+    let read_loop = async move {
+        let mut delay = DelaySchedule::new(mode);
         loop {
-            let mut piece = vec![0; PIECE];
-            let len = from.read(&mut piece).await?;
-            piece.truncate(len);
-            if len == 0 || on_its_way.send((delay.due(), piece)).await.is_err() {
+            let mut chunk = vec![0; CHUNK_SIZE];
+            let len = reader.read(&mut chunk).await?;
+            chunk.truncate(len);
+            if len == 0 || sender.send((delay.next_delivery(), chunk)).await.is_err() {
                 return Ok(());
             }
         }
     };
-    let says = async move {
-        while let Some((at, piece)) = due.recv().await {
-            tokio::time::sleep_until(at.into()).await;
-            to.write_all(&piece).await?;
+    let write_loop = async move {
+        while let Some((due_at, chunk)) = receiver.recv().await {
+            tokio::time::sleep_until(due_at.into()).await;
+            writer.write_all(&chunk).await?;
         }
-        to.shutdown().await
+        writer.shutdown().await
     };
-    tokio::try_join!(hears, says).map(|_: ((), ())| ())
+    tokio::try_join!(read_loop, write_loop).map(|_: ((), ())| ())
 }
 
-/// The delays of one direction.
-struct Delay {
-    way: Way,
-    chance: Chance,
+/// Computes the delivery times for one direction.
+struct DelaySchedule {
+    mode: RelayMode,
+    rng: SplitMix64,
     last: Instant,
 }
 
-impl Delay {
-    fn new(way: Way) -> Delay {
-        Delay { way, chance: Chance(seed()), last: Instant::now() }
+impl DelaySchedule {
+    fn new(mode: RelayMode) -> DelaySchedule {
+        DelaySchedule { mode, rng: SplitMix64(next_seed()), last: Instant::now() }
     }
 
-    fn due(&mut self) -> Instant {
-        let wait = match self.way {
-            Way::Delayed { least, jitter } => {
-                least + Duration::from_micros(self.chance.below(jitter.as_micros() as u64 + 1))
+    /// Returns the delivery time of the next chunk, which is never before that of the previous chunk.
+    fn next_delivery(&mut self) -> Instant {
+        let wait = match self.mode {
+            RelayMode::Delayed { min, jitter } => {
+                min + Duration::from_micros(self.rng.next_below(jitter.as_micros() as u64 + 1))
             }
             _ => Duration::ZERO,
         };
@@ -150,68 +158,69 @@ impl Delay {
     }
 }
 
-/// A new seed for each direction.
-fn seed() -> u64 {
-    static NEXT: Mutex<Chance> = Mutex::new(Chance(1));
-    NEXT.lock().unwrap().below(u64::MAX)
+/// Returns a new seed on each call, so that each direction has its own.
+fn next_seed() -> u64 {
+    static NEXT: Mutex<SplitMix64> = Mutex::new(SplitMix64(1));
+    NEXT.lock().unwrap().next_below(u64::MAX)
 }
 
-async fn datagrams(near: Arc<UdpSocket>, to: SocketAddr, way: Arc<Mutex<Way>>) {
-    let mut conversations: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
-    let mut heard = vec![0; PIECE];
+/// Receives datagrams from clients, and drops, answers or forwards each according to `mode`.
+async fn relay_datagrams(client: Arc<UdpSocket>, upstream: SocketAddr, mode: Arc<Mutex<RelayMode>>) {
+    let mut flows: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
+    let mut buf = vec![0; CHUNK_SIZE];
     loop {
-        let Ok((len, peer)) = near.recv_from(&mut heard).await else { continue };
-        let way = *way.lock().unwrap();
-        match way {
-            Way::Mute => continue,
-            Way::Says(says) => {
-                let _ = near.send_to(&says(&heard[..len]), peer).await;
+        let Ok((len, peer)) = client.recv_from(&mut buf).await else { continue };
+        let mode = *mode.lock().unwrap();
+        match mode {
+            RelayMode::Silent => continue,
+            RelayMode::Respond(respond) => {
+                let _ = client.send_to(&respond(&buf[..len]), peer).await;
                 continue;
             }
-            Way::Through | Way::Delayed { .. } => {}
+            RelayMode::Forward | RelayMode::Delayed { .. } => {}
         }
-        conversations.retain(|_, conversation| !conversation.is_closed());
-        let conversation = conversations.entry(peer).or_insert_with(|| {
-            let (tell, told) = mpsc::channel(UNDER_WAY);
-            tokio::spawn(conversation(near.clone(), peer, to, told, way));
-            tell
+        flows.retain(|_, flow| !flow.is_closed());
+        let flow = flows.entry(peer).or_insert_with(|| {
+            let (sender, receiver) = mpsc::channel(MAX_IN_FLIGHT);
+            tokio::spawn(relay_udp_flow(client.clone(), peer, upstream, receiver, mode));
+            sender
         });
-        let _ = conversation.try_send(heard[..len].to_vec());
+        let _ = flow.try_send(buf[..len].to_vec());
     }
 }
 
-/// Forwards a peer's datagrams in both directions until it is idle.
-async fn conversation(
-    near: Arc<UdpSocket>,
+/// Forwards a peer's datagrams in both directions until the flow is idle.
+async fn relay_udp_flow(
+    client: Arc<UdpSocket>,
     peer: SocketAddr,
-    to: SocketAddr,
-    mut told: mpsc::Receiver<Vec<u8>>,
-    way: Way,
+    upstream: SocketAddr,
+    mut receiver: mpsc::Receiver<Vec<u8>>,
+    mode: RelayMode,
 ) -> io::Result<()> {
-    let far = Arc::new(UdpSocket::bind(("0.0.0.0", 0)).await?);
-    far.connect(to).await?;
-    let (mut there, mut back) = (Delay::new(way), Delay::new(way));
-    let mut answer = vec![0; PIECE];
+    let server = Arc::new(UdpSocket::bind(("0.0.0.0", 0)).await?);
+    server.connect(upstream).await?;
+    let (mut outbound, mut inbound) = (DelaySchedule::new(mode), DelaySchedule::new(mode));
+    let mut response = vec![0; CHUNK_SIZE];
     loop {
         tokio::select! {
-            datagram = told.recv() => {
+            datagram = receiver.recv() => {
                 let Some(datagram) = datagram else { return Ok(()) };
-                let (at, far) = (there.due(), far.clone());
+                let (due_at, server) = (outbound.next_delivery(), server.clone());
                 tokio::spawn(async move {
-                    tokio::time::sleep_until(at.into()).await;
-                    let _ = far.send(&datagram).await;
+                    tokio::time::sleep_until(due_at.into()).await;
+                    let _ = server.send(&datagram).await;
                 });
             }
-            len = far.recv(&mut answer) => {
-                // A dead server is silent here.
+            len = server.recv(&mut response) => {
+                // The relay reports a failed server as silence.
                 let Ok(len) = len else { continue };
-                let (at, near, answer) = (back.due(), near.clone(), answer[..len].to_vec());
+                let (due_at, client, response) = (inbound.next_delivery(), client.clone(), response[..len].to_vec());
                 tokio::spawn(async move {
-                    tokio::time::sleep_until(at.into()).await;
-                    let _ = near.send_to(&answer, peer).await;
+                    tokio::time::sleep_until(due_at.into()).await;
+                    let _ = client.send_to(&response, peer).await;
                 });
             }
-            () = tokio::time::sleep(IDLE) => return Ok(()),
+            () = tokio::time::sleep(IDLE_TIMEOUT) => return Ok(()),
         }
     }
 }

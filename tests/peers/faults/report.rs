@@ -1,121 +1,132 @@
-//! A table of the measurements, and the check of the promises.
+//! Formats the detection times as tables, and checks them against the detection bounds.
 
 use std::fmt;
 use std::time::Duration;
 
 use steerdns::health::detection_bound::DetectionBound;
 
-use super::fault::Fault;
-use super::watch::check;
+use super::fault::FaultKind;
+use super::observer::default_check;
 
-/// A tolerance beside the machine's stalls: the time of a fault is taken before the command that causes it runs.
-const GRANTED: Duration = Duration::from_millis(250);
-/// The time for a server and its publisher to start and have the first segment.
-const STARTS: Duration = Duration::from_secs(10);
+/// The tolerance in addition to machine stalls: the time of a fault is taken before the command that causes
+/// it runs.
+const TOLERANCE: Duration = Duration::from_millis(250);
+/// The time that a server and its publisher need to start and produce the first segment.
+const STARTUP_TIME: Duration = Duration::from_secs(10);
 
-/// One target that failed, and came back.
+/// The timing of one target's failure and recovery.
 #[derive(Clone, Debug)]
-pub(crate) struct Measured {
-    pub(crate) fault: Fault,
+pub(crate) struct FaultMeasurement {
+    pub(crate) fault: FaultKind,
     pub(crate) probe: &'static str,
     /// The extra time that this kind of probe needs by design.
-    pub(crate) rule: Duration,
+    pub(crate) extra_delay: Duration,
     /// The time from the fault to the verdict *down*.
     pub(crate) removal: Duration,
     /// The time from just before the repair to the verdict *up*.
-    pub(crate) back: Duration,
-    /// The machine's stalls before the removal, and after the repair.
+    pub(crate) recovery: Duration,
+    /// How long the machine stalled before the removal, and after the repair.
     pub(crate) stalled: [Duration; 2],
-    /// The cause in the verdict.
+    /// The cause reported with the verdict.
     pub(crate) cause: String,
 }
 
-/// All that was measured.
+/// All measurements of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct DetectionReport {
     pub(crate) probes: Vec<&'static str>,
-    pub(crate) measured: Vec<Measured>,
+    pub(crate) measurements: Vec<FaultMeasurement>,
     pub(crate) notes: Vec<String>,
 }
 
-impl Measured {
-    /// The limits for removal and recovery, from the check's settings and the probe's extra time.
-    fn limits(&self) -> [Duration; 2] {
-        let check = check(self.probe, steerdns::health::check::CheckKind::Tcp);
-        let to_come_back = check.interval * (check.rise + 1) + check.timeout + STARTS;
-        let [before, behind] = self.stalled;
+impl FaultMeasurement {
+    /// Returns the time limits for removal and recovery, based on the check's settings and the probe's extra
+    /// delay.
+    fn time_limits(&self) -> [Duration; 2] {
+        let check = default_check(self.probe, steerdns::health::check::CheckKind::Tcp);
+        let recovery_time = check.interval * (check.rise + 1) + check.timeout + STARTUP_TIME;
+        let [before, after] = self.stalled;
         [
-            DetectionBound::worst_case(&check).total() + self.rule + GRANTED + before,
-            to_come_back + self.rule + GRANTED + behind,
+            DetectionBound::worst_case(&check).total() + self.extra_delay + TOLERANCE + before,
+            recovery_time + self.extra_delay + TOLERANCE + after,
         ]
     }
 
-    fn kept(&self) -> bool {
-        let [removal, back] = self.limits();
-        self.removal <= removal && self.back <= back
+    fn is_in_time(&self) -> bool {
+        let [removal, recovery] = self.time_limits();
+        self.removal <= removal && self.recovery <= recovery
     }
 }
 
-impl Report {
-    /// Panics with targets whose removal or recovery took too long.
-    pub(crate) fn assert_kept(&self) {
-        let late: Vec<_> = self.measured.iter().filter(|measured| !measured.kept()).collect();
+impl DetectionReport {
+    /// Panics if the removal or recovery of any target took too long.
+    pub(crate) fn assert_in_time(&self) {
+        let late: Vec<_> = self.measurements.iter().filter(|measurement| !measurement.is_in_time()).collect();
         assert!(late.is_empty(), "too late: {late:#?}");
     }
 
-    /// A table cell: the median, and the worst if there are several.
-    fn cell(&self, fault: Fault, probe: &str, of: impl Fn(&Measured) -> Duration) -> String {
-        let here = |measured: &&Measured| measured.fault == fault && measured.probe == probe;
-        let mut all: Vec<_> = self.measured.iter().filter(here).map(of).collect();
-        all.sort_unstable();
-        let seconds = |at: usize| all[at].as_secs_f64();
-        match all.len() {
+    /// Formats a table cell: the median of `metric` in seconds, and the worst value if there are several.
+    fn format_cell(
+        &self,
+        fault: FaultKind,
+        probe: &str,
+        metric: impl Fn(&FaultMeasurement) -> Duration,
+    ) -> String {
+        let is_in_cell =
+            |measurement: &&FaultMeasurement| measurement.fault == fault && measurement.probe == probe;
+        let mut values: Vec<_> = self.measurements.iter().filter(is_in_cell).map(metric).collect();
+        values.sort_unstable();
+        let seconds = |index: usize| values[index].as_secs_f64();
+        match values.len() {
             0 => "–".into(),
             1 => format!("{:.1}", seconds(0)),
             len => format!("{:.1} ({:.1})", seconds(len / 2), seconds(len - 1)),
         }
     }
 
-    fn table(
+    /// Writes a Markdown table of `metric`, with one row per fault and one column per probe.
+    fn write_table(
         &self,
         f: &mut fmt::Formatter<'_>,
-        what: &str,
-        of: impl Fn(&Measured) -> Duration,
+        title: &str,
+        metric: impl Fn(&FaultMeasurement) -> Duration,
     ) -> fmt::Result {
         writeln!(
             f,
-            "| {what} | {} |\n| --- |{}",
+            "| {title} | {} |\n| --- |{}",
             self.probes.join(" | "),
             " --- |".repeat(self.probes.len())
         )?;
-        for fault in Fault::ALL {
-            let cells = self.probes.iter().map(|probe| self.cell(fault, probe, &of));
+        for fault in FaultKind::ALL {
+            let cells = self.probes.iter().map(|probe| self.format_cell(fault, probe, &metric));
             let cells: Vec<_> = cells.collect();
             if cells.iter().any(|cell| cell != "–") {
-                writeln!(f, "| {} | {} |", fault.word(), cells.join(" | "))?;
+                writeln!(f, "| {} | {} |", fault.label(), cells.join(" | "))?;
             }
         }
         writeln!(f)
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for DetectionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.table(f, "from fault to removal, s", |measured| measured.removal)?;
-        self.table(f, "from repair to return, s", |measured| measured.back)?;
-        let stalls = self.measured.iter().flat_map(|measured| measured.stalled);
+        self.write_table(f, "from fault to removal, s", |measurement| measurement.removal)?;
+        self.write_table(f, "from repair to return, s", |measurement| measurement.recovery)?;
+        let stalls = self.measurements.iter().flat_map(|measurement| measurement.stalled);
         writeln!(
             f,
             "the machine's own stalls within one of these: at most {:.2} s",
             stalls.max().unwrap_or_default().as_secs_f64()
         )?;
-        let mut told: Vec<_> = self
-            .measured
+        let mut causes: Vec<_> = self
+            .measurements
             .iter()
-            .map(|measured| format!("{}, {}: {}", measured.fault.word(), measured.probe, measured.cause))
+            .map(|measurement| {
+                format!("{}, {}: {}", measurement.fault.label(), measurement.probe, measurement.cause)
+            })
             .collect();
-        told.sort_unstable();
-        told.dedup();
-        told.iter().chain(&self.notes).try_for_each(|line| writeln!(f, "{line}"))
+        causes.sort_unstable();
+        causes.dedup();
+        causes.iter().chain(&self.notes).try_for_each(|line| writeln!(f, "{line}"))
     }
 }

@@ -1,4 +1,5 @@
-//! Clients of all countries, who ask all nameservers several times a second, and what is wrong with their answers.
+//! Simulates clients in all countries that query all nameservers several times per second, and checks their
+//! answers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,114 +10,116 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::network::node_at;
-use super::servers::subnet;
-use super::world::{CLUSTERS, End, Right, Truth, World, region_of};
-use crate::support::ask::{Answer, Question};
-use crate::support::served::client;
+use super::model::{CLUSTERS, ExpectedAnswer, FleetState, NetworkEndpoint, StateHistory, cluster_region};
+use super::network::find_node;
+use super::servers::client_network;
+use crate::support::dns_client::{TestQuery, TestResponse};
+use crate::support::server_process::connect_udp;
 
-/// The pause between two rounds of questions.
+/// The pause between two rounds of queries.
 const PAUSE: Duration = Duration::from_millis(200);
-/// An answer counts as lost after this time.
-const LOST: Duration = Duration::from_secs(10);
-/// The most lines of each kind that are printed.
-const LINES_MAX: usize = 40;
+/// A response counts as lost after this time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of lines to print for each kind of error.
+const MAX_PRINTED_LINES: usize = 40;
 
-/// Nodes, as the numbers of their cluster and of themselves, sorted.
-type Nodes = Vec<(usize, usize)>;
+/// A sorted list of nodes, each as a cluster index and a node index.
+type NodeList = Vec<(usize, usize)>;
 
-/// What can be wrong with an answer.
+/// An error in an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wrong {
-    /// There is none, or it has no address.
+pub(crate) enum AnswerError {
+    /// No response, or a response without addresses.
     Empty,
-    /// A node has not worked for this client for longer than the TTL, or is drained.
-    Dead,
-    /// The client is sent elsewhere, though nothing has changed for it.
-    Moved,
+    /// A node that is drained, or has been unusable for this client for longer than the TTL.
+    DownNode,
+    /// The client was sent to another cluster, although nothing changed for it.
+    WrongCluster,
 }
 
-/// The clients, and the record of their answers.
-pub(crate) struct Clients<'t> {
-    truth: &'t Mutex<Truth>,
+/// The simulated clients and the log of their answers.
+pub(crate) struct SimulatedClients<'t> {
+    history: &'t Mutex<StateHistory>,
     servers: Vec<SocketAddr>,
-    /// For each client, the clusters in its order.
+    /// Each client's ranked list of clusters.
     ranked: Vec<Vec<usize>>,
-    begun: Instant,
-    asked: AtomicU64,
-    /// By kind: the seconds in which any client got a wrong answer, and a line on each.
-    wrong: Mutex<BTreeMap<Wrong, BTreeMap<u64, String>>>,
-    /// Every change of an answer: the record, second by second.
-    record: Mutex<Vec<String>>,
+    start: Instant,
+    queries_sent: AtomicU64,
+    /// For each kind of error, the seconds in which it occurred, with one description per second.
+    errors: Mutex<BTreeMap<AnswerError, BTreeMap<u64, String>>>,
+    /// Every change of an answer, with its time.
+    log: Mutex<Vec<String>>,
 }
 
-/// The answer of a server to each of these clients; `None`: none came.
-pub(crate) fn ask(server: SocketAddr, clients: Range<usize>) -> Vec<Option<Nodes>> {
-    let socket = client(server);
+/// Queries `server` once for each of `clients`. Returns the nodes in each answer, or `None` where no response
+/// arrived.
+pub(crate) fn query_as_clients(server: SocketAddr, clients: Range<usize>) -> Vec<Option<NodeList>> {
+    let socket = connect_udp(server);
     let mut answers = vec![None; clients.len()];
     let first = clients.start;
     for client in clients {
-        let question = Question::new("play.live.example.com.", "A").subnet(&format!("{}/24", subnet(client)));
-        let mut query = question.octets();
+        let question = TestQuery::new("play.live.example.com.", "A")
+            .with_subnet(&format!("{}/24", client_network(client)));
+        let mut query = question.to_bytes();
         query[..2].copy_from_slice(&(client as u16).to_be_bytes());
-        // It fails if an earlier question was refused.
+        // Sending fails if an earlier query was refused.
         let _ = socket.send(&query);
     }
-    let end = Instant::now() + LOST;
-    let mut octets = [0; 4096];
+    let end = Instant::now() + RESPONSE_TIMEOUT;
+    let mut buf = [0; 4096];
     while answers.iter().any(Option::is_none) {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        let remaining = end.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
             break;
         }
-        socket.set_read_timeout(Some(left)).unwrap();
-        let Ok(len) = socket.recv(&mut octets) else { break };
-        let answer = Answer::read(&octets[..len], None);
+        socket.set_read_timeout(Some(remaining)).unwrap();
+        let Ok(len) = socket.recv(&mut buf) else { break };
+        let answer = TestResponse::parse(&buf[..len], None);
         let node = |address: IpAddr| match address {
-            IpAddr::V4(v4) => node_at(v4).expect("it is a node's"),
+            IpAddr::V4(v4) => find_node(v4).expect("it is a node's"),
             IpAddr::V6(_) => panic!("{address} in an answer for A"),
         };
-        let mut nodes: Nodes = answer.addresses().into_iter().map(node).collect();
+        let mut nodes: NodeList = answer.addresses().into_iter().map(node).collect();
         nodes.sort_unstable();
-        answers[usize::from(u16::from_be_bytes([octets[0], octets[1]])) - first] = Some(nodes);
+        answers[usize::from(u16::from_be_bytes([buf[0], buf[1]])) - first] = Some(nodes);
     }
     answers
 }
 
-/// Nodes in words: `fra-0 fra-1`.
-fn shown(nodes: Option<&Nodes>) -> String {
-    let words = |nodes: &Nodes| {
-        let words: Vec<_> =
+/// Formats nodes as in `fra-0 fra-1`.
+fn format_nodes(nodes: Option<&NodeList>) -> String {
+    let join_names = |nodes: &NodeList| {
+        let names: Vec<_> =
             nodes.iter().map(|(cluster, node)| format!("{}-{node}", CLUSTERS[*cluster].0)).collect();
-        words.join(" ")
+        names.join(" ")
     };
-    nodes.map_or_else(|| "no answer".into(), words)
+    nodes.map_or_else(|| "no answer".into(), join_names)
 }
 
-impl<'t> Clients<'t> {
+impl<'t> SimulatedClients<'t> {
     pub(crate) fn new(
-        truth: &'t Mutex<Truth>,
+        history: &'t Mutex<StateHistory>,
         servers: Vec<SocketAddr>,
         ranked: Vec<Vec<usize>>,
-    ) -> Clients<'t> {
-        let (asked, wrong, record) = (AtomicU64::new(0), Mutex::default(), Mutex::default());
-        Clients { truth, servers, ranked, begun: Instant::now(), asked, wrong, record }
+    ) -> SimulatedClients<'t> {
+        let (queries_sent, errors, log) = (AtomicU64::new(0), Mutex::default(), Mutex::default());
+        SimulatedClients { history, servers, ranked, start: Instant::now(), queries_sent, errors, log }
     }
 
-    /// Asks a server until the end, and judges its answers.
-    pub(crate) fn follow(&self, server: usize, over: &AtomicBool) {
+    /// Queries `server` and checks its answers until `stop` is set.
+    pub(crate) fn monitor_server(&self, server: usize, stop: &AtomicBool) {
         let mut last = vec![None; CLUSTERS.len()];
-        while !over.load(Ordering::Relaxed) {
-            if self.truth.lock().unwrap().now().runs(server) {
-                let answers = ask(self.servers[server], 0..CLUSTERS.len());
+        while !stop.load(Ordering::Relaxed) {
+            if self.history.lock().unwrap().current().is_running(server) {
+                let answers = query_as_clients(self.servers[server], 0..CLUSTERS.len());
                 for (client, answer) in answers.iter().enumerate() {
-                    self.judge(server, client, answer.as_ref());
+                    self.check_answer(server, client, answer.as_ref());
                     if last[client] != *answer {
-                        self.note(&format!(
+                        self.log_line(&format!(
                             "ns{} to {}: {}",
                             server + 1,
                             CLUSTERS[client].1,
-                            shown(answer.as_ref())
+                            format_nodes(answer.as_ref())
                         ));
                     }
                 }
@@ -126,117 +129,128 @@ impl<'t> Clients<'t> {
         }
     }
 
-    /// Adds a line to the record.
-    pub(crate) fn note(&self, what: &str) {
-        self.record.lock().unwrap().push(format!("{:6.1} s  {what}", self.begun.elapsed().as_secs_f64()));
+    /// Adds a timestamped line to the log.
+    pub(crate) fn log_line(&self, message: &str) {
+        self.log.lock().unwrap().push(format!("{:6.1} s  {message}", self.start.elapsed().as_secs_f64()));
     }
 
-    fn judge(&self, server: usize, client: usize, answer: Option<&Nodes>) {
-        self.asked.fetch_add(1, Ordering::Relaxed);
-        let truth = self.truth.lock().unwrap();
-        let Some(wrong) = self.wrong_with(&truth, server, client, answer) else { return };
-        let now = truth.now();
-        let right = now.right(server, client, &self.ranked[client]);
-        let what = format!(
-            "{wrong:?}: ns{} to {}: {}; right: {} {:?}; {:?}",
+    /// Counts an answer, and logs it if it is wrong.
+    fn check_answer(&self, server: usize, client: usize, answer: Option<&NodeList>) {
+        self.queries_sent.fetch_add(1, Ordering::Relaxed);
+        let history = self.history.lock().unwrap();
+        let Some(error) = self.classify_error(&history, server, client, answer) else { return };
+        let now = history.current();
+        let expected = now.expected_answer(server, client, &self.ranked[client]);
+        let message = format!(
+            "{error:?}: ns{} to {}: {}; right: {} {:?}; {:?}",
             server + 1,
             CLUSTERS[client].1,
-            shown(answer),
-            CLUSTERS[right.cluster].0,
-            right.nodes,
+            format_nodes(answer),
+            CLUSTERS[expected.cluster].0,
+            expected.nodes,
             now.faults
         );
-        self.note(&what);
-        let second = self.begun.elapsed().as_secs();
-        self.wrong.lock().unwrap().entry(wrong).or_default().entry(second).or_insert(what);
+        self.log_line(&message);
+        let second = self.start.elapsed().as_secs();
+        self.errors.lock().unwrap().entry(error).or_default().entry(second).or_insert(message);
     }
 
-    /// Compares an answer with the right ones under all faults of the last TTL.
-    fn wrong_with(
+    /// Compares an answer with the expected answers for all fault states within the last TTL. Returns the
+    /// error, if any.
+    fn classify_error(
         &self,
-        truth: &Truth,
+        history: &StateHistory,
         server: usize,
         client: usize,
-        answer: Option<&Nodes>,
-    ) -> Option<Wrong> {
-        let (worlds, region) = (truth.lately(Instant::now()), region_of(client));
+        answer: Option<&NodeList>,
+    ) -> Option<AnswerError> {
+        let (states, region) = (history.recent_states(Instant::now()), cluster_region(client));
         let nodes = match answer {
-            None if worlds.iter().any(|world| !world.runs(server)) => return None,
+            None if states.iter().any(|state| !state.is_running(server)) => return None,
             Some(nodes) if !nodes.is_empty() => nodes,
-            _ => return Some(Wrong::Empty),
+            _ => return Some(AnswerError::Empty),
         };
-        let right: Vec<Right> =
-            worlds.iter().map(|world| world.right(server, client, &self.ranked[client])).collect();
-        let is_of = |right: &Right| {
-            nodes.iter().all(|(cluster, node)| *cluster == right.cluster && right.nodes.contains(node))
+        let expected: Vec<ExpectedAnswer> =
+            states.iter().map(|state| state.expected_answer(server, client, &self.ranked[client])).collect();
+        let matches_answer = |expected: &ExpectedAnswer| {
+            nodes.iter().all(|(cluster, node)| *cluster == expected.cluster && expected.nodes.contains(node))
         };
-        // Where no client of the region reaches the server, any answer will do.
-        if right.iter().any(is_of) || !truth.now().asks(region, server) {
+        // If no client of the region can reach the server, any answer is acceptable.
+        if expected.iter().any(matches_answer) || !history.current().can_query(region, server) {
             return None;
         }
         let works = |(cluster, node): &(usize, usize)| {
-            let is_drained = |world: &World<'_>| world.drained[server] >> cluster & 1 == 1;
-            worlds
-                .iter()
-                .any(|world| world.works(End::Clients(region), *cluster, *node) && !is_drained(world))
+            let is_drained = |state: &FleetState<'_>| state.drained[server] >> cluster & 1 == 1;
+            states.iter().any(|state| {
+                state.is_node_reachable(NetworkEndpoint::Clients(region), *cluster, *node)
+                    && !is_drained(state)
+            })
         };
         if !nodes.iter().all(works) {
-            return Some(Wrong::Dead);
+            return Some(AnswerError::DownNode);
         }
-        // While a server learns of a fault node by node, clients whom it concerns may go to any node that works.
-        let is_same =
-            |other: &Right| (other.cluster, other.standing) == (right[0].cluster, right[0].standing);
-        right.iter().all(is_same).then_some(Wrong::Moved)
+        // While a server detects a fault node by node, affected clients may get any working node.
+        let is_same = |other: &ExpectedAnswer| {
+            (other.cluster, other.usability) == (expected[0].cluster, expected[0].usability)
+        };
+        expected.iter().all(is_same).then_some(AnswerError::WrongCluster)
     }
 
-    /// The answers that differ from what they must be once all servers know all faults.
-    pub(crate) fn unsettled(&self) -> Vec<String> {
-        let mut odd = Vec::new();
+    /// Queries all running servers, and describes each answer that differs from the expected answer after
+    /// convergence.
+    pub(crate) fn find_unconverged_answers(&self) -> Vec<String> {
+        let mut mismatches = Vec::new();
         for server in 0..self.servers.len() {
-            if !self.truth.lock().unwrap().now().runs(server) {
+            if !self.history.lock().unwrap().current().is_running(server) {
                 continue;
             }
-            let answers = ask(self.servers[server], 0..CLUSTERS.len());
-            let truth = self.truth.lock().unwrap();
-            let world = truth.now();
-            for (client, answer) in
-                answers.iter().enumerate().filter(|(client, _)| world.asks(region_of(*client), server))
+            let answers = query_as_clients(self.servers[server], 0..CLUSTERS.len());
+            let history = self.history.lock().unwrap();
+            let state = history.current();
+            for (client, answer) in answers
+                .iter()
+                .enumerate()
+                .filter(|(client, _)| state.can_query(cluster_region(*client), server))
             {
-                let right = world.right(server, client, &self.ranked[client]);
-                let nodes: Nodes = right.nodes.iter().map(|node| (right.cluster, *node)).collect();
+                let expected = state.expected_answer(server, client, &self.ranked[client]);
+                let nodes: NodeList = expected.nodes.iter().map(|node| (expected.cluster, *node)).collect();
                 if answer.as_ref() != Some(&nodes) {
-                    let (is, must) = (shown(answer.as_ref()), shown(Some(&nodes)));
-                    odd.push(format!("ns{} to {}: {is}, not {must}", server + 1, CLUSTERS[client].1));
+                    let (actual, wanted) = (format_nodes(answer.as_ref()), format_nodes(Some(&nodes)));
+                    mismatches.push(format!(
+                        "ns{} to {}: {actual}, not {wanted}",
+                        server + 1,
+                        CLUSTERS[client].1
+                    ));
                 }
             }
         }
-        odd
+        mismatches
     }
 
-    /// In how many seconds any client got an answer of this kind.
-    pub(crate) fn seconds_of(&self, wrong: Wrong) -> usize {
-        self.wrong.lock().unwrap().get(&wrong).map_or(0, BTreeMap::len)
+    /// Returns the number of seconds in which any client had this `error`.
+    pub(crate) fn seconds_with_error(&self, error: AnswerError) -> usize {
+        self.errors.lock().unwrap().get(&error).map_or(0, BTreeMap::len)
     }
 
-    /// The record of all answers.
-    pub(crate) fn record(&self) -> String {
-        self.record.lock().unwrap().join("\n")
+    /// Returns the log of all answer changes.
+    pub(crate) fn format_log(&self) -> String {
+        self.log.lock().unwrap().join("\n")
     }
 }
 
-impl fmt::Display for Clients<'_> {
+impl fmt::Display for SimulatedClients<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [empty, dead, moved] =
-            [Wrong::Empty, Wrong::Dead, Wrong::Moved].map(|wrong| self.seconds_of(wrong));
+        let [empty, down, moved] = [AnswerError::Empty, AnswerError::DownNode, AnswerError::WrongCluster]
+            .map(|error| self.seconds_with_error(error));
         write!(
             f,
-            "{} answers in {} s: in {empty} s one was missing or empty, in {dead} s one had a node that did not work, in {moved} s a \
+            "{} answers in {} s: in {empty} s one was missing or empty, in {down} s one had a node that did not work, in {moved} s a \
              client was moved without a cause",
-            self.asked.load(Ordering::Relaxed),
-            self.begun.elapsed().as_secs(),
+            self.queries_sent.load(Ordering::Relaxed),
+            self.start.elapsed().as_secs(),
         )?;
-        let wrong = self.wrong.lock().unwrap();
-        let mut lines = wrong.values().flat_map(|seconds| seconds.iter().take(LINES_MAX));
-        lines.try_for_each(|(second, what)| write!(f, "\n  {second:3} s  {what}"))
+        let errors = self.errors.lock().unwrap();
+        let mut lines = errors.values().flat_map(|seconds| seconds.iter().take(MAX_PRINTED_LINES));
+        lines.try_for_each(|(second, message)| write!(f, "\n  {second:3} s  {message}"))
     }
 }

@@ -1,4 +1,4 @@
-//! The nameservers: processes in their namespaces, with files as operators write them.
+//! Runs the fleet's nameservers, each in its own network namespace and with a typical configuration.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -8,131 +8,144 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::network::{self, Network, node_address, server_address};
-use super::world::{CLUSTERS, NODES, REGIONS, SERVERS};
+use super::model::{CLUSTERS, NODES, REGIONS, SERVERS};
+use super::network::{self, FleetNetwork, node_address, server_address};
 use crate::support::countries;
-use crate::support::home::command;
-use crate::support::programs::Program;
+use crate::support::netns::command_in;
+use crate::support::programs::ChildProcess;
 
 /// A nameserver of the fleet.
-pub(crate) struct Nameserver {
+pub(crate) struct FleetServer {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
     directory: PathBuf,
-    /// What it runs, also for commands.
+    /// The steerdns binary, used for both the server and commands.
     binary: PathBuf,
-    program: Option<Program>,
+    process: Option<ChildProcess>,
 }
 
-impl Nameserver {
-    /// Starts it in its namespace.
-    pub(crate) fn start(&mut self, network: &Network, server: usize) {
+impl FleetServer {
+    /// Starts the nameserver in the network namespace with index `server`.
+    pub(crate) fn start(&mut self, network: &FleetNetwork, server: usize) {
         let log = File::options().create(true).append(true).open(self.directory.join("log")).unwrap();
-        let config = self.config();
-        let words = [self.binary.to_str().unwrap(), "serve", "--config", config.to_str().unwrap()];
-        let mut command = command(Some(&network.homes[server]), &words);
+        let config = self.config_path();
+        let args = [self.binary.to_str().unwrap(), "serve", "--config", config.to_str().unwrap()];
+        let mut command = command_in(Some(&network.namespaces[server]), &args);
         command.env_remove("RUST_LOG").stderr(log);
-        self.program = Some(Program::spawn(command));
+        self.process = Some(ChildProcess::spawn(command));
     }
 
-    /// Sends it a signal.
-    pub(crate) fn signal(&self, name: &str) {
-        self.program.as_ref().expect("it runs").signal(name);
+    /// Sends the signal `name` to the nameserver.
+    pub(crate) fn send_signal(&self, name: &str) {
+        self.process.as_ref().expect("it runs").send_signal(name);
     }
 
-    /// Kills it.
+    /// Kills the nameserver.
     pub(crate) fn kill(&mut self) {
-        self.program = None;
+        self.process = None;
     }
 
-    /// What a command for this server prints.
-    pub(crate) fn run(&self, words: &[&str]) -> String {
+    /// Runs a steerdns command for this server, asserts that it succeeds, and returns its output.
+    pub(crate) fn run_command(&self, args: &[&str]) -> String {
         let mut command = Command::new(&self.binary);
-        command.args(words).arg("--config").arg(self.config()).env_remove("RUST_LOG").stdin(Stdio::null());
+        command
+            .args(args)
+            .arg("--config")
+            .arg(self.config_path())
+            .env_remove("RUST_LOG")
+            .stdin(Stdio::null());
         let output = command.output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{} {words:?}: {errors}", self.name);
+        assert!(output.status.success(), "{} {args:?}: {errors}", self.name);
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// The clusters in the order in which a client of this network gets them.
-    pub(crate) fn ranked(&self, network: &str) -> Vec<usize> {
-        let explained = self.run(&["explain", "play.live.example.com", "--client", network, "--json"]);
+    /// Returns the ranked list of clusters for a client in `network`.
+    pub(crate) fn ranked_clusters(&self, network: &str) -> Vec<usize> {
+        let explained =
+            self.run_command(&["explain", "play.live.example.com", "--client", network, "--json"]);
         let explained: Value = serde_json::from_str(&explained).unwrap();
-        let number =
+        let cluster_index =
             |cluster: &Value| CLUSTERS.iter().position(|(key, ..)| cluster["cluster"] == *key).unwrap();
-        explained["list"].as_array().unwrap().iter().map(number).collect()
+        explained["list"].as_array().unwrap().iter().map(cluster_index).collect()
     }
 
-    fn config(&self) -> PathBuf {
+    fn config_path(&self) -> PathBuf {
         self.directory.join("steerdns.toml")
     }
 }
 
-/// Writes all files, makes the fleet, and starts its nameservers; `older` is the number of one that runs another binary, and that binary.
-pub(crate) fn found(directory: &Path, network: &Network, older: Option<(usize, PathBuf)>) -> Vec<Nameserver> {
+/// Writes the configuration, creates the fleet and starts its nameservers. `older` is the index of a server
+/// that runs a different binary, and the path of that binary.
+pub(crate) fn start_fleet(
+    directory: &Path,
+    network: &FleetNetwork,
+    older: Option<(usize, PathBuf)>,
+) -> Vec<FleetServer> {
     write_zones(directory);
-    let mut servers: Vec<Nameserver> =
-        (0..SERVERS.len()).map(|server| write_server(directory, server)).collect();
+    let mut servers: Vec<FleetServer> =
+        (0..SERVERS.len()).map(|server| write_server_config(directory, server)).collect();
     if let Some((server, binary)) = older {
         servers[server].binary = binary;
     }
-    servers[0].run(&["fleet", "init"]);
+    servers[0].run_command(&["fleet", "init"]);
     for server in &servers[1..] {
-        let line = servers[0].run(&["fleet", "add", &server.name]);
-        server.run(&["fleet", "join", line.trim()]);
+        let invitation = servers[0].run_command(&["fleet", "add", &server.name]);
+        server.run_command(&["fleet", "join", invitation.trim()]);
     }
-    servers.iter_mut().enumerate().for_each(|(number, server)| server.start(network, number));
+    servers.iter_mut().enumerate().for_each(|(index, server)| server.start(network, index));
     servers
 }
 
-/// The network of a client, for the geofeed.
-pub(crate) fn subnet(client: usize) -> String {
+/// Returns the network address of a client, as listed in the geofeed.
+pub(crate) fn client_network(client: usize) -> String {
     format!("11.{}.0.0", client * 16)
 }
 
 fn write_zones(directory: &Path) {
-    let file = |name: &str, text: &str| fs::write(directory.join(name), text).unwrap();
+    let write_file = |name: &str, text: &str| fs::write(directory.join(name), text).unwrap();
     fs::create_dir(directory.join("zones")).unwrap();
-    fs::write(directory.join(countries::NAME), countries::database()).unwrap();
-    let feed =
-        CLUSTERS.iter().enumerate().map(|(at, (_, country, _))| format!("{}/12,{country},,,\n", subnet(at)));
-    file("own.csv", &feed.collect::<String>());
+    fs::write(directory.join(countries::DATABASE_FILE), countries::build_database()).unwrap();
+    let feed = CLUSTERS
+        .iter()
+        .enumerate()
+        .map(|(index, (_, country, _))| format!("{}/12,{country},,,\n", client_network(index)));
+    write_file("own.csv", &feed.collect::<String>());
     let mut clusters = format!(
         "[check.port]\nkind = \"tcp\"\nport = {}\nhold_down = \"0s\"\n[policy.near]\n",
-        network::PORT
+        network::NODE_PORT
     );
     for (region, key) in REGIONS.iter().enumerate() {
         writeln!(clusters, "[vantage.{key}]\nplace = {:?}", CLUSTERS[region * 4].2).unwrap();
     }
-    for (cluster, (key, _, place)) in CLUSTERS.iter().enumerate() {
-        writeln!(clusters, "[cluster.{key}]\nplace = {place:?}\ncheck = \"port\"\n[cluster.{key}.node]")
+    for (cluster, (key, _, location)) in CLUSTERS.iter().enumerate() {
+        writeln!(clusters, "[cluster.{key}]\nplace = {location:?}\ncheck = \"port\"\n[cluster.{key}.node]")
             .unwrap();
         for node in 0..NODES {
             writeln!(clusters, "{key}-{node} = [\"{}\"]", node_address(cluster, node)).unwrap();
         }
     }
-    file("zones/clusters.toml", &clusters);
-    file("zones/live.example.com.toml", "[service.play]\npolicy = \"near\"\n");
-    file(
+    write_file("zones/clusters.toml", &clusters);
+    write_file("zones/live.example.com.toml", "[service.play]\npolicy = \"near\"\n");
+    write_file(
         "zones/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 hostmaster.example.com. 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
 }
 
-fn write_server(directory: &Path, server: usize) -> Nameserver {
+fn write_server_config(directory: &Path, server: usize) -> FleetServer {
     let (name, ip) = (format!("ns{}", server + 1), server_address(server));
-    let own = directory.join(&name);
-    fs::create_dir(&own).unwrap();
+    let server_dir = directory.join(&name);
+    fs::create_dir(&server_dir).unwrap();
     let peers =
         if server == 0 { String::new() } else { format!("peers = [\"{}:7946\"]\n", server_address(0)) };
     let text = format!(
         "listen = [\"{ip}:53\"]\nzones = \"../zones\"\n[geoip]\ndatabases = [\"../{}\"]\ngeofeeds = [\"../own.csv\"]\n\
          [fleet]\nname = \"{name}\"\nregion = \"{}\"\nlisten = \"{ip}:7946\"\n{peers}",
-        countries::NAME,
+        countries::DATABASE_FILE,
         REGIONS[SERVERS[server]],
     );
-    fs::write(own.join("steerdns.toml"), text).unwrap();
+    fs::write(server_dir.join("steerdns.toml"), text).unwrap();
     let binary = env!("CARGO_BIN_EXE_steerdns").into();
-    Nameserver { name, address: (ip, 53).into(), directory: own, binary, program: None }
+    FleetServer { name, address: (ip, 53).into(), directory: server_dir, binary, process: None }
 }

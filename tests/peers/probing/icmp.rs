@@ -1,6 +1,7 @@
-//! ICMP probes in their own network namespaces: with and without permission to send echoes, and with a lossy firewall.
+//! Tests ICMP probes in dedicated network namespaces: with and without permission to send echo requests, and
+//! with a firewall that drops them.
 
-use crate::support::missing;
+use crate::support::report_missing;
 use std::net::SocketAddr;
 use std::process::Command;
 
@@ -8,48 +9,56 @@ use steerdns::health::check::{CheckKind, IcmpCheck, IcmpLossLimit};
 use steerdns::io::probe::TargetProbeState;
 use steerdns::io::probe::check_state::SharedCheckState;
 
-use crate::support::probing::{LONG, SHORT, aim, learned, remembering};
-use crate::support::programs::found;
+use crate::support::probing::{
+    LONG_TIMEOUT, SHORT_TIMEOUT, probe_spec, probe_with_details, probe_with_state,
+};
+use crate::support::programs::are_installed;
 
 /// The environment variable that marks a test inside its namespace.
-const WITHIN: &str = "STEERDNS_WITHIN";
+const IN_NAMESPACE_VAR: &str = "STEERDNS_WITHIN";
 const V4: &str = "127.0.0.1:0";
 const V6: &str = "[::1]:0";
 
-fn icmp() -> CheckKind {
+fn icmp_check() -> CheckKind {
     CheckKind::Icmp(IcmpCheck { loss: None })
 }
 
-fn at(text: &str) -> SocketAddr {
+fn parse_addr(text: &str) -> SocketAddr {
     text.parse().unwrap()
 }
 
-/// `true` inside a test's namespace. Otherwise runs the test there: in a namespace with loopback, where `groups` may use unprivileged
-/// ICMP sockets, with or without CAP_NET_RAW.
-fn within(test: &str, groups: &str, raw: bool) -> bool {
-    if std::env::var_os(WITHIN).is_some() {
+/// Returns `true` if the process is already inside the test's namespace. Otherwise reruns `test` in a new
+/// namespace with loopback and returns `false`. There, the group range `ping_groups` may use unprivileged
+/// ICMP sockets, and CAP_NET_RAW is dropped unless `has_net_raw` is set.
+fn enter_test_namespace(test: &str, ping_groups: &str, has_net_raw: bool) -> bool {
+    if std::env::var_os(IN_NAMESPACE_VAR).is_some() {
         return true;
     }
-    let tried = Command::new("unshare").args(["-n", "true"]).status();
-    if !tried.is_ok_and(|status| status.success()) || !found(&["/usr/sbin/nft"]) {
-        missing("a right to make network namespaces");
+    let status = Command::new("unshare").args(["-n", "true"]).status();
+    if !status.is_ok_and(|status| status.success()) || !are_installed(&["/usr/sbin/nft"]) {
+        report_missing("a right to make network namespaces");
         return false;
     }
-    let arrange = format!(
-        "ip link set lo up && echo '{groups}' >/proc/sys/net/ipv4/ping_group_range && \
+    let script = format!(
+        "ip link set lo up && echo '{ping_groups}' >/proc/sys/net/ipv4/ping_group_range && \
          exec {} \"$0\" --exact {test} --nocapture",
-        if raw { "" } else { "setpriv --bounding-set=-net_raw --inh-caps=-net_raw" }
+        if has_net_raw { "" } else { "setpriv --bounding-set=-net_raw --inh-caps=-net_raw" }
     );
-    let this = std::env::current_exe().unwrap();
-    let ran = Command::new("unshare").args(["-n", "sh", "-c", &arrange]).arg(this).env(WITHIN, "1").output();
-    let ran = ran.unwrap();
-    let said = String::from_utf8_lossy(&ran.stdout).into_owned() + &String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success() && said.contains("1 passed"), "{said}");
+    let test_binary = std::env::current_exe().unwrap();
+    let output = Command::new("unshare")
+        .args(["-n", "sh", "-c", &script])
+        .arg(test_binary)
+        .env(IN_NAMESPACE_VAR, "1")
+        .output();
+    let output = output.unwrap();
+    let text =
+        String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && text.contains("1 passed"), "{text}");
     false
 }
 
-/// Drops echo requests that match this rule.
-fn lose(rule: &str) {
+/// Drops incoming packets that match the nftables `rule`, replacing any earlier rule.
+fn drop_packets(rule: &str) {
     let rules = format!(
         "add table inet lossy; flush table inet lossy; add chain inet lossy in {{ type filter hook input priority 0; }}; \
          add rule inet lossy in {rule} drop"
@@ -58,89 +67,99 @@ fn lose(rule: &str) {
 }
 
 #[tokio::test]
-async fn an_echo_comes_back_over_a_raw_socket() {
-    if within("probing::icmp::an_echo_comes_back_over_a_raw_socket", "1 0", true) {
-        assert_eq!(learned(icmp(), at(V4), LONG).await.0, "succeeded");
-        assert_eq!(learned(icmp(), at(V6), LONG).await.0, "succeeded");
+async fn echo_succeeds_over_a_raw_socket() {
+    if enter_test_namespace("probing::icmp::echo_succeeds_over_a_raw_socket", "1 0", true) {
+        assert_eq!(probe_with_details(icmp_check(), parse_addr(V4), LONG_TIMEOUT).await.0, "succeeded");
+        assert_eq!(probe_with_details(icmp_check(), parse_addr(V6), LONG_TIMEOUT).await.0, "succeeded");
     }
 }
 
 #[tokio::test]
-async fn an_echo_comes_back_over_an_unprivileged_socket() {
-    if within("probing::icmp::an_echo_comes_back_over_an_unprivileged_socket", "0 2147483647", false) {
-        assert_eq!(learned(icmp(), at(V4), LONG).await.0, "succeeded");
-        assert_eq!(learned(icmp(), at(V6), LONG).await.0, "succeeded");
+async fn echo_succeeds_over_an_unprivileged_socket() {
+    if enter_test_namespace("probing::icmp::echo_succeeds_over_an_unprivileged_socket", "0 2147483647", false)
+    {
+        assert_eq!(probe_with_details(icmp_check(), parse_addr(V4), LONG_TIMEOUT).await.0, "succeeded");
+        assert_eq!(probe_with_details(icmp_check(), parse_addr(V6), LONG_TIMEOUT).await.0, "succeeded");
     }
 }
 
 #[tokio::test]
-async fn without_the_right_to_send_echoes_nothing_is_said_of_the_target() {
-    if within("probing::icmp::without_the_right_to_send_echoes_nothing_is_said_of_the_target", "1 0", false) {
-        for to in [V4, V6] {
-            let told = learned(icmp(), at(to), LONG).await.0;
-            assert!(told.starts_with("Local(\"no permission to send echoes: "), "{told}");
+async fn missing_icmp_permission_is_a_local_error() {
+    if enter_test_namespace("probing::icmp::missing_icmp_permission_is_a_local_error", "1 0", false) {
+        for addr in [V4, V6] {
+            let result = probe_with_details(icmp_check(), parse_addr(addr), LONG_TIMEOUT).await.0;
+            assert!(result.starts_with("Local(\"no permission to send echoes: "), "{result}");
         }
     }
 }
 
 #[tokio::test]
-async fn many_echoes_share_a_socket_and_a_lost_one_is_a_failure_of_its_own_target() {
-    let name = "probing::icmp::many_echoes_share_a_socket_and_a_lost_one_is_a_failure_of_its_own_target";
-    if !within(name, "1 0", true) {
+async fn lost_echo_on_a_shared_socket_fails_only_its_own_target() {
+    let name = "probing::icmp::lost_echo_on_a_shared_socket_fails_only_its_own_target";
+    if !enter_test_namespace(name, "1 0", true) {
         return;
     }
-    lose("ip daddr 127.0.0.13 icmp type echo-request");
-    let first = aim(icmp(), at(V4));
+    drop_packets("ip daddr 127.0.0.13 icmp type echo-request");
+    let first = probe_spec(icmp_check(), parse_addr(V4));
     let prepared = std::sync::Arc::new(SharedCheckState::new(&first.check));
     let mut probes = tokio::task::JoinSet::new();
     for host in 1..=60 {
         let prepared = prepared.clone();
         probes.spawn(async move {
-            let aim = aim(icmp(), SocketAddr::from(([127, 0, 0, host], 0)));
-            let allowed = if host == 13 { SHORT } else { LONG };
-            (host, remembering(&aim, &prepared, &TargetProbeState::default(), allowed).await.0)
+            let spec = probe_spec(icmp_check(), SocketAddr::from(([127, 0, 0, host], 0)));
+            let timeout = if host == 13 { SHORT_TIMEOUT } else { LONG_TIMEOUT };
+            (host, probe_with_state(&spec, &prepared, &TargetProbeState::default(), timeout).await.0)
         });
     }
-    for (host, told) in probes.join_all().await {
+    for (host, result) in probes.join_all().await {
         let expected = if host == 13 { "echo: no answer within 400 ms" } else { "succeeded" };
-        assert_eq!(told, expected, "{host}");
+        assert_eq!(result, expected, "{host}");
     }
 }
 
 #[tokio::test]
-async fn while_too_many_are_lost_an_echo_that_comes_back_fails_too() {
-    if !within("probing::icmp::while_too_many_are_lost_an_echo_that_comes_back_fails_too", "1 0", true) {
+async fn answered_echo_fails_while_loss_exceeds_the_limit() {
+    if !enter_test_namespace("probing::icmp::answered_echo_fails_while_loss_exceeds_the_limit", "1 0", true) {
         return;
     }
-    let aim = aim(CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 10 }) }), at(V4));
-    let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
-    let probe = |allowed| remembering(&aim, &prepared, &memory, allowed);
+    let spec = probe_spec(
+        CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 10 }) }),
+        parse_addr(V4),
+    );
+    let (prepared, memory) = (SharedCheckState::new(&spec.check), TargetProbeState::default());
+    let probe = |timeout| probe_with_state(&spec, &prepared, &memory, timeout);
     for _ in 0..7 {
-        assert_eq!(probe(LONG).await.0, "succeeded");
+        assert_eq!(probe(LONG_TIMEOUT).await.0, "succeeded");
     }
-    lose("icmp type echo-request");
+    drop_packets("icmp type echo-request");
     for _ in 0..3 {
-        assert_eq!(probe(SHORT).await.0, "echo: no answer within 400 ms");
+        assert_eq!(probe(SHORT_TIMEOUT).await.0, "echo: no answer within 400 ms");
     }
-    lose("ip daddr 127.0.0.2");
+    drop_packets("ip daddr 127.0.0.2");
     for _ in 0..7 {
-        assert_eq!(probe(LONG).await.0, "echo: loss 30 % of the last 10");
+        assert_eq!(probe(LONG_TIMEOUT).await.0, "echo: loss 30 % of the last 10");
     }
-    assert_eq!(probe(LONG).await.0, "succeeded", "the first of the lost ones is forgotten");
+    assert_eq!(probe(LONG_TIMEOUT).await.0, "succeeded", "the first of the lost ones is forgotten");
 }
 
 #[tokio::test]
-async fn a_withdrawn_echo_is_a_lost_one() {
-    if !within("probing::icmp::a_withdrawn_echo_is_a_lost_one", "1 0", true) {
+async fn canceled_echo_counts_as_lost() {
+    if !enter_test_namespace("probing::icmp::canceled_echo_counts_as_lost", "1 0", true) {
         return;
     }
-    let aim = aim(CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 5 }) }), at(V4));
-    let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
-    lose("icmp type echo-request");
+    let spec = probe_spec(
+        CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 5 }) }),
+        parse_addr(V4),
+    );
+    let (prepared, memory) = (SharedCheckState::new(&spec.check), TargetProbeState::default());
+    drop_packets("icmp type echo-request");
     for _ in 0..4 {
-        let withdrawn = remembering(&aim, &prepared, &memory, LONG);
-        assert!(tokio::time::timeout(SHORT / 4, withdrawn).await.is_err());
+        let canceled = probe_with_state(&spec, &prepared, &memory, LONG_TIMEOUT);
+        assert!(tokio::time::timeout(SHORT_TIMEOUT / 4, canceled).await.is_err());
     }
-    lose("ip daddr 127.0.0.2");
-    assert_eq!(remembering(&aim, &prepared, &memory, LONG).await.0, "echo: loss 80 % of the last 5");
+    drop_packets("ip daddr 127.0.0.2");
+    assert_eq!(
+        probe_with_state(&spec, &prepared, &memory, LONG_TIMEOUT).await.0,
+        "echo: loss 80 % of the last 5"
+    );
 }

@@ -1,104 +1,119 @@
-//! BIND and NSD: views, raw files, journals, and what signing leaves in a zone.
+//! Tests imports from BIND and NSD: views, raw-format zones, journals, and records left by DNSSEC signing.
 
 use super::*;
 
-const SOA_TAIL: [u8; 16] = [0, 0, 14, 16, 0, 0, 14, 16, 0, 9, 58, 128, 0, 0, 0, 60];
+/// The refresh, retry, expire and minimum fields of an SOA record.
+const SOA_TIMERS: [u8; 16] = [0, 0, 14, 16, 0, 0, 14, 16, 0, 9, 58, 128, 0, 0, 0, 60];
 
-fn wire(name: &str) -> Vec<u8> {
+fn encode_name(name: &str) -> Vec<u8> {
     name.split('.').flat_map(|label| [&[label.len() as u8], label.as_bytes()].concat()).collect()
 }
 
-fn soa(serial: u32) -> Vec<u8> {
-    [&wire("ns1.example.com.")[..], &wire("h.example.com."), &serial.to_be_bytes(), &SOA_TAIL].concat()
+fn soa_rdata(serial: u32) -> Vec<u8> {
+    [&encode_name("ns1.example.com.")[..], &encode_name("h.example.com."), &serial.to_be_bytes(), &SOA_TIMERS]
+        .concat()
 }
 
-fn counted(octets: &[u8]) -> Vec<u8> {
-    [&(octets.len() as u16).to_be_bytes(), octets].concat()
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u16).to_be_bytes(), bytes].concat()
 }
 
-fn numbers(numbers: &[usize]) -> Vec<u8> {
+fn encode_u32s(numbers: &[usize]) -> Vec<u8> {
     numbers.iter().flat_map(|number| (*number as u32).to_be_bytes()).collect()
 }
 
-/// A file in the raw format with one record in each RRset.
-fn raw(records: &[(&str, u8, &[u8])]) -> Vec<u8> {
-    let mut file = numbers(&[2, 1, 0, 0, 0, 0]);
+/// Builds a zone file in BIND's raw format from (owner, type, RDATA), with one record per RRset.
+fn build_raw_zone(records: &[(&str, u8, &[u8])]) -> Vec<u8> {
+    let mut file = encode_u32s(&[2, 1, 0, 0, 0, 0]);
     for (owner, rtype, rdata) in records {
-        let set =
-            [vec![0, 1, 0, *rtype, 0, 0], numbers(&[60, 1]), counted(&wire(owner)), counted(rdata)].concat();
-        file.extend([numbers(&[set.len() + 4]), set].concat());
+        let set = [
+            vec![0, 1, 0, *rtype, 0, 0],
+            encode_u32s(&[60, 1]),
+            length_prefixed(&encode_name(owner)),
+            length_prefixed(rdata),
+        ]
+        .concat();
+        file.extend([encode_u32s(&[set.len() + 4]), set].concat());
     }
     file
 }
 
-/// A journal in which each step, from the serial 1 on, gives `www` the next address.
-fn journal(steps: u8) -> Vec<u8> {
+/// Builds a BIND journal that starts at serial 1. Each step gives `www` the next address.
+fn build_journal(steps: u8) -> Vec<u8> {
     let record = |owner: &str, rtype: u8, rdata: &[u8]| {
-        let record = [wire(owner), vec![0, rtype, 0, 1], numbers(&[60]), counted(rdata)].concat();
-        [numbers(&[record.len()]), record].concat()
+        let record =
+            [encode_name(owner), vec![0, rtype, 0, 1], encode_u32s(&[60]), length_prefixed(rdata)].concat();
+        [encode_u32s(&[record.len()]), record].concat()
     };
     let state = |step: u8| {
-        [record("example.com.", 6, &soa(step.into())), record("www.example.com.", 1, &[192, 0, 2, step])]
-            .concat()
+        [
+            record("example.com.", 6, &soa_rdata(step.into())),
+            record("www.example.com.", 1, &[192, 0, 2, step]),
+        ]
+        .concat()
     };
     let change = |step: u8| {
         let records = [state(step), state(step + 1)].concat();
-        [numbers(&[records.len(), 4, step.into(), usize::from(step) + 1]), records].concat()
+        [encode_u32s(&[records.len(), 4, step.into(), usize::from(step) + 1]), records].concat()
     };
     let changes: Vec<u8> = (1..=steps).flat_map(change).collect();
-    let ends = numbers(&[1, 64, usize::from(steps) + 1, 64 + changes.len()]);
-    [&b";BIND LOG V9.2\n\0"[..], &ends, &[0; 32], &changes].concat()
+    let positions = encode_u32s(&[1, 64, usize::from(steps) + 1, 64 + changes.len()]);
+    [&b";BIND LOG V9.2\n\0"[..], &positions, &[0; 32], &changes].concat()
 }
 
-const ONE_ZONE: &[u8] = b"zone \"example.com\" { type primary; file \"db\"; };";
+const ONE_ZONE_CONF: &[u8] = b"zone \"example.com\" { type primary; file \"db\"; };";
 
-fn of_bind(files: &[(&str, &[u8])], view: Option<&str>) -> Result<ImportOutput, Vec<Diagnostic>> {
-    let directory = laid(files);
-    from_disk(
+/// Writes `files` to a temporary directory and imports its named.conf, selecting `view` if given.
+fn import_bind(files: &[(&str, &[u8])], view: Option<&str>) -> Result<ImportOutput, Vec<Diagnostic>> {
+    let directory = write_temp_dir(files);
+    import_from_disk(
         ImportFormat::Bind,
         directory.path().join("named.conf"),
-        &ImportOptions { view: view.map(Into::into), ..options() },
+        &ImportOptions { view: view.map(Into::into), ..default_options() },
     )
 }
 
 #[test]
-fn a_secondarys_zone_in_the_raw_format_is_read_and_a_cut_one_is_named() {
-    let file = raw(&[
-        ("example.com.", 6, &soa(1)),
-        ("example.com.", 2, &wire("ns1.example.net.")),
+fn raw_format_zone_is_imported_and_a_truncated_one_is_reported() {
+    let file = build_raw_zone(&[
+        ("example.com.", 6, &soa_rdata(1)),
+        ("example.com.", 2, &encode_name("ns1.example.net.")),
         ("www.example.com.", 1, &[192, 0, 2, 80]),
         ("www.example.com.", 16, b"\x05a; \"b"),
     ]);
-    let (world, _) = started(of_bind(&[("named.conf", ONE_ZONE), ("db", &file)], None));
-    gets(&world, &[("www.example.com", "A", GERMAN, "192.0.2.80")]);
-    assert!(answers(&world, "www.example.com", "TXT")[0].contains("a; "));
-    let cut = of_bind(&[("named.conf", ONE_ZONE), ("db", &file[..file.len() - 1])], None);
-    tells(&shown(&cut.unwrap_err(), DiagnosticFormat::Short), &["raw format", "named-compilezone"]);
+    let (sim, _) = serve_imported(import_bind(&[("named.conf", ONE_ZONE_CONF), ("db", &file)], None));
+    assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.80")]);
+    assert!(query_records(&sim, "www.example.com", "TXT")[0].contains("a; "));
+    let truncated = import_bind(&[("named.conf", ONE_ZONE_CONF), ("db", &file[..file.len() - 1])], None);
+    assert_contains_all(
+        &shown(&truncated.unwrap_err(), DiagnosticFormat::Short),
+        &["raw format", "named-compilezone"],
+    );
 }
 
 #[test]
-fn changes_that_are_in_the_journal_alone_are_imported() {
-    let with = |serial: u8| {
+fn changes_only_in_the_journal_are_imported() {
+    let import_at_serial = |serial: u8| {
         let zone = format!(
             "$TTL 60\n@ SOA ns1 h {serial} 1h 1h 1w 60\n@ NS ns1.example.net.\nwww A 192.0.2.{serial}\n"
         );
-        let (world, remarks) = started(of_bind(
-            &[("named.conf", ONE_ZONE), ("db", zone.as_bytes()), ("db.jnl", &journal(3))],
+        let (sim, diagnostics) = serve_imported(import_bind(
+            &[("named.conf", ONE_ZONE_CONF), ("db", zone.as_bytes()), ("db.jnl", &build_journal(3))],
             None,
         ));
-        (asked(&world, "www.example.com", "A", GERMAN), remarks)
+        (resolve_name(&sim, "www.example.com", "A", CLIENT_DE), diagnostics)
     };
-    let (address, remarks) = with(2);
+    let (address, diagnostics) = import_at_serial(2);
     assert_eq!(address, "192.0.2.4");
-    tells(&remarks, &["lacks 2 changes"]);
-    assert_eq!(with(4), ("192.0.2.4".into(), String::new()), "the file is up to date");
-    let (address, remarks) = with(9);
+    assert_contains_all(&diagnostics, &["lacks 2 changes"]);
+    assert_eq!(import_at_serial(4), ("192.0.2.4".into(), String::new()), "the file is up to date");
+    let (address, diagnostics) = import_at_serial(9);
     assert_eq!(address, "192.0.2.9", "the file was edited since");
-    tells(&remarks, &["rndc sync"]);
+    assert_contains_all(&diagnostics, &["rndc sync"]);
 }
 
 #[test]
-fn two_views_of_a_zone_refuse_nothing_and_the_inner_one_is_not_published() {
+fn zone_in_two_views_is_imported_without_the_internal_view() {
     let config = b"acl all { !10.0.0.0/8; any; };\n\
         view inside { match-clients { 10.0.0.0/8; }; include \"inside.conf\"; };\n\
         view \"outside\" IN { match-clients { all; };\n\
@@ -107,22 +122,28 @@ fn two_views_of_a_zone_refuse_nothing_and_the_inner_one_is_not_published() {
         view last { zone \"example.com\" { type primary; file \"in\"; }; };";
     let inside = ["example.com", "example.org", "corp.example"]
         .map(|zone| format!("zone \"{zone}\" {{ type primary; file \"in\"; }};"));
-    let (inner, outer, inside) =
-        (format!("{HEAD}www A 10.0.0.80\n"), format!("{HEAD}www A 192.0.2.80\n"), inside.concat());
+    let (inner, outer, inside) = (
+        format!("{ZONE_HEADER}www A 10.0.0.80\n"),
+        format!("{ZONE_HEADER}www A 192.0.2.80\n"),
+        inside.concat(),
+    );
     let files = [
         ("named.conf", &config[..]),
         ("inside.conf", inside.as_bytes()),
         ("in", inner.as_bytes()),
         ("out", outer.as_bytes()),
     ];
-    let (world, remarks) = started(of_bind(&files, None));
-    gets(
-        &world,
-        &[("www.example.com", "A", GERMAN, "192.0.2.80"), ("www.example.org", "A", GERMAN, "10.0.0.80")],
+    let (sim, diagnostics) = serve_imported(import_bind(&files, None));
+    assert_answers(
+        &sim,
+        &[
+            ("www.example.com", "A", CLIENT_DE, "192.0.2.80"),
+            ("www.example.org", "A", CLIENT_DE, "10.0.0.80"),
+        ],
     );
-    assert!(asked(&world, "www.corp.example", "A", GERMAN).starts_with("REFUSED"));
-    tells(
-        &remarks,
+    assert!(resolve_name(&sim, "www.corp.example", "A", CLIENT_DE).starts_with("REFUSED"));
+    assert_contains_all(
+        &diagnostics,
         &[
             "the view `inside` is left out",
             "`corp.example`",
@@ -131,51 +152,54 @@ fn two_views_of_a_zone_refuse_nothing_and_the_inner_one_is_not_published() {
             "`hint`",
         ],
     );
-    gets(&started(of_bind(&files, Some("inside"))).0, &[("www.example.com", "A", GERMAN, "10.0.0.80")]);
-    tells(
-        &shown(&of_bind(&files, Some("in")).unwrap_err(), DiagnosticFormat::Short),
+    assert_answers(
+        &serve_imported(import_bind(&files, Some("inside"))).0,
+        &[("www.example.com", "A", CLIENT_DE, "10.0.0.80")],
+    );
+    assert_contains_all(
+        &shown(&import_bind(&files, Some("in")).unwrap_err(), DiagnosticFormat::Short),
         &["no view is called `in`"],
     );
 }
 
 #[test]
-fn the_digest_and_the_keys_of_a_signed_zone_do_not_stay() {
+fn zonemd_and_keys_of_a_signed_zone_are_omitted() {
     let (digest, key) = ("6A".repeat(48), "QUJD".repeat(21) + "QQ==");
     let zone = format!(
-        "{HEAD}@ ZONEMD 1 1 1 (\n {digest} )\n@ DNSKEY 257 3 13 {key}\n@ CDS 0 0 0 00\n@ TYPE65534 \\# 1 00\n"
+        "{ZONE_HEADER}@ ZONEMD 1 1 1 (\n {digest} )\n@ DNSKEY 257 3 13 {key}\n@ CDS 0 0 0 00\n@ TYPE65534 \\# 1 00\n"
     );
-    let imported = of_bind(&[("named.conf", ONE_ZONE), ("db", zone.as_bytes())], None);
-    let (world, remarks) = started(imported);
+    let imported = import_bind(&[("named.conf", ONE_ZONE_CONF), ("db", zone.as_bytes())], None);
+    let (sim, diagnostics) = serve_imported(imported);
     for kind in ["DNSKEY", "CDS"] {
-        assert_eq!(answers(&world, "example.com", kind), [""; 0]);
+        assert_eq!(query_records(&sim, "example.com", kind), [""; 0]);
     }
-    tells(
-        &remarks,
+    assert_contains_all(
+        &diagnostics,
         &["the ZONEMD of `example.com.` is left out", "the DNSKEY of", "the CDS of", "the TYPE65534 of"],
     );
 }
 
 #[test]
-fn an_origin_without_a_dot_means_to_bind_what_it_means_there_and_includes_begin_at_its_directory() {
+fn relative_origin_and_include_paths_follow_bind_semantics() {
     let config =
         b"options\n{ directory \"data\"; };\nzone \"example.com\" { type primary; file \"zones/db\"; };";
-    let zone = format!("{HEAD}$ORIGIN lab\n$INCLUDE parts/lab\n");
+    let zone = format!("{ZONE_HEADER}$ORIGIN lab\n$INCLUDE parts/lab\n");
     let files = [
         ("named.conf", &config[..]),
         ("data/zones/db", zone.as_bytes()),
         ("data/parts/lab", b"www A 192.0.2.7\na.example.net. A 192.0.2.8\n"),
     ];
-    let (world, remarks) = started(of_bind(&files, None));
-    gets(&world, &[("www.lab.example.com", "A", GERMAN, "192.0.2.7")]);
-    tells(&remarks, &["`a.example.net.` lies outside the zone"]);
+    let (sim, diagnostics) = serve_imported(import_bind(&files, None));
+    assert_answers(&sim, &[("www.lab.example.com", "A", CLIENT_DE, "192.0.2.7")]);
+    assert_contains_all(&diagnostics, &["`a.example.net.` lies outside the zone"]);
 }
 
 #[test]
-fn nsds_zones_are_found_by_patterns_includes_and_its_list() {
+fn nsd_zones_are_found_through_patterns_includes_and_the_zone_list() {
     let config = b"server:\n  zonesdir: \"zones\"  # here\n  zonelistfile: \"list\"\n\
         pattern:\n  name: usual\n  zonefile: \"%z/%s.zone\"\n  notify: 192.0.2.9 NOKEY\ninclude: \"more/*.conf\"\n";
-    let zone = format!("{HEAD}www A 192.0.2.80\n");
-    let directory = laid(&[
+    let zone = format!("{ZONE_HEADER}www A 192.0.2.80\n");
+    let directory = write_temp_dir(&[
         ("nsd.conf", config),
         (
             "more/a.conf",
@@ -185,19 +209,28 @@ fn nsds_zones_are_found_by_patterns_includes_and_its_list() {
         ("zones/com/example.com.zone", zone.as_bytes()),
         ("zones/org/example.org.zone", zone.as_bytes()),
     ]);
-    let (world, remarks) =
-        started(from_disk(ImportFormat::Nsd, directory.path().join("nsd.conf"), &options()));
-    gets(
-        &world,
-        &[("www.example.com", "A", GERMAN, "192.0.2.80"), ("www.example.org", "A", GERMAN, "192.0.2.80")],
+    let (sim, diagnostics) = serve_imported(import_from_disk(
+        ImportFormat::Nsd,
+        directory.path().join("nsd.conf"),
+        &default_options(),
+    ));
+    assert_answers(
+        &sim,
+        &[
+            ("www.example.com", "A", CLIENT_DE, "192.0.2.80"),
+            ("www.example.org", "A", CLIENT_DE, "192.0.2.80"),
+        ],
     );
-    tells(&remarks, &["`notify` of `example.com.` and `example.org.`", "the zone `example.net` is left out"]);
+    assert_contains_all(
+        &diagnostics,
+        &["`notify` of `example.com.` and `example.org.`", "the zone `example.net` is left out"],
+    );
 }
 
 #[test]
-fn a_reverse_zone_that_is_named_after_its_network_is_one_that_clients_ask_for() {
+fn zone_file_named_after_a_network_becomes_its_reverse_zone() {
     let zone = "$TTL 60\n@ SOA ns.example.net. h.example.net. 1 1h 1h 1w 1h\n@ NS ns.example.net.\n1 PTR a.example.net.\n";
-    let (world, remarks) = started(written(ImportFormat::Bind, &[("db.192.0.2", zone)]));
-    tells(&answers(&world, "1.2.0.192.in-addr.arpa", "PTR").concat(), &["a.example.net"]);
-    tells(&remarks, &["the reverse zone of 192.0.2.0/24"]);
+    let (sim, diagnostics) = serve_imported(import_in_memory(ImportFormat::Bind, &[("db.192.0.2", zone)]));
+    assert_contains_all(&query_records(&sim, "1.2.0.192.in-addr.arpa", "PTR").concat(), &["a.example.net"]);
+    assert_contains_all(&diagnostics, &["the reverse zone of 192.0.2.0/24"]);
 }

@@ -1,32 +1,35 @@
-//! DNSControl.
+//! Tests imports from DNSControl.
 
 use super::*;
 
 #[test]
-fn the_zones_of_get_zones_keep_the_aliases_in_their_comments() {
-    let (world, remarks) = world(ImportFormat::Dnscontrol, &["dnscontrol/zones.txt"]);
-    gets(
-        &world,
+fn aliases_in_get_zones_comments_are_imported() {
+    let (sim, diagnostics) = import_and_serve(ImportFormat::Dnscontrol, &["dnscontrol/zones.txt"]);
+    assert_answers(
+        &sim,
         &[
-            ("cdn.example.com", "A", GERMAN, "d1.cloudfront.net"),
-            ("www.example.com", "A", GERMAN, "192.0.2.25"),
-            ("shop.example.com", "A", GERMAN, "192.0.2.80"),
-            ("www.example.org", "A", GERMAN, "198.51.100.1"),
+            ("cdn.example.com", "A", CLIENT_DE, "d1.cloudfront.net"),
+            ("www.example.com", "A", CLIENT_DE, "192.0.2.25"),
+            ("shop.example.com", "A", CLIENT_DE, "192.0.2.80"),
+            ("www.example.org", "A", CLIENT_DE, "198.51.100.1"),
         ],
     );
-    assert_eq!(answers(&world, "mail.example.com", "A"), ["mail.example.com. 60 A 192.0.2.25"]);
+    assert_eq!(query_records(&sim, "mail.example.com", "A"), ["mail.example.com. 60 A 192.0.2.25"]);
     assert!(
-        answers(&world, "www.example.com", "TXT")[0].contains("of www"),
+        query_records(&sim, "www.example.com", "TXT")[0].contains("of www"),
         "a line takes the owner of a comment before it"
     );
-    tells(&remarks, &["`cloudflare_proxy` of `shop.example.com.`", "the URL301 of `x.example.com.`"]);
+    assert_contains_all(
+        &diagnostics,
+        &["`cloudflare_proxy` of `shop.example.com.`", "the URL301 of `x.example.com.`"],
+    );
 }
 
 #[test]
-fn print_irs_fields_are_records_and_its_weights_a_service() {
-    let imported = imported(ImportFormat::Dnscontrol, &["dnscontrol/ir.json"], None);
-    let zone = text_of(&imported, "example.com.zone");
-    tells(
+fn print_ir_fields_become_records_and_weights_become_a_service() {
+    let imported = import_test_data(ImportFormat::Dnscontrol, &["dnscontrol/ir.json"], None);
+    let zone = generated_file(&imported, "example.com.zone");
+    assert_contains_all(
         &zone,
         &[
             "0 mail.example.com.",
@@ -36,12 +39,12 @@ fn print_irs_fields_are_records_and_its_weights_a_service() {
             " RP ",
         ],
     );
-    let (world, remarks) = started(imported);
-    let shares = shares(&world, "play.example.com", "A");
+    let (sim, diagnostics) = serve_imported(imported);
+    let shares = answer_shares(&sim, "play.example.com", "A");
     assert!(shares["192.0.2.1"] > 80 && shares["192.0.2.2"] > 2, "{shares:?}");
-    gets(&world, &[("post.example.com", "A", GERMAN, "192.0.2.25")]);
-    tells(
-        &remarks,
+    assert_answers(&sim, &[("post.example.com", "A", CLIENT_DE, "192.0.2.25")]);
+    assert_contains_all(
+        &diagnostics,
         &[
             "`NO_PURGE`",
             "`gcore_countries` of `mail.example.com.`",
@@ -49,8 +52,11 @@ fn print_irs_fields_are_records_and_its_weights_a_service() {
             "the tag `inside` is left out",
         ],
     );
-    let inside = ImportOptions { view: Some("inside".into()), ..options() };
-    let (world, _) =
-        started(from_disk(ImportFormat::Dnscontrol, paths(&["dnscontrol/ir.json"]).remove(0), &inside));
-    gets(&world, &[("mail.example.com", "A", GERMAN, "10.0.0.25")]);
+    let inside = ImportOptions { view: Some("inside".into()), ..default_options() };
+    let (sim, _) = serve_imported(import_from_disk(
+        ImportFormat::Dnscontrol,
+        source_paths(&["dnscontrol/ir.json"]).remove(0),
+        &inside,
+    ));
+    assert_answers(&sim, &[("mail.example.com", "A", CLIENT_DE, "10.0.0.25")]);
 }

@@ -1,57 +1,63 @@
-//! Terraform: states and plans with resources of AWS, Google Cloud, Azure and Cloudflare.
+//! Tests imports from Terraform states and plans with AWS, Google Cloud, Azure and Cloudflare resources.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// What `terraform show -json` writes of a state with these types and values, in a module within a module.
-fn state(resources: &[(&str, Value)]) -> String {
-    let resource = |(at, (kind, values)): (usize, &(&str, Value))| json!({ "mode": "managed", "type": kind, "name": "r", "index": at, "values": values });
+/// Builds the output of `terraform show -json` for a state with these (type, values) resources in a nested
+/// module.
+fn state_json(resources: &[(&str, Value)]) -> String {
+    let resource = |(index, (kind, values)): (usize, &(&str, Value))| json!({ "mode": "managed", "type": kind, "name": "r", "index": index, "values": values });
     let inner = json!({ "address": "module.a.module.b", "resources": resources.iter().enumerate().map(resource).collect::<Vec<_>>() });
     json!({ "format_version": "1.0", "values": { "root_module": { "child_modules": [{ "address": "module.a", "child_modules": [inner] }] } } })
         .to_string()
 }
 
-fn of(resources: &[(&str, Value)]) -> Result<ImportOutput, Vec<Diagnostic>> {
-    written(ImportFormat::Terraform, &[("state.json", &state(resources))])
+/// Imports a Terraform state with these (type, values) resources.
+fn import_resources(resources: &[(&str, Value)]) -> Result<ImportOutput, Vec<Diagnostic>> {
+    import_in_memory(ImportFormat::Terraform, &[("state.json", &state_json(resources))])
 }
 
-/// A table with the keys of two.
-fn with(mut table: Value, more: Value) -> Value {
-    table.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    table
+/// Returns the JSON object `base` with the keys of `extra` added.
+fn merge_objects(mut base: Value, extra: Value) -> Value {
+    base.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    base
 }
 
-fn kill(world: &mut World, cluster: &str) {
-    world.targets(cluster, None).iter().for_each(|target| world.down(target));
+/// Marks all probe targets of `cluster` as down.
+fn fail_cluster(sim: &mut SimServer, cluster: &str) {
+    sim.select_targets(cluster, None).iter().for_each(|target| sim.bring_down(target));
 }
 
 #[test]
-fn a_plan_of_new_resources_has_its_zones_checks_and_pools_by_their_references() {
-    let imported = imported(ImportFormat::Terraform, &["terraform/plan.json"], None);
-    tells(&text_of(&imported, "example.com.zone"), &["\"one\" \"two\"", "\"v=spf1 -all\""]);
-    let (mut world, remarks) = started(imported);
-    gets(
-        &world,
+fn plan_of_new_resources_links_zones_checks_and_pools_by_reference() {
+    let imported = import_test_data(ImportFormat::Terraform, &["terraform/plan.json"], None);
+    assert_contains_all(
+        &generated_file(&imported, "example.com.zone"),
+        &["\"one\" \"two\"", "\"v=spf1 -all\""],
+    );
+    let (mut sim, diagnostics) = serve_imported(imported);
+    assert_answers(
+        &sim,
         &[
-            ("play.example.com", "A", GERMAN, "192.0.2.1"),
-            ("www.example.com", "A", AMERICAN, "192.0.2.2"),
-            ("play.example.net", "A", GERMAN, "203.0.113.2"),
-            ("play.example.net", "A", INDIAN, "203.0.113.1"),
+            ("play.example.com", "A", CLIENT_DE, "192.0.2.1"),
+            ("www.example.com", "A", CLIENT_US, "192.0.2.2"),
+            ("play.example.net", "A", CLIENT_DE, "203.0.113.2"),
+            ("play.example.net", "A", CLIENT_IN, "203.0.113.1"),
         ],
     );
     assert!(
-        asked(&world, "db.example.com", "A", GERMAN).starts_with("NXDOMAIN"),
+        resolve_name(&sim, "db.example.com", "A", CLIENT_DE).starts_with("NXDOMAIN"),
         "the private zone is not published"
     );
     assert_eq!(
-        ["eu-central-1", "us-east-1"].map(|key| world.targets(key, None)[0].spec.check.port),
+        ["eu-central-1", "us-east-1"].map(|key| sim.select_targets(key, None)[0].spec.check.port),
         [1935, 1936]
     );
-    kill(&mut world, "eu");
-    gets(&world, &[("play.example.net", "A", GERMAN, "203.0.113.1")]);
-    tells(
-        &remarks,
+    fail_cluster(&mut sim, "eu");
+    assert_answers(&sim, &[("play.example.net", "A", CLIENT_DE, "203.0.113.1")]);
+    assert_contains_all(
+        &diagnostics,
         &[
             "(aws_route53_record.new):1:1: warning: the plan knows `records` only after",
             "the private zone `example.com.`",
@@ -60,18 +66,18 @@ fn a_plan_of_new_resources_has_its_zones_checks_and_pools_by_their_references() 
 }
 
 #[test]
-fn route53s_routing_policies_are_those_of_its_own_lists() {
-    let record = |name: &str, address: &str, more: Value| {
+fn route53_routing_policies_match_the_direct_import() {
+    let record = |name: &str, address: &str, extra: Value| {
         let values = json!({ "zone_id": "Z1", "name": name, "fqdn": format!("{name}.example.com"), "type": "A", "ttl": 60, "alias": [],
             "records": [address], "set_identifier": address, "health_check_id": "", "multivalue_answer_routing_policy": false });
-        ("aws_route53_record", with(values, more))
+        ("aws_route53_record", merge_objects(values, extra))
     };
-    let place = |continent: &str, country: &str| json!({ "geolocation_routing_policy": [{ "continent": continent, "country": country, "subdivision": "" }] });
+    let geolocation = |continent: &str, country: &str| json!({ "geolocation_routing_policy": [{ "continent": continent, "country": country, "subdivision": "" }] });
     let network =
         |name: &str| json!({ "cidr_routing_policy": [{ "collection_id": "n", "location_name": name }] });
-    let (mut world, remarks) = started(of(&[
-        record("geo", "192.0.2.1", place("EU", "")),
-        record("geo", "192.0.2.2", place("", "*")),
+    let (mut sim, diagnostics) = serve_imported(import_resources(&[
+        record("geo", "192.0.2.1", geolocation("EU", "")),
+        record("geo", "192.0.2.2", geolocation("", "*")),
         record("in", "192.0.2.4", json!({ "failover_routing_policy": [{ "type": "SECONDARY" }] })),
         record(
             "in",
@@ -85,7 +91,7 @@ fn route53s_routing_policies_are_those_of_its_own_lists() {
         record("\\052", "192.0.2.9", json!({ "tomorrow_routing_policy": [{ "x": 1 }] })),
         (
             "aws_route53_cidr_location",
-            json!({ "cidr_collection_id": "n", "name": "office", "cidr_blocks": [AMERICAN] }),
+            json!({ "cidr_collection_id": "n", "name": "office", "cidr_blocks": [CLIENT_US] }),
         ),
         (
             "aws_route53_health_check",
@@ -94,23 +100,23 @@ fn route53s_routing_policies_are_those_of_its_own_lists() {
         ("aws_route53_traffic_policy_instance", json!({ "name": "tp.example.com" })),
         ("aws_db_instance", json!({ "password": "hunter2" })),
     ]));
-    gets(
-        &world,
+    assert_answers(
+        &sim,
         &[
-            ("geo.example.com", "A", GERMAN, "192.0.2.1"),
-            ("geo.example.com", "A", INDIAN, "192.0.2.2"),
-            ("in.example.com", "A", GERMAN, "192.0.2.3"),
-            ("some.example.com", "A", GERMAN, "192.0.2.5"),
-            ("net.example.com", "A", AMERICAN, "192.0.2.7"),
-            ("net.example.com", "A", GERMAN, "192.0.2.8"),
-            ("any.example.com", "A", GERMAN, "192.0.2.9"),
+            ("geo.example.com", "A", CLIENT_DE, "192.0.2.1"),
+            ("geo.example.com", "A", CLIENT_IN, "192.0.2.2"),
+            ("in.example.com", "A", CLIENT_DE, "192.0.2.3"),
+            ("some.example.com", "A", CLIENT_DE, "192.0.2.5"),
+            ("net.example.com", "A", CLIENT_US, "192.0.2.7"),
+            ("net.example.com", "A", CLIENT_DE, "192.0.2.8"),
+            ("any.example.com", "A", CLIENT_DE, "192.0.2.9"),
         ],
     );
-    assert_eq!(world.targets("primary", None)[0].spec.check.port, 80);
-    kill(&mut world, "primary");
-    gets(&world, &[("in.example.com", "A", GERMAN, "192.0.2.4")]);
-    tells(
-        &remarks,
+    assert_eq!(sim.select_targets("primary", None)[0].spec.check.port, 80);
+    fail_cluster(&mut sim, "primary");
+    assert_answers(&sim, &[("in.example.com", "A", CLIENT_DE, "192.0.2.4")]);
+    assert_contains_all(
+        &diagnostics,
         &[
             "`tomorrow_routing_policy` cannot be",
             "`aws_route53_traffic_policy_instance` are not read",
@@ -120,14 +126,14 @@ fn route53s_routing_policies_are_those_of_its_own_lists() {
 }
 
 #[test]
-fn googles_policies_are_regions_weights_and_a_backup() {
+fn google_geo_weighted_and_backup_policies_are_imported() {
     let set = |name: &str, policy: Value| {
         let values = json!({ "managed_zone": "z", "name": format!("{name}.example.com."), "type": "A", "ttl": 30, "routing_policy": [policy] });
         ("google_dns_record_set", values)
     };
     let geo = json!([{ "location": "europe-west1", "rrdatas": ["192.0.2.1"] }, { "location": "asia-northeast1", "rrdatas": ["192.0.2.2"] }]);
     let backup = json!([{ "primary": [{ "external_endpoints": ["192.0.2.3"] }], "backup_geo": geo, "trickle_ratio": 0.1 }]);
-    let (mut world, remarks) = started(of(&[
+    let (mut sim, diagnostics) = serve_imported(import_resources(&[
         (
             "google_dns_managed_zone",
             json!({ "name": "z", "dns_name": "example.com.", "dnssec_config": [{ "state": "on" }] }),
@@ -143,24 +149,24 @@ fn googles_policies_are_regions_weights_and_a_backup() {
             json!({ "self_link": "https://example.net/c", "http_health_check": [{ "port": 8080 }] }),
         ),
     ]));
-    gets(
-        &world,
+    assert_answers(
+        &sim,
         &[
-            ("geo.example.com", "A", GERMAN, "192.0.2.1"),
-            ("geo.example.com", "A", JAPANESE, "192.0.2.2"),
-            ("in.example.com", "A", JAPANESE, "192.0.2.3"),
+            ("geo.example.com", "A", CLIENT_DE, "192.0.2.1"),
+            ("geo.example.com", "A", CLIENT_JP, "192.0.2.2"),
+            ("in.example.com", "A", CLIENT_JP, "192.0.2.3"),
         ],
     );
-    let shares = shares(&world, "some.example.com", "A");
+    let shares = answer_shares(&sim, "some.example.com", "A");
     assert!(shares["192.0.2.5"] > 80 && shares["192.0.2.6"] > 2, "{shares:?}");
-    assert_eq!(world.targets("primary", None)[0].spec.check.port, 8080);
-    kill(&mut world, "primary");
-    gets(&world, &[("in.example.com", "A", JAPANESE, "192.0.2.2")]);
-    tells(&remarks, &["`trickle_ratio`", "`enable_geo_fencing`", "is signed there"]);
+    assert_eq!(sim.select_targets("primary", None)[0].spec.check.port, 8080);
+    fail_cluster(&mut sim, "primary");
+    assert_answers(&sim, &[("in.example.com", "A", CLIENT_JP, "192.0.2.2")]);
+    assert_contains_all(&diagnostics, &["`trickle_ratio`", "`enable_geo_fencing`", "is signed there"]);
 }
 
 #[test]
-fn traffic_managers_profiles_steer_the_names_that_lead_to_them() {
+fn traffic_manager_profiles_steer_the_names_that_point_to_them() {
     let profile = |name: &str, method: &str| {
         let monitor = json!({ "protocol": "HTTPS", "port": 8443, "path": "/up", "expected_status_code_ranges": ["200-202"],
             "custom_header": [{ "name": "Host", "value": "edge.example.com" }] });
@@ -168,12 +174,12 @@ fn traffic_managers_profiles_steer_the_names_that_lead_to_them() {
             "dns_config": [{ "relative_name": name, "ttl": 30 }], "monitor_config": [monitor] });
         ("azurerm_traffic_manager_profile", values)
     };
-    let endpoint = |profile: &str, name: &str, target: &str, more: Value| {
+    let endpoint = |profile: &str, name: &str, target: &str, extra: Value| {
         let values =
             json!({ "profile_id": format!("/P/{profile}"), "name": name, "target": target, "enabled": true });
-        ("azurerm_traffic_manager_external_endpoint", with(values, more))
+        ("azurerm_traffic_manager_external_endpoint", merge_objects(values, extra))
     };
-    let imported = of(&[
+    let imported = import_resources(&[
         (
             "azurerm_dns_cname_record",
             json!({ "zone_name": "example.com", "name": "www", "ttl": 300, "record": "geo.trafficmanager.net" }),
@@ -219,47 +225,47 @@ fn traffic_managers_profiles_steer_the_names_that_lead_to_them() {
         endpoint("some", "big", "a.example.net", json!({ "weight": 90 })),
         endpoint("some", "small", "b.example.net", json!({ "weight": 10 })),
     ]);
-    tells(
-        &text_of(&imported, "clusters.toml"),
+    assert_contains_all(
+        &generated_file(&imported, "clusters.toml"),
         &["port = 8443", "host = \"edge.example.com\"", "\"200-202\"", "[\"8.8.7.0/24\", \"8.8.8.0/23\"]"],
     );
-    let (mut world, remarks) = started(imported);
-    gets(
-        &world,
+    let (mut sim, diagnostics) = serve_imported(imported);
+    assert_answers(
+        &sim,
         &[
-            ("www.example.com", "A", GERMAN, "192.0.2.1"),
-            ("www.example.com", "A", BRITISH, "192.0.2.9"),
-            ("www.example.com", "A", IRANIAN, "192.0.2.9"),
-            ("www.example.com", "A", AUSTRALIAN, "192.0.2.9"),
-            ("www.example.com", "A", BRAZILIAN, "cdn.example.net"),
-            ("example.com", "A", BRAZILIAN, "192.0.2.4"),
-            ("example.com", "A", JAPANESE, "192.0.2.5"),
-            ("net.trafficmanager.net", "A", AMERICAN, "192.0.2.6"),
-            ("net.trafficmanager.net", "A", GERMAN, "192.0.2.7"),
+            ("www.example.com", "A", CLIENT_DE, "192.0.2.1"),
+            ("www.example.com", "A", CLIENT_GB, "192.0.2.9"),
+            ("www.example.com", "A", CLIENT_IR, "192.0.2.9"),
+            ("www.example.com", "A", CLIENT_AU, "192.0.2.9"),
+            ("www.example.com", "A", CLIENT_BR, "cdn.example.net"),
+            ("example.com", "A", CLIENT_BR, "192.0.2.4"),
+            ("example.com", "A", CLIENT_JP, "192.0.2.5"),
+            ("net.trafficmanager.net", "A", CLIENT_US, "192.0.2.6"),
+            ("net.trafficmanager.net", "A", CLIENT_DE, "192.0.2.7"),
         ],
     );
-    assert_eq!(answers(&world, "example.com", "MX"), ["example.com. 300 MX 5 mx.example.net."]);
-    assert!(shares(&world, "some.trafficmanager.net", "A")["a.example.net"] > 80);
-    kill(&mut world, "first");
-    gets(&world, &[("www.example.com", "A", GERMAN, "192.0.2.2")]);
-    tells(
-        &remarks,
+    assert_eq!(query_records(&sim, "example.com", "MX"), ["example.com. 300 MX 5 mx.example.net."]);
+    assert!(answer_shares(&sim, "some.trafficmanager.net", "A")["a.example.net"] > 80);
+    fail_cluster(&mut sim, "first");
+    assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.2")]);
+    assert_contains_all(
+        &diagnostics,
         &["the endpoint `off` is disabled", "no record of these files leads to `net.trafficmanager.net`"],
     );
 }
 
 #[test]
-fn cloudflares_load_balancers_mean_the_same_before_and_from_version_5_on() {
-    let before = json!({ "default_pool_ids": ["us", "eu"], "fallback_pool_id": "us", "country_pools": [{ "country": "GB", "pool_ids": ["us"] }],
+fn cloudflare_load_balancers_import_the_same_before_and_since_version_5() {
+    let before_v5 = json!({ "default_pool_ids": ["us", "eu"], "fallback_pool_id": "us", "country_pools": [{ "country": "GB", "pool_ids": ["us"] }],
         "region_pools": [{ "region": "WEU", "pool_ids": ["eu"] }], "pop_pools": [{ "pop": "LAX", "pool_ids": ["us"] }] });
-    let since = json!({ "default_pools": ["us", "eu"], "fallback_pool": "us", "country_pools": { "GB": ["us"] },
+    let since_v5 = json!({ "default_pools": ["us", "eu"], "fallback_pool": "us", "country_pools": { "GB": ["us"] },
         "region_pools": { "WEU": ["eu"] }, "pop_pools": { "LAX": ["us"] } });
     let hosts = [
         json!([{ "header": "Host", "values": ["edge.example.com"] }]),
         json!({ "Host": ["edge.example.com"] }),
     ];
     let records = [("cloudflare_record", "value"), ("cloudflare_dns_record", "content")];
-    for ((pools, host), (record, content)) in [before, since].into_iter().zip(hosts).zip(records) {
+    for ((pools, host), (record, content)) in [before_v5, since_v5].into_iter().zip(hosts).zip(records) {
         let origin = |address: &str, enabled: bool| json!({ "name": address, "address": address, "enabled": enabled, "weight": 1 });
         let pool = |id: &str, origins: Value| {
             (
@@ -268,16 +274,19 @@ fn cloudflares_load_balancers_mean_the_same_before_and_from_version_5_on() {
             )
         };
         let weights = json!({ "default_weight": 0.1, "pool_weights": { "eu": 0.9 } });
-        let balancer = |name: &str, more: Value| {
+        let balancer = |name: &str, extra: Value| {
             (
                 "cloudflare_load_balancer",
-                with(
-                    with(json!({ "zone_id": "z", "name": name, "steering_policy": "" }), pools.clone()),
-                    more,
+                merge_objects(
+                    merge_objects(
+                        json!({ "zone_id": "z", "name": name, "steering_policy": "" }),
+                        pools.clone(),
+                    ),
+                    extra,
                 ),
             )
         };
-        let imported = of(&[
+        let imported = import_resources(&[
             balancer("play.example.com", json!({ "session_affinity": "cookie", "proxied": true })),
             balancer("some.example.com", json!({ "steering_policy": "random", "random_steering": weights })),
             pool(
@@ -294,52 +303,55 @@ fn cloudflares_load_balancers_mean_the_same_before_and_from_version_5_on() {
                 json!({ "zone_id": "z", "name": "say.example.com", "type": "TXT", "ttl": 1, content: "a; b" }),
             ),
         ]);
-        tells(
-            &text_of(&imported, "clusters.toml"),
+        assert_contains_all(
+            &generated_file(&imported, "clusters.toml"),
             &["method = \"HEAD\"", "host = \"edge.example.com\"", "\"200-299\""],
         );
-        let (mut world, remarks) = started(imported);
+        let (mut sim, diagnostics) = serve_imported(imported);
         let us = "192.0.2.1 192.0.2.2";
-        gets(
-            &world,
+        assert_answers(
+            &sim,
             &[
-                ("play.example.com", "A", GERMAN, "192.0.2.4"),
-                ("play.example.com", "A", BRITISH, us),
-                ("play.example.com", "A", INDIAN, us),
+                ("play.example.com", "A", CLIENT_DE, "192.0.2.4"),
+                ("play.example.com", "A", CLIENT_GB, us),
+                ("play.example.com", "A", CLIENT_IN, us),
             ],
         );
-        assert!(shares(&world, "some.example.com", "A")["192.0.2.4"] > 80);
-        tells(&answers(&world, "say.example.com", "TXT").concat(), &["300 TXT", "a; b"]);
-        kill(&mut world, "eu");
-        gets(&world, &[("play.example.com", "A", GERMAN, us)]);
-        tells(&remarks, &["`pop_pools` and `session_affinity`", "is `proxied`", "`example.com.` is a guess"]);
+        assert!(answer_shares(&sim, "some.example.com", "A")["192.0.2.4"] > 80);
+        assert_contains_all(&query_records(&sim, "say.example.com", "TXT").concat(), &["300 TXT", "a; b"]);
+        fail_cluster(&mut sim, "eu");
+        assert_answers(&sim, &[("play.example.com", "A", CLIENT_DE, us)]);
+        assert_contains_all(
+            &diagnostics,
+            &["`pop_pools` and `session_affinity`", "is `proxied`", "`example.com.` is a guess"],
+        );
     }
 }
 
 #[test]
-fn a_stored_state_is_read_and_no_remark_shows_its_secrets() {
+fn state_file_is_imported_without_leaking_secrets_in_diagnostics() {
     let resource = |kind: &str, attributes: Value| json!({ "mode": "managed", "type": kind, "name": "r", "instances": [{ "attributes": attributes }] });
     let record = json!({ "zone_id": "Z", "name": "www", "type": "A", "ttl": 60, "records": ["192.0.2.1"], "odd": "hunter2" });
     let state = json!({ "version": 4, "resources": [resource("aws_route53_record", record)] }).to_string();
-    let directory = laid(&[
+    let directory = write_temp_dir(&[
         ("terraform.tfstate", state.as_bytes()),
         ("main.tf", b"resource \"a\" \"b\" {}"),
         ("plan", b"PK\x03\x04"),
     ]);
-    let said = |words: &[&str]| {
-        let run = steerdns(directory.path(), &[&["import", "terraform"], words].concat());
+    let run_import = |args: &[&str]| {
+        let run = run_steerdns(directory.path(), &[&["import", "terraform"], args].concat());
         (run.status.success(), String::from_utf8(run.stdout).unwrap())
     };
-    let (is_done, without_zone) = said(&["terraform.tfstate"]);
-    assert!(!is_done && without_zone.contains("`--zone`"), "{without_zone}");
-    let (is_done, with_zone) = said(&["terraform.tfstate", "--zone", "example.com"]);
-    assert!(is_done && with_zone.contains("`odd`") && !with_zone.contains("hunter2"), "{with_zone}");
+    let (succeeded, without_zone) = run_import(&["terraform.tfstate"]);
+    assert!(!succeeded && without_zone.contains("`--zone`"), "{without_zone}");
+    let (succeeded, with_zone) = run_import(&["terraform.tfstate", "--zone", "example.com"]);
+    assert!(succeeded && with_zone.contains("`odd`") && !with_zone.contains("hunter2"), "{with_zone}");
     assert!(
         fs::read_to_string(directory.path().join("imported/zones/example.com.zone"))
             .unwrap()
             .contains("192.0.2.1")
     );
     for file in ["main.tf", "plan"] {
-        tells(&said(&[file]).1, &["terraform show -json"]);
+        assert_contains_all(&run_import(&[file]).1, &["terraform show -json"]);
     }
 }

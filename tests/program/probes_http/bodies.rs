@@ -1,4 +1,4 @@
-//! Probes that judge bodies: expected JSON, and reported load.
+//! Tests probes that evaluate response bodies: expected JSON values and load reports.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,16 +10,19 @@ use steerdns::health::check::{CheckKind, ExpectedJsonValue, HttpCheck, HttpVersi
 use steerdns::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
 use steerdns::health::probe_details::ProbeDetail;
 
-use crate::support::web::{Asked, Prober, http, ok, probe, web};
+use crate::support::web::{
+    BufferedRequest, TestProber, default_http_check, ok_response, probe_once, start_web_server,
+};
 
-fn expecting(pointer: &str, wanted: ExpectedJsonValue) -> CheckKind {
-    CheckKind::Http(HttpCheck { json: vec![(pointer.into(), wanted)], ..http() })
+/// Returns an HTTP check that expects `expected_value` at the JSON pointer `pointer`.
+fn json_check(pointer: &str, expected_value: ExpectedJsonValue) -> CheckKind {
+    CheckKind::Http(HttpCheck { json: vec![(pointer.into(), expected_value)], ..default_http_check() })
 }
 
 #[tokio::test]
-async fn a_value_of_the_json_must_be_as_expected() {
+async fn json_value_must_match_the_expected_value() {
     let text = r#"{"status":"ok","ready":true,"streams":[{"viewers":12}],"a/b":1.5}"#;
-    let to = web(None, move |_| async move { ok(text) }).await;
+    let addr = start_web_server(None, move |_| async move { ok_response(text) }).await;
     let cases = [
         ("/status", ExpectedJsonValue::String("ok".into()), "succeeded"),
         ("/ready", ExpectedJsonValue::Boolean(true), "succeeded"),
@@ -30,184 +33,210 @@ async fn a_value_of_the_json_must_be_as_expected() {
         ("/status", ExpectedJsonValue::Boolean(true), r#"body: `/status` is "ok", not true"#),
         ("/streams/1/viewers", ExpectedJsonValue::Number(1.0), "body: no `/streams/1/viewers` in the JSON"),
     ];
-    for (pointer, wanted, told) in cases {
-        assert_eq!(probe(expecting(pointer, wanted), to).await, told);
+    for (pointer, expected_value, expected) in cases {
+        assert_eq!(probe_once(json_check(pointer, expected_value), addr).await, expected);
     }
     let both = HttpCheck {
         body: Some("viewers".into()),
         json: vec![("/ready".into(), ExpectedJsonValue::Boolean(true))],
-        ..http()
+        ..default_http_check()
     };
-    assert_eq!(probe(CheckKind::Http(both), to).await, "succeeded");
+    assert_eq!(probe_once(CheckKind::Http(both), addr).await, "succeeded");
 }
 
 #[tokio::test]
-async fn json_that_is_none_or_is_cut_is_told_as_that() {
-    let not = web(None, |_| async { ok("<html>") }).await;
-    let told = probe(expecting("/ready", ExpectedJsonValue::Boolean(true)), not).await;
-    assert!(told.starts_with("body: not JSON: "), "{told}");
-    let sized = |octets: usize| {
-        let text = format!(r#"{{"ready":true,"padding":"{}"}}"#, "p".repeat(octets - 27));
-        assert_eq!(text.len(), octets);
-        web(None, move |_| {
+async fn invalid_or_oversized_json_is_reported() {
+    let not_json = start_web_server(None, |_| async { ok_response("<html>") }).await;
+    let result = probe_once(json_check("/ready", ExpectedJsonValue::Boolean(true)), not_json).await;
+    assert!(result.starts_with("body: not JSON: "), "{result}");
+    let serve_sized = |len: usize| {
+        let text = format!(r#"{{"ready":true,"padding":"{}"}}"#, "p".repeat(len - 27));
+        assert_eq!(text.len(), len);
+        start_web_server(None, move |_| {
             let text = text.clone();
-            async move { ok(text) }
+            async move { ok_response(text) }
         })
     };
-    let kind = || expecting("/ready", ExpectedJsonValue::Boolean(true));
-    assert_eq!(probe(kind(), sized(65_536).await).await, "succeeded");
-    assert_eq!(probe(kind(), sized(65_537).await).await, "body: longer than 64 KiB: not all of it is read");
-    let two = HttpCheck {
+    let kind = || json_check("/ready", ExpectedJsonValue::Boolean(true));
+    assert_eq!(probe_once(kind(), serve_sized(65_536).await).await, "succeeded");
+    assert_eq!(
+        probe_once(kind(), serve_sized(65_537).await).await,
+        "body: longer than 64 KiB: not all of it is read"
+    );
+    let http2 = HttpCheck {
         version: HttpVersion::Http2,
         json: vec![("/ready".into(), ExpectedJsonValue::Boolean(true))],
-        ..http()
+        ..default_http_check()
     };
-    assert_eq!(probe(CheckKind::Http(two), sized(65_536).await).await, "succeeded");
+    assert_eq!(probe_once(CheckKind::Http(http2), serve_sized(65_536).await).await, "succeeded");
     // JSON with absurdly deep nesting.
-    let deep = web(None, |_| async { ok("[".repeat(60_000)) }).await;
-    let told = probe(kind(), deep).await;
-    assert!(told.starts_with("body: not JSON: "), "{told}");
+    let deep = start_web_server(None, |_| async { ok_response("[".repeat(60_000)) }).await;
+    let result = probe_once(kind(), deep).await;
+    assert!(result.starts_with("body: not JSON: "), "{result}");
 }
 
-fn with_load(header: &str, code: u16) -> Response<Full<bytes::Bytes>> {
+fn response_with_load_header(header: &str, code: u16) -> Response<Full<bytes::Bytes>> {
     Response::builder().status(code).header("endpoint-load-metrics", header).body(Full::default()).unwrap()
 }
 
 #[tokio::test]
-async fn the_load_in_the_header_is_noted_whatever_the_outcome() {
-    for (code, told) in [(200, "succeeded"), (503, "status: 503 for `/`, not 200-299")] {
-        let to =
-            web(None, move |_| async move { with_load(r#"JSON {"application_utilization":0.8}"#, code) })
-                .await;
-        let outcome = Prober::new(CheckKind::Http(http()), to).probe().await;
-        assert_eq!(outcome, (told.into(), vec![ProbeDetail::Load { used: 0.8 }]));
+async fn load_header_is_reported_regardless_of_the_probe_result() {
+    for (code, expected) in [(200, "succeeded"), (503, "status: 503 for `/`, not 200-299")] {
+        let addr = start_web_server(None, move |_| async move {
+            response_with_load_header(r#"JSON {"application_utilization":0.8}"#, code)
+        })
+        .await;
+        let result = TestProber::new(CheckKind::Http(default_http_check()), addr).probe().await;
+        assert_eq!(result, (expected.into(), vec![ProbeDetail::Load { used: 0.8 }]));
     }
-    let to = web(None, |_| async { with_load("JSON {", 200) }).await;
-    assert_eq!(Prober::new(CheckKind::Http(http()), to).probe().await, ("succeeded".into(), vec![]));
+    let addr = start_web_server(None, |_| async { response_with_load_header("JSON {", 200) }).await;
+    assert_eq!(
+        TestProber::new(CheckKind::Http(default_http_check()), addr).probe().await,
+        ("succeeded".into(), vec![])
+    );
 }
 
-/// The result with this load and without a warning.
-fn told_load(used: f64) -> (String, Vec<ProbeDetail>) {
+/// Returns a successful probe result that reports the load `used` and no warning.
+fn result_with_load(used: f64) -> (String, Vec<ProbeDetail>) {
     ("succeeded".into(), vec![ProbeDetail::Warning(None), ProbeDetail::Load { used }])
 }
 
-fn no_load(why: &str) -> (String, Vec<ProbeDetail>) {
-    ("succeeded".into(), vec![ProbeDetail::Warning(Some(format!("no load: {why}").into()))])
+/// Returns a successful probe result with a warning that the load is missing for `reason`.
+fn result_without_load(reason: &str) -> (String, Vec<ProbeDetail>) {
+    ("succeeded".into(), vec![ProbeDetail::Warning(Some(format!("no load: {reason}").into()))])
 }
 
-fn loaded(figure: LoadMetric, max: f64, rate: bool) -> CheckKind {
-    CheckKind::Http(HttpCheck { load: Some(LoadSource { metric: figure, max, is_rate: rate }), ..http() })
+/// Returns an HTTP check that reads the load from the response body.
+fn load_check(metric: LoadMetric, max: f64, rate: bool) -> CheckKind {
+    CheckKind::Http(HttpCheck {
+        load: Some(LoadSource { metric, max, is_rate: rate }),
+        ..default_http_check()
+    })
 }
 
 #[tokio::test]
-async fn the_load_in_the_body_is_noted_and_its_absence_changes_no_outcome() {
-    let json = || loaded(LoadMetric::Json("/network/outBps".into()), 9e9, false);
-    let to = web(None, |_| async { ok(r#"{"network":{"outBps":4500000000}}"#) }).await;
-    assert_eq!(Prober::new(json(), to).probe().await, told_load(0.5));
-    let untold = "it is not in the body";
+async fn body_load_is_reported_and_a_missing_load_does_not_fail_the_probe() {
+    let json = || load_check(LoadMetric::Json("/network/outBps".into()), 9e9, false);
+    let addr =
+        start_web_server(None, |_| async { ok_response(r#"{"network":{"outBps":4500000000}}"#) }).await;
+    assert_eq!(TestProber::new(json(), addr).probe().await, result_with_load(0.5));
+    let missing = "it is not in the body";
     let bodies = [
-        ("", untold),
-        ("{}", untold),
-        ("no JSON", untold),
+        ("", missing),
+        ("{}", missing),
+        ("no JSON", missing),
         (r#"{"network":{"outBps":-1}}"#, "-1 is not a load"),
     ];
-    for (body, why) in bodies {
-        let to = web(None, move |_| async move { ok(body) }).await;
-        assert_eq!(Prober::new(json(), to).probe().await, no_load(why), "{body}");
+    for (body, reason) in bodies {
+        let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
+        assert_eq!(TestProber::new(json(), addr).probe().await, result_without_load(reason), "{body}");
     }
     let series = PrometheusSeries::parse(r#"sent_bps{device="eth0"}"#).unwrap();
-    let to = web(None, |_| async { ok("sent_bps{device=\"eth0\"} 3\nsent_bps{device=\"lo\"} 5\n") }).await;
-    let noted = Prober::new(loaded(LoadMetric::Prometheus(series), 4.0, false), to).probe().await;
-    assert_eq!(noted, told_load(0.75));
-    // As long as the output of Debian's node exporter on a machine with many disks and links, but bounded.
+    let addr = start_web_server(None, |_| async {
+        ok_response("sent_bps{device=\"eth0\"} 3\nsent_bps{device=\"lo\"} 5\n")
+    })
+    .await;
+    let result = TestProber::new(load_check(LoadMetric::Prometheus(series), 4.0, false), addr).probe().await;
+    assert_eq!(result, result_with_load(0.75));
+    // A body as large as the output of Debian's node exporter on a machine with many disks and interfaces is
+    // accepted, but there is a limit.
     let series = || LoadMetric::Prometheus(PrometheusSeries::parse("x").unwrap());
     let long = |lines: usize| format!("{}x 1\n", "node_cpu_seconds_total{cpu=\"0\"} 1\n".repeat(lines));
-    let to = web(None, move |_| async move { ok(long(10_000)) }).await;
-    assert_eq!(Prober::new(loaded(series(), 2.0, false), to).probe().await, told_load(0.5));
-    let to = web(None, move |_| async move { ok(long(40_000)) }).await;
-    let noted = Prober::new(loaded(series(), 2.0, false), to).probe().await;
-    assert_eq!(noted, no_load("body: longer than 1024 KiB: not all of it is read"));
+    let addr = start_web_server(None, move |_| async move { ok_response(long(10_000)) }).await;
+    assert_eq!(TestProber::new(load_check(series(), 2.0, false), addr).probe().await, result_with_load(0.5));
+    let addr = start_web_server(None, move |_| async move { ok_response(long(40_000)) }).await;
+    let result = TestProber::new(load_check(series(), 2.0, false), addr).probe().await;
+    assert_eq!(result, result_without_load("body: longer than 1024 KiB: not all of it is read"));
 }
 
 #[tokio::test]
-async fn a_star_in_the_pointer_gives_the_mean_over_threads() {
+async fn wildcard_in_the_pointer_gives_the_mean_over_threads() {
     let cases = [
-        (r#"{"data":[{"load":10},{"load":40},{"name":"idle"},{"load":25}]}"#, told_load(0.25)),
-        (r#"{"data":{"a":{"load":100},"b":{"load":0}}}"#, told_load(0.5)),
-        (r#"{"data":{"*":{"load":75},"b":{"load":0}}}"#, told_load(0.75)),
-        (r#"{"data":[]}"#, no_load("it is not in the body")),
-        (r#"{"data":7}"#, no_load("it is not in the body")),
+        (r#"{"data":[{"load":10},{"load":40},{"name":"idle"},{"load":25}]}"#, result_with_load(0.25)),
+        (r#"{"data":{"a":{"load":100},"b":{"load":0}}}"#, result_with_load(0.5)),
+        (r#"{"data":{"*":{"load":75},"b":{"load":0}}}"#, result_with_load(0.75)),
+        (r#"{"data":[]}"#, result_without_load("it is not in the body")),
+        (r#"{"data":7}"#, result_without_load("it is not in the body")),
     ];
-    for (body, told) in cases {
-        let to = web(None, move |_| async move { ok(body) }).await;
-        let mean = loaded(LoadMetric::Json("/data/*/load".into()), 100.0, false);
-        assert_eq!(Prober::new(mean, to).probe().await, told, "{body}");
+    for (body, expected) in cases {
+        let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
+        let mean = load_check(LoadMetric::Json("/data/*/load".into()), 100.0, false);
+        assert_eq!(TestProber::new(mean, addr).probe().await, expected, "{body}");
     }
 }
 
 #[tokio::test]
-async fn a_key_reaches_the_server_whole_and_no_cause() {
-    let to = web(None, |asked: Asked| async move {
+async fn key_reaches_the_server_intact_and_is_redacted_in_errors() {
+    let addr = start_web_server(None, |request: BufferedRequest| async move {
         let is_right =
-            asked.uri().query() == Some("secret=a%26b%3D") && asked.headers()["x-key"] == "Basic a&b=";
-        crate::support::web::status(if is_right { 200 } else { 401 }, "")
+            request.uri().query() == Some("secret=a%26b%3D") && request.headers()["x-key"] == "Basic a&b=";
+        crate::support::web::status_response(if is_right { 200 } else { 401 }, "")
     })
     .await;
     let headers = || vec![("X-Key".into(), "Basic ${KEY}".into())];
-    let asking = |path: &str| {
-        Prober::new(CheckKind::Http(HttpCheck { path: path.into(), headers: headers(), ..http() }), to)
+    let prober_for = |path: &str| {
+        TestProber::new(
+            CheckKind::Http(HttpCheck { path: path.into(), headers: headers(), ..default_http_check() }),
+            addr,
+        )
     };
-    assert_eq!(asking("/api?secret=${KEY}").knowing(Some("a&b="), None).outcome().await, "succeeded");
     assert_eq!(
-        asking("/${KEY}").knowing(Some("wrong"), None).outcome().await,
+        prober_for("/api?secret=${KEY}").with_secrets(Some("a&b="), None).probe_result().await,
+        "succeeded"
+    );
+    assert_eq!(
+        prober_for("/${KEY}").with_secrets(Some("wrong"), None).probe_result().await,
         "status: 401 for `/${KEY}`, not 200-299"
     );
-    assert_eq!(asking("/api?secret=written").outcome().await, "status: 401 for `/api?…`, not 200-299");
+    assert_eq!(
+        prober_for("/api?secret=written").probe_result().await,
+        "status: 401 for `/api?…`, not 200-299"
+    );
 }
 
 #[tokio::test]
-async fn a_counter_tells_its_load_from_the_second_look_on() {
+async fn counter_reports_load_from_the_second_probe_on() {
     let sent = Arc::new(AtomicU64::new(1_000));
     let counter = sent.clone();
-    let to = web(None, move |_: Asked| {
+    let addr = start_web_server(None, move |_: BufferedRequest| {
         let sent = counter.load(Ordering::Relaxed);
-        async move { ok(format!("sent_bytes_total {sent}\n")) }
+        async move { ok_response(format!("sent_bytes_total {sent}\n")) }
     })
     .await;
     let series = LoadMetric::Prometheus(PrometheusSeries::parse("sent_bytes_total").unwrap());
-    let prober = Prober::new(loaded(series, 1_000_000.0, true), to);
+    let prober = TestProber::new(load_check(series, 1_000_000.0, true), addr);
     assert_eq!(prober.probe().await, ("succeeded".into(), vec![ProbeDetail::Warning(None)]));
     sent.fetch_add(1_000_000, Ordering::Relaxed);
-    let began = std::time::Instant::now();
-    // Readings that follow too closely give no rate; the next one covers the whole time.
+    let started = std::time::Instant::now();
+    // Samples that are too close together give no rate; the next one covers the whole interval.
     let used = loop {
-        let (outcome, notes) = prober.probe().await;
-        assert_eq!(outcome, "succeeded");
-        if let [_, ProbeDetail::Load { used }] = notes[..] {
+        let (result, details) = prober.probe().await;
+        assert_eq!(result, "succeeded");
+        if let [_, ProbeDetail::Load { used }] = details[..] {
             break used;
         }
-        assert!(began.elapsed() < Duration::from_secs(10), "no load was told");
+        assert!(started.elapsed() < Duration::from_secs(10), "no load was told");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert!((0.1..=2.0).contains(&used), "{used}");
-    assert!(began.elapsed() >= Duration::from_millis(400));
+    assert!(started.elapsed() >= Duration::from_millis(400));
 }
 
-/// If probes waited for the whole body, each would be late.
+/// If probes waited for the full body, every one would be late.
 #[tokio::test]
-async fn a_body_that_never_ends_delays_no_probe_for_its_load() {
+async fn unfinished_body_does_not_delay_a_load_probe() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let to = listener.local_addr().unwrap();
+    let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let _ = stream.read(&mut [0; 4096]).await;
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{").await;
         let _ = stream.read(&mut [0; 4096]).await;
     });
-    let kind = loaded(LoadMetric::Json("/x".into()), 1.0, false);
-    let began = std::time::Instant::now();
-    let patient = Prober::new(kind, to).within(Duration::from_secs(20));
-    assert_eq!(patient.probe().await, no_load("the body arrived too late"));
-    assert!(began.elapsed() < Duration::from_secs(10));
+    let kind = load_check(LoadMetric::Json("/x".into()), 1.0, false);
+    let started = std::time::Instant::now();
+    let prober = TestProber::new(kind, addr).with_timeout(Duration::from_secs(20));
+    assert_eq!(prober.probe().await, result_without_load("the body arrived too late"));
+    assert!(started.elapsed() < Duration::from_secs(10));
 }

@@ -1,128 +1,146 @@
-//! HTTP/1.1 and HTTP/2.
+//! Tests probes over HTTP/1.1 and HTTP/2.
 
 use hyper::{Response, Version};
 use steerdns::health::check::{CheckKind, HttpCheck, HttpVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::web::{Asked, acceptor, certificate, http, ok, probe, roots, status, tls, web};
+use crate::support::web::{
+    BufferedRequest, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
+    start_web_server, status_response, tls_acceptor, tls_settings,
+};
 
-/// Answers with the request's HTTP version.
-async fn version(asked: Asked) -> Response<http_body_util::Full<bytes::Bytes>> {
-    match asked.version() {
-        Version::HTTP_2 => ok("two"),
-        _ => ok("one"),
+/// Responds with the HTTP version of the request: `one` or `two`.
+async fn echo_version(request: BufferedRequest) -> Response<http_body_util::Full<bytes::Bytes>> {
+    match request.version() {
+        Version::HTTP_2 => ok_response("two"),
+        _ => ok_response("one"),
     }
 }
 
-fn speaks(version: HttpVersion, body: &str) -> HttpCheck {
-    HttpCheck { version, body: Some(body.into()), ..http() }
+/// Returns HTTP check settings that use `version` and expect `body`.
+fn http_with_version(version: HttpVersion, body: &str) -> HttpCheck {
+    HttpCheck { version, body: Some(body.into()), ..default_http_check() }
 }
 
 #[tokio::test]
-async fn over_tls_the_version_is_agreed_on() {
-    let valid = certificate(30);
-    let https = |http| CheckKind::Https(http, tls(Some(&roots(&valid))));
-    let both = web(Some(acceptor(&valid, &["h2", "http/1.1"])), version).await;
-    let old = web(Some(acceptor(&valid, &["http/1.1"])), version).await;
-    let silent = web(Some(acceptor(&valid, &[])), version).await;
-    for (how, body, to) in [
+async fn version_is_negotiated_over_tls() {
+    let cert = generate_certificate(30);
+    let https = |http| CheckKind::Https(http, tls_settings(Some(&root_pem(&cert))));
+    let both = start_web_server(Some(tls_acceptor(&cert, &["h2", "http/1.1"])), echo_version).await;
+    let http1_only = start_web_server(Some(tls_acceptor(&cert, &["http/1.1"])), echo_version).await;
+    let no_alpn = start_web_server(Some(tls_acceptor(&cert, &[])), echo_version).await;
+    for (version, body, addr) in [
         (HttpVersion::Http1, "one", both),
         (HttpVersion::Http2, "two", both),
         (HttpVersion::Any, "two", both),
-        (HttpVersion::Any, "one", old),
-        (HttpVersion::Any, "one", silent),
+        (HttpVersion::Any, "one", http1_only),
+        (HttpVersion::Any, "one", no_alpn),
     ] {
-        assert_eq!(probe(https(speaks(how, body)), to).await, "succeeded", "{how:?}");
+        assert_eq!(
+            probe_once(https(http_with_version(version, body)), addr).await,
+            "succeeded",
+            "{version:?}"
+        );
     }
-    let two = || https(speaks(HttpVersion::Http2, "two"));
-    let refused = probe(two(), old).await;
-    assert!(refused.starts_with("tls: received fatal alert"), "{refused}");
-    assert_eq!(probe(two(), silent).await, "tls: the server does not choose HTTP/2");
+    let http2 = || https(http_with_version(HttpVersion::Http2, "two"));
+    let rejected = probe_once(http2(), http1_only).await;
+    assert!(rejected.starts_with("tls: received fatal alert"), "{rejected}");
+    assert_eq!(probe_once(http2(), no_alpn).await, "tls: the server does not choose HTTP/2");
 }
 
 #[tokio::test]
-async fn without_tls_http_2_is_spoken_with_prior_knowledge() {
-    let to = web(None, version).await;
-    assert_eq!(probe(CheckKind::Http(speaks(HttpVersion::Http2, "two")), to).await, "succeeded");
-    assert_eq!(probe(CheckKind::Http(speaks(HttpVersion::Http1, "one")), to).await, "succeeded");
+async fn cleartext_http2_uses_prior_knowledge() {
+    let addr = start_web_server(None, echo_version).await;
+    assert_eq!(
+        probe_once(CheckKind::Http(http_with_version(HttpVersion::Http2, "two")), addr).await,
+        "succeeded"
+    );
+    assert_eq!(
+        probe_once(CheckKind::Http(http_with_version(HttpVersion::Http1, "one")), addr).await,
+        "succeeded"
+    );
 }
 
 #[tokio::test]
-async fn over_http_2_host_path_and_headers_are_those_of_the_check() {
-    let to = web(None, |asked: Asked| async move {
-        let uri = asked.uri();
-        let named = uri.authority().map(|authority| authority.as_str()) == Some("play.example.com");
-        let asked =
-            named && uri.path_and_query().unwrap() == "/live?a=b" && asked.headers()["x-token"] == "t";
-        status(if asked { 200 } else { 400 }, "")
+async fn http2_probe_sends_the_configured_host_path_and_headers() {
+    let addr = start_web_server(None, |request: BufferedRequest| async move {
+        let uri = request.uri();
+        let host_matches = uri.authority().map(|authority| authority.as_str()) == Some("play.example.com");
+        let is_expected = host_matches
+            && uri.path_and_query().unwrap() == "/live?a=b"
+            && request.headers()["x-token"] == "t";
+        status_response(if is_expected { 200 } else { 400 }, "")
     })
     .await;
-    let how = HttpCheck {
+    let config = HttpCheck {
         version: HttpVersion::Http2,
         host: Some("play.example.com".into()),
         path: "/live?a=b".into(),
         headers: vec![("X-Token".into(), "t".into())],
-        ..http()
+        ..default_http_check()
     };
-    assert_eq!(probe(CheckKind::Http(how), to).await, "succeeded");
+    assert_eq!(probe_once(CheckKind::Http(config), addr).await, "succeeded");
 }
 
 #[tokio::test]
-async fn failures_over_http_2_are_told() {
-    let two = || HttpCheck { version: HttpVersion::Http2, ..http() };
-    let broken = web(None, |_| async { status(503, "") }).await;
-    assert_eq!(probe(CheckKind::Http(two()), broken).await, "status: 503 for `/`, not 200-299");
-    let mute = raw(|mut stream| async move {
-        let mut octets = [0; 4096];
-        while matches!(stream.read(&mut octets).await, Ok(1..)) {}
+async fn http2_failures_are_reported() {
+    let http2 = || HttpCheck { version: HttpVersion::Http2, ..default_http_check() };
+    let broken = start_web_server(None, |_| async { status_response(503, "") }).await;
+    assert_eq!(probe_once(CheckKind::Http(http2()), broken).await, "status: 503 for `/`, not 200-299");
+    let silent = spawn_tcp_server(|mut stream| async move {
+        let mut buf = [0; 4096];
+        while matches!(stream.read(&mut buf).await, Ok(1..)) {}
     })
     .await;
-    assert_eq!(probe(CheckKind::Http(two()), mute).await, "request: no answer within 2000 ms");
-    let old = raw(|mut stream| async move {
+    assert_eq!(probe_once(CheckKind::Http(http2()), silent).await, "request: no answer within 2000 ms");
+    let http1_only = spawn_tcp_server(|mut stream| async move {
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-        let mut octets = [0; 4096];
-        while matches!(stream.read(&mut octets).await, Ok(1..)) {}
+        let mut buf = [0; 4096];
+        while matches!(stream.read(&mut buf).await, Ok(1..)) {}
     })
     .await;
-    let told = probe(CheckKind::Http(two()), old).await;
-    assert!(told.starts_with("request: http2 error"), "{told}");
-    let closing = raw(|_| async {}).await;
-    let told = probe(CheckKind::Http(two()), closing).await;
-    assert!(told.starts_with("request: "), "{told}");
+    let result = probe_once(CheckKind::Http(http2()), http1_only).await;
+    assert!(result.starts_with("request: http2 error"), "{result}");
+    let closing = spawn_tcp_server(|_| async {}).await;
+    let result = probe_once(CheckKind::Http(http2()), closing).await;
+    assert!(result.starts_with("request: "), "{result}");
 }
 
-/// Endless PING frames (RFC 9113 §6.7), which all require an answer: the probe ends at its deadline and closes the connection.
+/// The server sends endless PING frames (RFC 9113 §6.7), each of which requires a reply. The probe ends at
+/// its deadline and closes the connection.
 #[tokio::test]
-async fn a_peer_that_never_stops_pinging_holds_no_probe() {
-    let (gone, mut went) = tokio::sync::mpsc::channel(1);
-    let to = raw(move |mut stream| {
-        let gone = gone.clone();
+async fn ping_flood_does_not_block_the_probe() {
+    let (closed_tx, mut closed_rx) = tokio::sync::mpsc::channel(1);
+    let addr = spawn_tcp_server(move |mut stream| {
+        let closed_tx = closed_tx.clone();
         async move {
             let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
             let ping = [0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
             let _ = stream.write_all(&settings).await;
             while stream.write_all(&ping.repeat(100)).await.is_ok() {}
-            let _ = gone.send(()).await;
+            let _ = closed_tx.send(()).await;
         }
     })
     .await;
-    let told = probe(CheckKind::Http(HttpCheck { version: HttpVersion::Http2, ..http() }), to).await;
-    assert!(told.starts_with("request: "), "{told}");
-    went.recv().await.unwrap();
+    let result =
+        probe_once(CheckKind::Http(HttpCheck { version: HttpVersion::Http2, ..default_http_check() }), addr)
+            .await;
+    assert!(result.starts_with("request: "), "{result}");
+    closed_rx.recv().await.unwrap();
 }
 
-/// A server that passes each connection to `serve`.
-async fn raw<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> std::net::SocketAddr
+/// Starts a TCP server that passes each connection to `serve`, and returns its address.
+async fn spawn_tcp_server<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> std::net::SocketAddr
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap();
+    let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(serve(stream));
         }
     });
-    at
+    addr
 }

@@ -1,4 +1,4 @@
-//! HAProxy's agent-check, with many status lines.
+//! Tests probes that use HAProxy's agent-check protocol, with a range of status lines.
 
 use std::net::SocketAddr;
 
@@ -7,24 +7,24 @@ use steerdns::health::probe_details::ProbeDetail;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-use crate::support::probing::{LONG, SHORT, learned};
+use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_with_details};
 
-/// An agent that sends this line; if it `stays`, it keeps the connection open.
-async fn agent(says: &str, stays: bool) -> SocketAddr {
+/// Starts an agent that sends `line`, and then closes the connection unless `keep_open` is set.
+async fn spawn_agent(line: &str, keep_open: bool) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (at, says) = (listener.local_addr().unwrap(), says.to_owned());
+    let (addr, line) = (listener.local_addr().unwrap(), line.to_owned());
     tokio::spawn(async move {
-        let mut kept = Vec::new();
+        let mut open_streams = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
-            let _ = stream.write_all(says.as_bytes()).await;
-            kept.extend(stays.then_some(stream));
+            let _ = stream.write_all(line.as_bytes()).await;
+            open_streams.extend(keep_open.then_some(stream));
         }
     });
-    at
+    addr
 }
 
 #[tokio::test]
-async fn an_agent_is_taken_at_its_word() {
+async fn agent_status_line_determines_the_result() {
     let load = |used: f64| ProbeDetail::Load { used };
     let cases = [
         ("up\n", "succeeded", vec![ProbeDetail::Drain(false)]),
@@ -37,25 +37,30 @@ async fn an_agent_is_taken_at_its_word() {
         ("up stopped\n", "agent: stopped", vec![]),
         ("220 mail.example.com ESMTP\r\n", "agent: says `220 mail.example.com ESMTP`", vec![]),
     ];
-    for (says, told, notes) in cases {
-        // The line's end is enough: the agent need not close.
-        for stays in [true, false] {
-            let heard = learned(CheckKind::Agent, agent(says, stays).await, LONG).await;
-            assert_eq!(heard, (told.to_owned(), notes.clone()), "{says}");
+    for (line, expected, details) in cases {
+        // The newline is enough: the agent does not have to close the connection.
+        for keep_open in [true, false] {
+            let result =
+                probe_with_details(CheckKind::Agent, spawn_agent(line, keep_open).await, LONG_TIMEOUT).await;
+            assert_eq!(result, (expected.to_owned(), details.clone()), "{line}");
         }
     }
 }
 
 #[tokio::test]
-async fn an_agent_without_a_whole_line_fails() {
+async fn agent_without_a_complete_line_fails() {
     let cases = [
         ("up", false, "agent: closed before the end of the line"),
         ("", false, "agent: closed before the end of the line"),
         ("up", true, "agent: no answer within 400 ms"),
         (&"up ".repeat(100), true, "agent: no end of the line within 256 octets"),
     ];
-    for (says, stays, told) in cases {
-        let allowed = if told.contains("no answer") { SHORT } else { LONG };
-        assert_eq!(learned(CheckKind::Agent, agent(says, stays).await, allowed).await.0, told, "{says}");
+    for (line, keep_open, expected) in cases {
+        let deadline = if expected.contains("no answer") { SHORT_TIMEOUT } else { LONG_TIMEOUT };
+        assert_eq!(
+            probe_with_details(CheckKind::Agent, spawn_agent(line, keep_open).await, deadline).await.0,
+            expected,
+            "{line}"
+        );
     }
 }

@@ -1,12 +1,13 @@
-//! DNS: NSD over UDP and TCP, and servers that misbehave.
+//! Tests DNS probes against mock servers that send mismatched responses or drop queries.
 
 use steerdns::dns::wire::name::Name;
 use steerdns::health::check::{CheckKind, DnsCheck, DnsCheckTransport};
 
-use super::fake::{datagrams, nobody};
-use crate::support::probing::{LONG, SHORT, probe};
+use super::mock_udp::{closed_udp_addr, spawn_udp_server};
+use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
 
-fn dns(name: &str) -> DnsCheck {
+/// Returns settings that query the A record of `name` over UDP and expect one authoritative answer.
+fn dns_check_config(name: &str) -> DnsCheck {
     let name = Name::parse(name, Some(&Name::root())).unwrap();
     DnsCheck {
         name,
@@ -19,31 +20,36 @@ fn dns(name: &str) -> DnsCheck {
 }
 
 #[tokio::test]
-async fn what_answers_another_question_is_not_heard() {
-    let strangers = datagrams(|_, heard| {
-        let response = |id: u8, octet: u8| {
-            let mut octets = heard.to_vec();
-            octets[0] ^= id;
-            octets[2] = 0x84;
-            octets[13] = octet;
-            octets
+async fn responses_to_other_queries_are_ignored() {
+    let server = spawn_udp_server(|_, query| {
+        let response = |id_mask: u8, name_byte: u8| {
+            let mut bytes = query.to_vec();
+            bytes[0] ^= id_mask;
+            bytes[2] = 0x84;
+            bytes[13] = name_byte;
+            bytes
         };
-        vec![vec![], response(1, b'w'), response(0, b'v'), heard.to_vec()]
+        vec![vec![], response(1, b'w'), response(0, b'v'), query.to_vec()]
     })
     .await;
-    let told = probe(CheckKind::Dns(dns("www.example.com")), strangers.at, SHORT).await;
-    assert_eq!(told, "query: no answer within 400 ms");
-    assert_eq!(probe(CheckKind::Dns(dns("a.example")), nobody().await, LONG).await, "connect: refused");
+    let result =
+        probe_once(CheckKind::Dns(dns_check_config("www.example.com")), server.addr, SHORT_TIMEOUT).await;
+    assert_eq!(result, "query: no answer within 400 ms");
+    assert_eq!(
+        probe_once(CheckKind::Dns(dns_check_config("a.example")), closed_udp_addr().await, LONG_TIMEOUT)
+            .await,
+        "connect: refused"
+    );
 }
 
 #[tokio::test]
-async fn a_lost_query_is_no_failure() {
-    let answers = datagrams(|number, heard| {
-        let mut octets = heard.to_vec();
-        octets[2] = 0x84;
-        if number == 0 { vec![] } else { vec![octets] }
+async fn one_lost_query_does_not_fail_the_probe() {
+    let server = spawn_udp_server(|number, query| {
+        let mut bytes = query.to_vec();
+        bytes[2] = 0x84;
+        if number == 0 { vec![] } else { vec![bytes] }
     })
     .await;
-    let how = DnsCheck { min_answers: 0, ..dns("www.example.com") };
-    assert_eq!(probe(CheckKind::Dns(how), answers.at, LONG / 4).await, "succeeded");
+    let config = DnsCheck { min_answers: 0, ..dns_check_config("www.example.com") };
+    assert_eq!(probe_once(CheckKind::Dns(config), server.addr, LONG_TIMEOUT / 4).await, "succeeded");
 }

@@ -1,4 +1,5 @@
-//! Commands: Debian's monitoring plugins, and scripts that fork, hang, flood and crash.
+//! Tests `exec` probes with the conventions of monitoring plugins, and with scripts that fork, hang, flood
+//! and crash.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -10,27 +11,27 @@ use steerdns::io::probe::check_state::SharedCheckState;
 use steerdns::io::probe::{TargetProbeState, run_probe};
 use tempfile::TempDir;
 
-use crate::support::probing::{LONG, aim, learned};
+use crate::support::probing::{LONG_TIMEOUT, probe_spec, probe_with_details};
 
-fn exec(words: &[&str]) -> CheckKind {
+fn exec_check(args: &[&str]) -> CheckKind {
     CheckKind::Exec(ExecCheck {
-        command: words.iter().map(|word| (*word).to_owned()).collect(),
+        command: args.iter().map(|arg| (*arg).to_owned()).collect(),
         load_label: "load".into(),
         unknown_is_failure: false,
     })
 }
 
-fn shell(script: &str) -> CheckKind {
-    exec(&["/bin/sh", "-c", script])
+fn shell_check(script: &str) -> CheckKind {
+    exec_check(&["/bin/sh", "-c", script])
 }
 
-fn somewhere() -> SocketAddr {
+fn dummy_addr() -> SocketAddr {
     "127.0.0.1:1935".parse().unwrap()
 }
 
 #[tokio::test]
-async fn the_exit_status_judges_and_the_first_line_tells_why() {
-    let local = |what: &str| format!("Local({what:?})");
+async fn exit_status_sets_the_result_and_the_first_line_gives_the_reason() {
+    let local = |message: &str| format!("Local({message:?})");
     let cases = [
         ("echo all is well", "succeeded".into(), vec![ProbeDetail::Warning(None)]),
         (
@@ -44,14 +45,18 @@ async fn the_exit_status_judges_and_the_first_line_tells_why() {
         ("exit 77", local("the command exits with 77"), vec![]),
         ("kill -9 $$", local("the command was killed by signal 9"), vec![]),
     ];
-    for (script, told, notes) in cases {
-        assert_eq!(learned(shell(script), somewhere(), LONG).await, (told, notes), "{script}");
+    for (script, expected, details) in cases {
+        assert_eq!(
+            probe_with_details(shell_check(script), dummy_addr(), LONG_TIMEOUT).await,
+            (expected, details),
+            "{script}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_failing_command_reports_its_standard_error() {
-    let local = |what: &str| format!("Local({what:?})");
+    let local = |message: &str| format!("Local({message:?})");
     let cases = [
         (
             "echo 'ping: socket: Operation not permitted' >&2; exit 2",
@@ -70,172 +75,194 @@ async fn a_failing_command_reports_its_standard_error() {
         ),
         ("echo deprecated >&2", "succeeded".into()),
     ];
-    for (script, outcome) in cases {
-        assert_eq!(learned(shell(script), somewhere(), LONG).await.0, outcome, "{script}");
+    for (script, expected) in cases {
+        assert_eq!(
+            probe_with_details(shell_check(script), dummy_addr(), LONG_TIMEOUT).await.0,
+            expected,
+            "{script}"
+        );
     }
-    let with_password = exec(&["/bin/sh", "-c", "echo wrong: $1 >&2; exit 2", "sh", "hunter22"]);
-    assert_eq!(learned(with_password, somewhere(), LONG).await.0, "command: wrong: …");
+    let with_password = exec_check(&["/bin/sh", "-c", "echo wrong: $1 >&2; exit 2", "sh", "hunter22"]);
+    assert_eq!(probe_with_details(with_password, dummy_addr(), LONG_TIMEOUT).await.0, "command: wrong: …");
 }
 
 #[tokio::test]
 async fn a_command_that_times_out_reports_its_standard_error() {
-    let hangs = shell("echo connecting >&2; sleep 1000");
-    let (outcome, _) = learned(hangs, somewhere(), Duration::from_secs(2)).await;
-    assert_eq!(outcome, "command: no answer within 2000 ms; stderr: connecting");
+    let hangs = shell_check("echo connecting >&2; sleep 1000");
+    let (result, _) = probe_with_details(hangs, dummy_addr(), Duration::from_secs(2)).await;
+    assert_eq!(result, "command: no answer within 2000 ms; stderr: connecting");
 }
 
 #[tokio::test]
-async fn a_command_that_cannot_start_says_nothing_of_the_target() {
-    let told = learned(exec(&["/no/such/program"]), somewhere(), LONG).await.0;
-    assert!(told.starts_with("Local(\"`/no/such/program` does not start: "), "{told}");
+async fn command_that_cannot_start_is_not_a_target_failure() {
+    let result = probe_with_details(exec_check(&["/no/such/program"]), dummy_addr(), LONG_TIMEOUT).await.0;
+    assert!(result.starts_with("Local(\"`/no/such/program` does not start: "), "{result}");
 }
 
 #[tokio::test]
-async fn a_command_knows_the_target_by_its_environment_and_by_its_arguments() {
+async fn command_receives_the_target_in_its_environment_and_arguments() {
     let script = "echo $TARGET $PORT $NODE $CLUSTER $ADDRESS $1 ${HOME-homeless}; exit 2";
-    let words = exec(&["/bin/sh", "-c", script, "sh", "${TARGET}:${PORT}"]);
-    let told = learned(words, somewhere(), LONG).await.0;
-    assert_eq!(told, "command: 127.0.0.1 1935 sin-1 sin 192.0.2.11 127.0.0.1:1935 homeless");
-    let no_port = learned(shell("exit ${PORT+2}"), "127.0.0.1:0".parse().unwrap(), LONG).await.0;
+    let kind = exec_check(&["/bin/sh", "-c", script, "sh", "${TARGET}:${PORT}"]);
+    let result = probe_with_details(kind, dummy_addr(), LONG_TIMEOUT).await.0;
+    assert_eq!(result, "command: 127.0.0.1 1935 sin-1 sin 192.0.2.11 127.0.0.1:1935 homeless");
+    let no_port =
+        probe_with_details(shell_check("exit ${PORT+2}"), "127.0.0.1:0".parse().unwrap(), LONG_TIMEOUT)
+            .await
+            .0;
     assert_eq!(no_port, "succeeded", "no port is no variable");
 }
 
 #[tokio::test]
-async fn a_flood_of_words_is_cut_and_no_obstacle() {
-    let told = learned(shell("yes evil | head -c 3000000; exit 2"), somewhere(), LONG).await.0;
-    assert_eq!(told, "command: evil");
-    let long = learned(shell("yes x | head -c 3000000 | tr -d '\\n'; exit 2"), somewhere(), LONG).await.0;
+async fn excessive_output_is_truncated() {
+    let result =
+        probe_with_details(shell_check("yes evil | head -c 3000000; exit 2"), dummy_addr(), LONG_TIMEOUT)
+            .await
+            .0;
+    assert_eq!(result, "command: evil");
+    let long = probe_with_details(
+        shell_check("yes x | head -c 3000000 | tr -d '\\n'; exit 2"),
+        dummy_addr(),
+        LONG_TIMEOUT,
+    )
+    .await
+    .0;
     assert_eq!(long.len(), "command: ".len() + 160);
 }
 
-/// A script that writes the PIDs of its processes into a file of the directory, one a line.
-fn script(directory: &TempDir, text: &str) -> CheckKind {
+/// Writes a shell script with the body `text` to `directory`, and returns a check that runs it there.
+fn script_check(directory: &TempDir, text: &str) -> CheckKind {
     let path = directory.path().join("probe");
     std::fs::write(&path, format!("#!/bin/sh\ncd {}\n{text}\n", directory.path().display())).unwrap();
     std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
-    // Runs the shell, not the file: a child of another test may hold the file open for writing while it forks.
-    exec(&["/bin/sh", path.to_str().unwrap()])
+    // Run the shell instead of executing the file: another test's forked child may still hold the file open
+    // for writing.
+    exec_check(&["/bin/sh", path.to_str().unwrap()])
 }
 
 const FORKS_AND_HANGS: &str = "echo $$ >>pids\n(echo $(exec sh -c 'echo $PPID') >>pids; sleep 1000) &\n\
                                sleep 1000 & echo $! >>pids\ntouch ready\nwait";
 
-/// The PIDs in the file.
-fn pids(directory: &TempDir) -> Vec<u32> {
+/// Reads the PIDs that a script wrote to the file `pids`, one per line.
+fn read_pids(directory: &TempDir) -> Vec<u32> {
     let text = std::fs::read_to_string(directory.path().join("pids")).unwrap();
     text.lines().map(|line| line.trim().parse().unwrap()).collect()
 }
 
-/// Waits until all these processes are gone, even as zombies of this one. Orphans are reaped by init; without an init that does so, a
-/// dead one counts as gone, too.
-async fn gone(pids: &[u32]) {
-    let begun = Instant::now();
-    let ours = std::process::id().to_string();
-    let there = |pid: &u32| {
+/// Waits until all `pids` have exited and none is a zombie child of this process. Orphaned zombies count as
+/// exited, because there may be no init that reaps them.
+async fn wait_for_exit(pids: &[u32]) {
+    let started = Instant::now();
+    let own_pid = std::process::id().to_string();
+    let is_present = |pid: &u32| {
         let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
         let mut fields = stat.rsplit(") ").next().unwrap().split(' ');
         let (state, parent) = (fields.next().unwrap(), fields.next().unwrap());
-        state != "Z" || parent == ours
+        state != "Z" || parent == own_pid
     };
-    while pids.iter().any(there) {
-        assert!(begun.elapsed() < LONG, "{pids:?} are not gone");
+    while pids.iter().any(is_present) {
+        assert!(started.elapsed() < LONG_TIMEOUT, "{pids:?} are not gone");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 #[tokio::test]
-async fn at_the_deadline_all_that_a_command_started_is_ended_and_no_zombie_stays() {
+async fn timeout_kills_all_descendants_and_leaves_no_zombies() {
     let directory = tempfile::tempdir().unwrap();
-    let kind = script(&directory, FORKS_AND_HANGS);
-    let allowed = Duration::from_secs(5);
-    assert_eq!(learned(kind, somewhere(), allowed).await.0, "command: no answer within 5000 ms");
-    let pids = pids(&directory);
+    let kind = script_check(&directory, FORKS_AND_HANGS);
+    let deadline = Duration::from_secs(5);
+    assert_eq!(probe_with_details(kind, dummy_addr(), deadline).await.0, "command: no answer within 5000 ms");
+    let pids = read_pids(&directory);
     assert_eq!(pids.len(), 3, "it had forked");
-    gone(&pids).await;
+    wait_for_exit(&pids).await;
 }
 
 #[tokio::test]
-async fn a_withdrawn_probe_takes_all_that_its_command_started_with_it() {
+async fn canceled_probe_kills_all_descendants() {
     let directory = tempfile::tempdir().unwrap();
-    let aim = aim(script(&directory, FORKS_AND_HANGS), somewhere());
+    let spec = probe_spec(script_check(&directory, FORKS_AND_HANGS), dummy_addr());
     let running = tokio::spawn(async move {
-        let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
-        run_probe(&aim, &prepared, &memory, LONG).await
+        let (prepared, memory) = (SharedCheckState::new(&spec.check), TargetProbeState::default());
+        run_probe(&spec, &prepared, &memory, LONG_TIMEOUT).await
     });
-    let begun = Instant::now();
-    while !directory.path().join("ready").exists() || pids(&directory).len() < 3 {
-        assert!(begun.elapsed() < LONG, "it does not start");
+    let started = Instant::now();
+    while !directory.path().join("ready").exists() || read_pids(&directory).len() < 3 {
+        assert!(started.elapsed() < LONG_TIMEOUT, "it does not start");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     running.abort();
     assert!(running.await.is_err_and(|error| error.is_cancelled()));
-    gone(&pids(&directory)).await;
+    wait_for_exit(&read_pids(&directory)).await;
 }
 
 #[tokio::test]
-async fn what_a_command_leaves_running_neither_holds_it_up_nor_stays() {
+async fn background_processes_do_not_delay_the_probe_and_are_killed() {
     let directory = tempfile::tempdir().unwrap();
-    let kind = script(&directory, "sleep 1000 & echo $! >>pids\necho fine\nexit 1");
+    let kind = script_check(&directory, "sleep 1000 & echo $! >>pids\necho fine\nexit 1");
     let warning = vec![ProbeDetail::Warning(Some("fine".into()))];
-    assert_eq!(learned(kind, somewhere(), LONG).await, ("succeeded".into(), warning));
-    gone(&pids(&directory)).await;
+    assert_eq!(probe_with_details(kind, dummy_addr(), LONG_TIMEOUT).await, ("succeeded".into(), warning));
+    wait_for_exit(&read_pids(&directory)).await;
 }
 
 #[tokio::test]
-async fn no_more_commands_run_at_once_than_allowed() {
+async fn concurrent_commands_are_limited() {
     let directory = tempfile::tempdir().unwrap();
-    let aim = aim(script(&directory, "echo $$ >>pids\nexec sleep 1000"), somewhere());
-    let (prepared, memory) = (SharedCheckState::new(&aim.check), TargetProbeState::default());
-    let probes = (0..134).map(|_| run_probe(&aim, &prepared, &memory, Duration::from_secs(5)));
-    let outcomes: Vec<String> = join(probes).await;
-    let turned_away =
-        outcomes.iter().filter(|what| what.contains("128 commands of this check are already running"));
-    assert_eq!(turned_away.count(), 6);
-    assert!(pids(&directory).len() <= 128);
-    gone(&pids(&directory)).await;
+    let spec = probe_spec(script_check(&directory, "echo $$ >>pids\nexec sleep 1000"), dummy_addr());
+    let (prepared, memory) = (SharedCheckState::new(&spec.check), TargetProbeState::default());
+    let probes = (0..134).map(|_| run_probe(&spec, &prepared, &memory, Duration::from_secs(5)));
+    let results: Vec<String> = join_probes(probes).await;
+    let rejected =
+        results.iter().filter(|message| message.contains("128 commands of this check are already running"));
+    assert_eq!(rejected.count(), 6);
+    assert!(read_pids(&directory).len() <= 128);
+    wait_for_exit(&read_pids(&directory)).await;
 }
 
-/// The commands of a region all hang, and there are more than may run at once: all are detected as dead, and living nodes are still
-/// probed.
+/// All commands of a region hang, and they exceed the concurrency limit. All of those nodes are detected as
+/// down, and healthy nodes are still probed.
 #[tokio::test]
-async fn the_dead_take_no_turn_of_the_living() {
+async fn hung_commands_do_not_starve_healthy_targets() {
     let directory = tempfile::tempdir().unwrap();
-    let dead = aim(script(&directory, "exec sleep 1000"), somewhere());
-    let prepared = SharedCheckState::new(&dead.check);
+    let hanging = probe_spec(script_check(&directory, "exec sleep 1000"), dummy_addr());
+    let prepared = SharedCheckState::new(&hanging.check);
     let memories: Vec<TargetProbeState> = (0..200).map(|_| TargetProbeState::default()).collect();
-    let allowed = Duration::from_millis(300);
-    let mut hung = vec![0; memories.len()];
-    while hung.iter().any(|hung| *hung < dead.check.fall) {
-        let probes = memories.iter().map(|memory| run_probe(&dead, &prepared, memory, allowed));
-        for (what, hung) in join(probes).await.iter().zip(&mut hung) {
-            *hung += u32::from(what.contains("no answer within"));
+    let deadline = Duration::from_millis(300);
+    let mut timeouts = vec![0; memories.len()];
+    while timeouts.iter().any(|timeouts| *timeouts < hanging.check.fall) {
+        let probes = memories.iter().map(|memory| run_probe(&hanging, &prepared, memory, deadline));
+        for (message, timeouts) in join_probes(probes).await.iter().zip(&mut timeouts) {
+            *timeouts += u32::from(message.contains("no answer within"));
         }
     }
-    let lives = aim(script(&directory, "exit 0"), somewhere());
+    let healthy = probe_spec(script_check(&directory, "exit 0"), dummy_addr());
     let memory = TargetProbeState::default();
-    let all = memories.iter().map(|memory| (&dead, memory, Duration::from_secs(5)));
-    let all = all.chain([(&lives, &memory, Duration::from_secs(5))]);
-    let outcomes = join(all.map(|(aim, memory, allowed)| run_probe(aim, &prepared, memory, allowed))).await;
-    assert!(outcomes.last().unwrap().starts_with("Succeeded"), "{outcomes:?}");
+    let all = memories.iter().map(|memory| (&hanging, memory, Duration::from_secs(5)));
+    let all = all.chain([(&healthy, &memory, Duration::from_secs(5))]);
+    let results =
+        join_probes(all.map(|(spec, memory, deadline)| run_probe(spec, &prepared, memory, deadline))).await;
+    assert!(results.last().unwrap().starts_with("Succeeded"), "{results:?}");
 }
 
-/// Runs all probes concurrently, and returns their outcomes in words.
-async fn join<F>(probes: impl Iterator<Item = F>) -> Vec<String>
+/// Runs all probes concurrently, and returns their results as `Debug` text.
+async fn join_probes<F>(probes: impl Iterator<Item = F>) -> Vec<String>
 where
     F: Future<Output = (steerdns::health::verdict::ProbeResult, Vec<ProbeDetail>)>,
 {
     let mut probes: Vec<_> = probes.map(Box::pin).collect();
-    let mut told = vec![None; probes.len()];
+    let mut results = vec![None; probes.len()];
     std::future::poll_fn(|context| {
-        for (probe, told) in probes.iter_mut().zip(&mut told) {
-            if told.is_none()
-                && let std::task::Poll::Ready((outcome, _)) = probe.as_mut().poll(context)
+        for (probe, slot) in probes.iter_mut().zip(&mut results) {
+            if slot.is_none()
+                && let std::task::Poll::Ready((result, _)) = probe.as_mut().poll(context)
             {
-                *told = Some(format!("{outcome:?}"));
+                *slot = Some(format!("{result:?}"));
             }
         }
-        if told.iter().all(Option::is_some) { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
+        if results.iter().all(Option::is_some) {
+            std::task::Poll::Ready(())
+        } else {
+            std::task::Poll::Pending
+        }
     })
     .await;
-    told.into_iter().flatten().collect()
+    results.into_iter().flatten().collect()
 }

@@ -1,4 +1,4 @@
-//! SRT: srt-live-transmit with a passphrase and without, and listeners that misbehave.
+//! Tests SRT probes against mock listeners, including ones that misbehave.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -7,111 +7,133 @@ use std::time::Instant;
 use steerdns::health::check::{CheckKind, SrtCheck, SrtRejectPolicy};
 use tokio::net::UdpSocket;
 
-use super::fake::{datagrams, nobody};
-use crate::support::probing::{LONG, SHORT, probe};
+use super::mock_udp::{closed_udp_addr, spawn_udp_server};
+use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
 
-fn srt(streamid: Option<&str>, rejected: SrtRejectPolicy) -> CheckKind {
+fn srt_check(streamid: Option<&str>, rejected: SrtRejectPolicy) -> CheckKind {
     CheckKind::Srt(SrtCheck { streamid: streamid.map(Into::into), on_reject: rejected, publish: None })
 }
 
-/// A reply to the received handshake, with this version, extension field and type, for its socket.
-pub(super) fn reply(heard: &[u8], version: u32, field: u16, kind: u32) -> Vec<u8> {
-    let mut octets = heard[..64].to_vec();
-    octets[12..16].copy_from_slice(&heard[40..44]);
-    octets[16..20].copy_from_slice(&version.to_be_bytes());
-    octets[22..24].copy_from_slice(&field.to_be_bytes());
-    octets[36..40].copy_from_slice(&kind.to_be_bytes());
-    octets[40..44].copy_from_slice(&7u32.to_be_bytes());
-    octets[44..48].copy_from_slice(b"cake");
-    octets
+/// Builds a reply to the handshake `request`, addressed to its socket ID, with the given version, extension
+/// field and handshake type.
+pub(super) fn handshake_reply(
+    request: &[u8],
+    version: u32,
+    extension_field: u16,
+    handshake_type: u32,
+) -> Vec<u8> {
+    let mut bytes = request[..64].to_vec();
+    bytes[12..16].copy_from_slice(&request[40..44]);
+    bytes[16..20].copy_from_slice(&version.to_be_bytes());
+    bytes[22..24].copy_from_slice(&extension_field.to_be_bytes());
+    bytes[36..40].copy_from_slice(&handshake_type.to_be_bytes());
+    bytes[40..44].copy_from_slice(&7u32.to_be_bytes());
+    bytes[44..48].copy_from_slice(b"cake");
+    bytes
 }
 
 #[tokio::test]
-async fn an_induction_is_enough_where_no_stream_is_named() {
-    let server = datagrams(|_, heard| vec![reply(heard, 5, 0x4A17, 1)]).await;
-    assert_eq!(probe(srt(None, SrtRejectPolicy::Pass), server.at, LONG).await, "succeeded");
-    assert_eq!(server.heard.load(Ordering::SeqCst), 1, "nothing more is asked");
+async fn induction_suffices_without_a_stream_id() {
+    let server = spawn_udp_server(|_, request| vec![handshake_reply(request, 5, 0x4A17, 1)]).await;
+    assert_eq!(
+        probe_once(srt_check(None, SrtRejectPolicy::Pass), server.addr, LONG_TIMEOUT).await,
+        "succeeded"
+    );
+    assert_eq!(server.received.load(Ordering::SeqCst), 1, "nothing more is asked");
 }
 
 #[tokio::test]
-async fn a_conclusion_carries_the_cookie_and_the_stream_and_is_shut_down() {
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-    let server = datagrams(move |number, heard| {
-        tell.send(heard.to_vec()).unwrap();
-        match number {
-            0 => vec![reply(heard, 5, 0x4A17, 1)],
-            1 => vec![reply(heard, 5, 5, 0xFFFF_FFFF)],
+async fn conclusion_carries_cookie_and_stream_id_and_is_followed_by_shutdown() {
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+    let server = spawn_udp_server(move |index, request| {
+        sender.send(request.to_vec()).unwrap();
+        match index {
+            0 => vec![handshake_reply(request, 5, 0x4A17, 1)],
+            1 => vec![handshake_reply(request, 5, 5, 0xFFFF_FFFF)],
             _ => vec![],
         }
     })
     .await;
-    assert_eq!(probe(srt(Some("#!::r=a"), SrtRejectPolicy::Fail), server.at, LONG).await, "succeeded");
-    let three = async { [told.recv().await, told.recv().await, told.recv().await].map(Option::unwrap) };
+    assert_eq!(
+        probe_once(srt_check(Some("#!::r=a"), SrtRejectPolicy::Fail), server.addr, LONG_TIMEOUT).await,
+        "succeeded"
+    );
+    let three_packets =
+        async { [receiver.recv().await, receiver.recv().await, receiver.recv().await].map(Option::unwrap) };
     let accepted = Instant::now();
-    let [hello, wish, end] = tokio::time::timeout(LONG, three).await.unwrap();
-    assert!(accepted.elapsed() > SHORT, "its program must hear of us before we go");
-    assert_eq!(hello.len(), 64);
-    assert_eq!(wish[44..48], *b"cake");
-    assert!(wish.ends_with(b"::!#\0a=r"), "word by word the other way round");
-    assert_eq!((&end[..2], &end[12..16]), (&[0x80, 5][..], &7u32.to_be_bytes()[..]));
+    let [induction, conclusion, shutdown] = tokio::time::timeout(LONG_TIMEOUT, three_packets).await.unwrap();
+    assert!(accepted.elapsed() > SHORT_TIMEOUT, "its program must hear of us before we go");
+    assert_eq!(induction.len(), 64);
+    assert_eq!(conclusion[44..48], *b"cake");
+    assert!(conclusion.ends_with(b"::!#\0a=r"), "word by word the other way round");
+    assert_eq!((&shutdown[..2], &shutdown[12..16]), (&[0x80, 5][..], &7u32.to_be_bytes()[..]));
 }
 
 #[tokio::test]
-async fn a_stream_that_is_accepted_too_late_is_shut_down_all_the_same() {
+async fn a_stream_accepted_after_the_timeout_is_still_shut_down() {
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let at = server.local_addr().unwrap();
-    let late = async {
-        let (hello, from) = receive(&server).await;
-        server.send_to(&reply(&hello, 5, 0x4A17, 1), from).await.unwrap();
-        receive(&server).await
+    let address = server.local_addr().unwrap();
+    let slow_listener = async {
+        let (induction, from) = recv_datagram(&server).await;
+        server.send_to(&handshake_reply(&induction, 5, 0x4A17, 1), from).await.unwrap();
+        recv_datagram(&server).await
     };
-    let (told, (wish, from)) =
-        tokio::join!(probe(srt(Some("a"), SrtRejectPolicy::Fail), at, 5 * SHORT), late);
-    assert_eq!(told, "stream: no answer within 2000 ms");
-    server.send_to(&reply(&wish, 5, 5, 0xFFFF_FFFF), from).await.unwrap();
-    let (mut end, _) = receive(&server).await;
-    if end == wish {
-        (end, _) = receive(&server).await; // It had been asked for twice.
+    let (result, (conclusion, from)) = tokio::join!(
+        probe_once(srt_check(Some("a"), SrtRejectPolicy::Fail), address, 5 * SHORT_TIMEOUT),
+        slow_listener
+    );
+    assert_eq!(result, "stream: no answer within 2000 ms");
+    server.send_to(&handshake_reply(&conclusion, 5, 5, 0xFFFF_FFFF), from).await.unwrap();
+    let (mut shutdown, _) = recv_datagram(&server).await;
+    if shutdown == conclusion {
+        (shutdown, _) = recv_datagram(&server).await; // The conclusion was retransmitted.
     }
-    assert_eq!((&end[..2], &end[12..16]), (&[0x80, 5][..], &7u32.to_be_bytes()[..]));
+    assert_eq!((&shutdown[..2], &shutdown[12..16]), (&[0x80, 5][..], &7u32.to_be_bytes()[..]));
 }
 
-async fn receive(server: &UdpSocket) -> (Vec<u8>, SocketAddr) {
-    let mut octets = [0; 2048];
-    let (len, from) = tokio::time::timeout(LONG, server.recv_from(&mut octets)).await.unwrap().unwrap();
-    (octets[..len].to_vec(), from)
+async fn recv_datagram(server: &UdpSocket) -> (Vec<u8>, SocketAddr) {
+    let mut bytes = [0; 2048];
+    let (len, from) =
+        tokio::time::timeout(LONG_TIMEOUT, server.recv_from(&mut bytes)).await.unwrap().unwrap();
+    (bytes[..len].to_vec(), from)
 }
 
 #[tokio::test]
-async fn a_lost_datagram_is_no_failure() {
-    let server = datagrams(|number, heard| match number {
+async fn a_lost_datagram_does_not_fail_the_probe() {
+    let server = spawn_udp_server(|index, request| match index {
         0 => vec![],
-        _ => vec![reply(heard, 5, 0x4A17, 1)],
+        _ => vec![handshake_reply(request, 5, 0x4A17, 1)],
     })
     .await;
-    assert_eq!(probe(srt(None, SrtRejectPolicy::Pass), server.at, LONG / 4).await, "succeeded");
+    assert_eq!(
+        probe_once(srt_check(None, SrtRejectPolicy::Pass), server.addr, LONG_TIMEOUT / 4).await,
+        "succeeded"
+    );
 }
 
 #[tokio::test]
-async fn what_no_listener_says_is_told() {
-    let silent = datagrams(|_, _| vec![]).await;
-    let told = probe(srt(None, SrtRejectPolicy::Pass), silent.at, 5 * SHORT).await;
-    assert_eq!(told, "handshake: no answer within 2000 ms");
-    assert_eq!(silent.heard.load(Ordering::SeqCst), 2, "once, and once again");
+async fn missing_and_invalid_responses_are_reported() {
+    let silent = spawn_udp_server(|_, _| vec![]).await;
+    let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), silent.addr, 5 * SHORT_TIMEOUT).await;
+    assert_eq!(result, "handshake: no answer within 2000 ms");
+    assert_eq!(silent.received.load(Ordering::SeqCst), 2, "once, and once again");
 
-    let noise =
-        datagrams(|_, heard| vec![vec![], vec![0xFF; 2000], heard.to_vec(), heard[..63].to_vec()]).await;
-    let told = probe(srt(None, SrtRejectPolicy::Pass), noise.at, SHORT).await;
-    assert_eq!(told, "handshake: no answer within 400 ms");
+    let noise = spawn_udp_server(|_, request| {
+        vec![vec![], vec![0xFF; 2000], request.to_vec(), request[..63].to_vec()]
+    })
+    .await;
+    let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), noise.addr, SHORT_TIMEOUT).await;
+    assert_eq!(result, "handshake: no answer within 400 ms");
 
-    let old = datagrams(|_, heard| vec![reply(heard, 4, 2, 1)]).await;
-    let told = probe(srt(None, SrtRejectPolicy::Pass), old.at, LONG).await;
-    assert_eq!(told, "handshake: version 4 with 0x0002, not 5 with 0x4a17");
+    let old = spawn_udp_server(|_, request| vec![handshake_reply(request, 4, 2, 1)]).await;
+    let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), old.addr, LONG_TIMEOUT).await;
+    assert_eq!(result, "handshake: version 4 with 0x0002, not 5 with 0x4a17");
 
-    let stuck = datagrams(|_, heard| vec![reply(heard, 5, 0x4A17, 1)]).await;
-    let told = probe(srt(Some("a"), SrtRejectPolicy::Pass), stuck.at, 5 * SHORT).await;
-    assert_eq!(told, "stream: no answer within 2000 ms");
+    let stuck = spawn_udp_server(|_, request| vec![handshake_reply(request, 5, 0x4A17, 1)]).await;
+    let result = probe_once(srt_check(Some("a"), SrtRejectPolicy::Pass), stuck.addr, 5 * SHORT_TIMEOUT).await;
+    assert_eq!(result, "stream: no answer within 2000 ms");
 
-    let refused = probe(srt(None, SrtRejectPolicy::Pass), nobody().await, LONG).await;
+    let refused =
+        probe_once(srt_check(None, SrtRejectPolicy::Pass), closed_udp_addr().await, LONG_TIMEOUT).await;
     assert_eq!(refused, "connect: refused");
 }

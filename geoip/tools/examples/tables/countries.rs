@@ -6,8 +6,8 @@ use anyhow::Context;
 use steerdns::places::geo::location::Country;
 use steerdns::places::geo::location_table::LocationRange;
 
-use crate::file::{compress, header, push_leb128};
-use crate::source::Source;
+use crate::encoding::{build_header, compress, push_leb128};
+use crate::source::SourceData;
 
 const SOURCE: &str = "WHOIS and delegation data of the regional internet registries, \
                       by way of ip-location-db's geo-whois-asn-country";
@@ -15,7 +15,7 @@ const LICENSE: &str = "CC BY 4.0";
 const COPYRIGHT: &str = "Number Resource Organization, nro.net";
 
 #[derive(clap::Args)]
-pub struct Options {
+pub struct CountriesOptions {
     /// geo-whois-asn-country.mmdb
     database: PathBuf,
     /// The table to write
@@ -23,38 +23,40 @@ pub struct Options {
     output: PathBuf,
 }
 
-/// Writes the table.
-pub fn generate(options: &Options) -> anyhow::Result<()> {
-    let Source { places, build_epoch, .. } = Source::read(std::slice::from_ref(&options.database))?;
-    let mut codes: Vec<Country> = places.locations.iter().filter_map(|place| place.country).collect();
+/// Builds the country table from the database and writes it to the output file.
+pub fn generate_table(options: &CountriesOptions) -> anyhow::Result<()> {
+    let SourceData { locations, build_epoch, .. } =
+        SourceData::read(std::slice::from_ref(&options.database))?;
+    let mut codes: Vec<Country> =
+        locations.locations.iter().filter_map(|location| location.country).collect();
     codes.sort_unstable();
     codes.dedup();
     let mut payload = vec![u8::try_from(codes.len())?];
     payload.extend(codes.iter().flat_map(|country| country.code().bytes()));
-    let id = |place: u32| {
-        let country = places.locations[place as usize].country;
-        country.and_then(|country| codes.binary_search(&country).ok()).map_or(0, |at| at as u8 + 1)
+    let country_id = |location: u32| {
+        let country = locations.locations[location as usize].country;
+        country.and_then(|country| codes.binary_search(&country).ok()).map_or(0, |index| index as u8 + 1)
     };
-    encode(&places.v4, id, &mut payload);
-    encode(&places.v6, id, &mut payload);
+    encode_family(&locations.v4, country_id, &mut payload);
+    encode_family(&locations.v6, country_id, &mut payload);
 
     let mut table =
-        header("country", SOURCE, build_epoch, &[("licence", LICENSE), ("copyright", COPYRIGHT)])?;
+        build_header("country", SOURCE, build_epoch, &[("licence", LICENSE), ("copyright", COPYRIGHT)])?;
     table.extend(compress(&payload)?);
-    println!("{} IPv4 ranges, {} IPv6 ranges, {} bytes", places.v4.len(), places.v6.len(), table.len());
+    println!("{} IPv4 ranges, {} IPv6 ranges, {} bytes", locations.v4.len(), locations.v6.len(), table.len());
     std::fs::write(&options.output, table)
         .with_context(|| format!("cannot write `{}`", options.output.display()))
 }
 
-/// One address family: the count, then lengths, then places.
-fn encode<A: Copy + Into<u64>>(
-    stretches: &[LocationRange<A>],
-    id: impl Fn(u32) -> u8,
+/// Appends the ranges of one address family to `payload`: their count, their lengths, and their country IDs.
+fn encode_family<A: Copy + Into<u64>>(
+    ranges: &[LocationRange<A>],
+    country_id: impl Fn(u32) -> u8,
     payload: &mut Vec<u8>,
 ) {
-    payload.extend((stretches.len() as u32).to_be_bytes());
-    let starts = stretches.iter().map(|stretch| stretch.start.into());
+    payload.extend((ranges.len() as u32).to_be_bytes());
+    let starts = ranges.iter().map(|range| range.start.into());
     let lengths = starts.clone().zip(starts.skip(1)).map(|(start, next)| next - start).chain([0]);
     lengths.for_each(|length| push_leb128(payload, length));
-    payload.extend(stretches.iter().map(|stretch| id(stretch.location_id)));
+    payload.extend(ranges.iter().map(|range| country_id(range.location_id)));
 }

@@ -1,16 +1,17 @@
-//! Generates the GeoIP tables that are compiled into steerdns, and measures their accuracy. See docs/geoip.md.
+//! Generates the GeoIP tables that are compiled into steerdns, and measures their accuracy. See
+//! docs/geoip.md.
 //!
 //! ```text
 //! cargo run --release -p steerdns-geoip --example tables -- regions City.mmdb
 //! ```
 //!
 //! Generating a table needs the `zstd` command (Debian: zstd).
-#![allow(clippy::disallowed_methods)] // A tool for developers: it reads and writes files.
+#![allow(clippy::disallowed_methods)] // A developer tool may read and write files.
 
 mod accuracy;
 mod clustering;
 mod countries;
-mod file;
+mod encoding;
 mod regions;
 mod smoothing;
 mod source;
@@ -19,19 +20,19 @@ use clap::Parser;
 
 /// Generates the built-in GeoIP tables of steerdns, and measures their accuracy
 #[derive(Parser)]
-enum Command {
+enum TablesCommand {
     /// Generate the region table from a City database
-    Regions(regions::Options),
+    Regions(regions::RegionsOptions),
     /// Generate the country table from the registries' data
-    Countries(countries::Options),
+    Countries(countries::CountriesOptions),
     /// Compare both tables with a City database
-    Accuracy(accuracy::Options),
+    Accuracy(accuracy::AccuracyOptions),
 }
 
 fn main() -> anyhow::Result<()> {
-    match Command::parse() {
-        Command::Regions(options) => regions::generate(&options),
-        Command::Countries(options) => countries::generate(&options),
-        Command::Accuracy(options) => accuracy::report(&options),
+    match TablesCommand::parse() {
+        TablesCommand::Regions(options) => regions::generate_table(&options),
+        TablesCommand::Countries(options) => countries::generate_table(&options),
+        TablesCommand::Accuracy(options) => accuracy::print_report(&options),
     }
 }

@@ -1,83 +1,98 @@
-//! Assigns a region to every range of the source, so that long runs of ranges share one.
+//! Assigns a region to every source range, so that long runs of ranges share one region.
 //!
-//! Each run costs bytes, and each range that is not in its own region costs accuracy. The Viterbi algorithm minimizes the sum. A /24 in
-//! Singapore within an American block thus keeps its location, while a /24 in the next town joins its neighbors.
+//! Each run costs bytes, and each range outside its true region costs accuracy. The Viterbi algorithm
+//! minimizes the sum. A /24 in Singapore inside an American block thus keeps its location, while a /24 in the
+//! next town joins its neighbors.
 
 use steerdns::places::geo::location::GeoLocation;
 
-use crate::clustering::{Position, Regions};
-use crate::source::Range;
+use crate::clustering::{CartesianPoint, RegionSet};
+use crate::source::LocatedRange;
 
-/// An error in location much smaller than this seldom changes the nearest cluster, and costs little when it does. The loss is therefore
-/// quadratic in the distance below this, and linear above.
+/// A location error much smaller than this rarely changes the nearest cluster, and costs little when it does.
+/// The loss is therefore quadratic in the distance below this value, and linear above it.
 const CLUSTER_SPACING_KM: f64 = 500.0;
 /// The added loss of a wrong country. It is high because rules often depend on the country.
 const WRONG_COUNTRY_KM: f64 = 1500.0;
 /// The added loss of a wrong subdivision.
 const WRONG_SUBDIVISION_KM: f64 = 100.0;
 
-/// Consecutive ranges with one region, up to the next run.
+/// Consecutive ranges that share one region. A run ends where the next one starts.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Run {
+pub struct RegionRun {
     /// The number of the first /24 or /56.
     pub start: u64,
-    /// An index into [`Regions::all`]; `None` if the location is unknown.
+    /// An index into [`RegionSet::all`]; `None` if the location is unknown.
     pub region: Option<u16>,
 }
 
 /// The cheapest assignment so far that ends in a run of `region`.
-struct Path {
+struct ViterbiPath {
     region: Option<u16>,
     cost: f64,
     /// The index of its last run among all candidate runs.
-    last: usize,
+    last_run: usize,
 }
 
-/// The runs that minimize the weighted loss, in km, plus `run_cost` for each run. Unknown addresses stay unknown, and known ones known.
-pub fn smooth(
-    ranges: &[Range],
+/// Returns the runs that minimize the weighted loss, in km, plus `run_cost` per run. Addresses without a
+/// location never gain one, and located addresses never lose theirs.
+pub fn smooth_ranges(
+    ranges: &[LocatedRange],
     weights: &[f64],
-    places: &[GeoLocation],
-    regions: &Regions,
+    locations: &[GeoLocation],
+    regions: &RegionSet,
     run_cost: f64,
-) -> Vec<Run> {
-    let positions: Vec<Position> =
-        places.iter().map(|place| place.point.map(Position::of).unwrap_or_default()).collect();
+) -> Vec<RegionRun> {
+    let positions: Vec<CartesianPoint> = locations
+        .iter()
+        .map(|location| location.point.map(CartesianPoint::from_point).unwrap_or_default())
+        .collect();
     // Each candidate has the index of the run before it.
-    let mut candidates: Vec<(Run, Option<usize>)> = Vec::new();
-    let mut paths: Vec<Path> = Vec::new();
-    let cheapest = |paths: &[Path]| {
-        paths.iter().min_by(|a, b| a.cost.total_cmp(&b.cost)).map(|path| (path.cost, path.last)).unzip()
+    let mut candidates: Vec<(RegionRun, Option<usize>)> = Vec::new();
+    let mut paths: Vec<ViterbiPath> = Vec::new();
+    let cheapest = |paths: &[ViterbiPath]| {
+        paths.iter().min_by(|a, b| a.cost.total_cmp(&b.cost)).map(|path| (path.cost, path.last_run)).unzip()
     };
     for (range, weight) in ranges.iter().zip(weights) {
-        let (own, position) = (regions.of_place[range.place as usize], positions[range.place as usize]);
-        let (least, before) = cheapest(&paths);
-        let cost = least.unwrap_or(0.0) + run_cost;
+        let (true_region, position) =
+            (regions.by_location[range.location as usize], positions[range.location as usize]);
+        let (min_cost, previous_run) = cheapest(&paths);
+        let cost = min_cost.unwrap_or(0.0) + run_cost;
         paths.retain(|path| path.cost < cost);
-        if paths.iter().all(|path| path.region != own) {
-            paths.push(Path { region: own, cost, last: candidates.len() });
-            candidates.push((Run { start: range.start, region: own }, before));
+        if paths.iter().all(|path| path.region != true_region) {
+            paths.push(ViterbiPath { region: true_region, cost, last_run: candidates.len() });
+            candidates.push((RegionRun { start: range.start, region: true_region }, previous_run));
         }
-        paths.iter_mut().for_each(|path| path.cost += weight * loss_km(regions, own, position, path.region));
+        paths
+            .iter_mut()
+            .for_each(|path| path.cost += weight * loss_km(regions, true_region, position, path.region));
     }
-    let chain = std::iter::successors(cheapest(&paths).1, |at| candidates[*at].1);
-    let mut runs: Vec<Run> = chain.map(|at| candidates[at].0).collect();
+    let chain = std::iter::successors(cheapest(&paths).1, |index| candidates[*index].1);
+    let mut runs: Vec<RegionRun> = chain.map(|index| candidates[index].0).collect();
     runs.reverse();
     runs.dedup_by_key(|run| run.region);
     runs
 }
 
-/// The loss of assigning `assigned` to a city at `position` in the region `own`.
-fn loss_km(regions: &Regions, own: Option<u16>, position: Position, assigned: Option<u16>) -> f64 {
-    let (own, assigned) = match (own, assigned) {
-        (Some(own), Some(assigned)) => (&regions.all[usize::from(own)], &regions.all[usize::from(assigned)]),
+/// Returns the loss of putting a city at `position`, which belongs to `true_region`, into the region
+/// `assigned`.
+fn loss_km(
+    regions: &RegionSet,
+    true_region: Option<u16>,
+    position: CartesianPoint,
+    assigned: Option<u16>,
+) -> f64 {
+    let (true_region, assigned) = match (true_region, assigned) {
+        (Some(true_region), Some(assigned)) => {
+            (&regions.all[usize::from(true_region)], &regions.all[usize::from(assigned)])
+        }
         (None, None) => return 0.0,
         _ => return f64::INFINITY,
     };
-    let squared_km = position.squared_km(assigned.center);
-    let wrong_area = if own.area.0 != assigned.area.0 {
+    let squared_km = position.distance_squared_km(assigned.center);
+    let wrong_area = if true_region.area.0 != assigned.area.0 {
         WRONG_COUNTRY_KM
-    } else if own.area != assigned.area {
+    } else if true_region.area != assigned.area {
         WRONG_SUBDIVISION_KM
     } else {
         0.0
@@ -90,7 +105,7 @@ mod tests {
     use steerdns::places::geo::location::{Country, GeoPoint};
 
     use super::*;
-    use crate::clustering::cluster;
+    use crate::clustering::group_into_regions;
 
     #[test]
     fn a_small_range_joins_its_neighbors_unless_it_is_far_away_or_unknown() {
@@ -99,12 +114,19 @@ mod tests {
             point: GeoPoint::new(lat, lon),
             ..GeoLocation::default()
         };
-        let places = [GeoLocation::default(), city(40.7, -74.0), city(38.9, -77.0), city(37.8, -122.4)];
-        let regions = cluster(&places, &[0.25; 4]);
-        let ranges = (0..).zip([1, 2, 1, 3, 1, 0, 1]).map(|(start, place)| Range { start, len: 1, place });
+        let locations = [GeoLocation::default(), city(40.7, -74.0), city(38.9, -77.0), city(37.8, -122.4)];
+        let regions = group_into_regions(&locations, &[0.25; 4]);
+        let ranges = (0..).zip([1, 2, 1, 3, 1, 0, 1]).map(|(start, location)| LocatedRange {
+            start,
+            len: 1,
+            location,
+        });
         let weights = [9.0, 1.0, 9.0, 1.0, 9.0, 1.0, 9.0];
-        let runs = smooth(&ranges.collect::<Vec<_>>(), &weights, &places, &regions, 200.0);
+        let runs = smooth_ranges(&ranges.collect::<Vec<_>>(), &weights, &locations, &regions, 200.0);
         let expected = [(0, 1), (3, 3), (4, 1), (5, 0), (6, 1)];
-        assert_eq!(runs, expected.map(|(start, place)| Run { start, region: regions.of_place[place] }));
+        assert_eq!(
+            runs,
+            expected.map(|(start, location)| RegionRun { start, region: regions.by_location[location] })
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the databases from which tables are generated.
+//! Reads the GeoIP databases from which the tables are generated.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -36,41 +36,44 @@ const NEVER_ROUTED: [&str; 21] = [
     "fc00::/6",
 ];
 
-/// A location with more unallocated IPv6 space than a /22 (in /56s) is a placeholder, and not that of a recent allocation.
+/// A location with more unallocated IPv6 space than a /22 (in /56s) is a placeholder rather than a recent
+/// allocation.
 const PLACEHOLDER_LEN_MIN: u64 = 1 << (56 - 22);
-/// Unallocated ranges smaller than a /32 keep their location: they add few clients, and would take many bytes.
+/// Unallocated ranges smaller than a /32 keep their location: they add few clients, and would take many
+/// bytes.
 const UNALLOCATED_LEN_MIN: u64 = 1 << (56 - 32);
 
 /// The merged content of one or more databases.
-pub struct Source {
+pub struct SourceData {
     /// The location of every address; special-purpose blocks have none.
-    pub places: LocationTable,
-    /// The build time of the oldest database, in seconds since 1970.
+    pub locations: LocationTable,
+    /// The build time of the oldest database, as Unix time in seconds.
     pub build_epoch: u64,
-    /// The size of all files.
-    pub bytes: usize,
+    /// The total size of the database files.
+    pub total_bytes: usize,
 }
 
 /// Consecutive /24s (IPv6: /56s) with one location.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Range {
+pub struct LocatedRange {
     /// The number of the first /24 or /56.
     pub start: u64,
     /// The number of /24s or /56s.
     pub len: u64,
     /// An index into [`LocationTable::locations`].
-    pub place: u32,
+    pub location: u32,
 }
 
-impl Range {
+impl LocatedRange {
+    /// Returns the number of the first /24 or /56 after the range.
     fn end(&self) -> u64 {
         self.start + self.len
     }
 }
 
-impl Source {
+impl SourceData {
     /// Reads and merges databases as steerdns does.
-    pub fn read(paths: &[PathBuf]) -> anyhow::Result<Source> {
+    pub fn read(paths: &[PathBuf]) -> anyhow::Result<SourceData> {
         let read = |path: &PathBuf| {
             let bytes = std::fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))?;
             Ok(GeoDatabase::parse(&path.to_string_lossy(), bytes)?)
@@ -82,82 +85,89 @@ impl Source {
             subdivision: None,
         });
         let unrouted = Geofeed { name: "RFC 6890".into(), entries: entries.to_vec(), skipped_lines: 0 };
-        Ok(Source {
-            places: LocationTable::from_sources(&databases, &[unrouted]),
+        Ok(SourceData {
+            locations: LocationTable::from_sources(&databases, &[unrouted]),
             build_epoch: databases.iter().map(|database| database.info().build_epoch).min().unwrap_or(0),
-            bytes: databases.iter().map(|database| database.info().size_bytes).sum(),
+            total_bytes: databases.iter().map(|database| database.info().size_bytes).sum(),
         })
     }
 
-    /// The ranges of IPv4 and of IPv6, at the resolution of answers.
-    pub fn ranges(&self) -> [Vec<Range>; 2] {
-        let registered = ranges(&BuiltinTable::Countries.load_locations().v6, 64, UNIT_BITS_V6);
-        let v6 = without_unallocated(ranges(&self.places.v6, 64, UNIT_BITS_V6), &registered);
-        [ranges(&self.places.v4, 32, UNIT_BITS_V4), v6]
+    /// Returns the IPv4 and IPv6 ranges, at the resolution that responses use (/24 and /56).
+    pub fn ranges(&self) -> [Vec<LocatedRange>; 2] {
+        let registered = quantize_ranges(&BuiltinTable::Countries.load_locations().v6, 64, UNIT_BITS_V6);
+        let v6 = clear_unallocated(quantize_ranges(&self.locations.v6, 64, UNIT_BITS_V6), &registered);
+        [quantize_ranges(&self.locations.v4, 32, UNIT_BITS_V4), v6]
     }
 }
 
-/// Removes placeholder locations from IPv6 ranges that no registry has allocated.
+/// Removes placeholder locations from IPv6 ranges that no registry has allocated. `registered` holds the
+/// ranges of the country table.
 ///
-/// DB-IP locates all of 2000::/3, and most of it in Switzerland. steerdns counts located addresses as clients, so `diff`, drills and load
-/// balancing would see almost nobody else.
-fn without_unallocated(ranges: Vec<Range>, registered: &[Range]) -> Vec<Range> {
-    let gaps = |range: Range| {
+/// DB-IP locates all of 2000::/3, most of it in Switzerland. steerdns counts located addresses as clients, so
+/// these would dominate `diff`, drills and load balancing.
+fn clear_unallocated(ranges: Vec<LocatedRange>, registered: &[LocatedRange]) -> Vec<LocatedRange> {
+    let gaps = |range: LocatedRange| {
         let first = registered.partition_point(|other| other.end() <= range.start);
         let overlapping = registered[first..].iter().take_while(move |other| other.start < range.end());
-        let unknown = overlapping.filter(|other| other.place == 0).map(move |gap| {
+        let unknown = overlapping.filter(|other| other.location == 0).map(move |gap| {
             let start = gap.start.max(range.start);
-            Range { start, len: gap.end().min(range.end()) - start, place: 0 }
+            LocatedRange { start, len: gap.end().min(range.end()) - start, location: 0 }
         });
         unknown.filter(|gap| gap.len >= UNALLOCATED_LEN_MIN)
     };
     let mut unallocated = HashMap::<u32, u64>::new();
     for range in &ranges {
-        gaps(*range).for_each(|gap| *unallocated.entry(range.place).or_default() += gap.len);
+        gaps(*range).for_each(|gap| *unallocated.entry(range.location).or_default() += gap.len);
     }
     unallocated.retain(|_, len| *len > PLACEHOLDER_LEN_MIN);
-    let mut kept = Vec::with_capacity(ranges.len());
+    let mut result = Vec::with_capacity(ranges.len());
     for range in ranges {
         let mut start = range.start;
-        for gap in gaps(range).filter(|_| unallocated.contains_key(&range.place)) {
-            kept.extend([Range { start, len: gap.start - start, ..range }, gap]);
+        for gap in gaps(range).filter(|_| unallocated.contains_key(&range.location)) {
+            result.extend([LocatedRange { start, len: gap.start - start, ..range }, gap]);
             start = gap.end();
         }
-        kept.push(Range { start, len: range.end() - start, ..range });
+        result.push(LocatedRange { start, len: range.end() - start, ..range });
     }
-    kept.retain(|range| range.len > 0);
-    kept
+    result.retain(|range| range.len > 0);
+    result
 }
 
-/// Gives each unit (a prefix of `unit_bits`) the location of most of its addresses, and joins equal neighbors.
-fn ranges<A: Copy + Into<u64>>(
-    stretches: &[LocationRange<A>],
+/// Gives each unit (a prefix of length `unit_bits`) the location of most of its addresses, and merges
+/// adjacent units with the same location.
+fn quantize_ranges<A: Copy + Into<u64>>(
+    address_ranges: &[LocationRange<A>],
     address_bits: u32,
     unit_bits: u32,
-) -> Vec<Range> {
+) -> Vec<LocatedRange> {
     let shift = address_bits - unit_bits;
-    let start = |at: usize| stretches.get(at).map_or(1 << address_bits, |next| u128::from(next.start.into()));
-    let mut ranges: Vec<Range> = Vec::new();
-    let (mut unit, mut at, mut shares) = (0_u64, 0, Vec::<(u32, u128)>::new());
+    let start = |index: usize| {
+        address_ranges.get(index).map_or(1 << address_bits, |next| u128::from(next.start.into()))
+    };
+    let mut ranges: Vec<LocatedRange> = Vec::new();
+    let (mut unit, mut index, mut shares) = (0_u64, 0, Vec::<(u32, u128)>::new());
     while unit < 1 << unit_bits {
         let (first, end) = (u128::from(unit) << shift, u128::from(unit + 1) << shift);
-        while start(at + 1) <= first {
-            at += 1;
+        while start(index + 1) <= first {
+            index += 1;
         }
         shares.clear();
-        for part in (at..stretches.len()).take_while(|part| start(*part) < end) {
-            let (place, size) =
-                (stretches[part].location_id, start(part + 1).min(end) - start(part).max(first));
-            match shares.iter_mut().find(|share| share.0 == place) {
+        for part in (index..address_ranges.len()).take_while(|part| start(*part) < end) {
+            let (location, size) =
+                (address_ranges[part].location_id, start(part + 1).min(end) - start(part).max(first));
+            match shares.iter_mut().find(|share| share.0 == location) {
                 Some(share) => share.1 += size,
-                None => shares.push((place, size)),
+                None => shares.push((location, size)),
             }
         }
-        let place = shares.iter().max_by_key(|(place, size)| (*size, *place != 0)).map_or(0, |most| most.0);
-        let len = ((start(at + 1) >> shift) as u64 - unit).max(1);
-        match ranges.last_mut().filter(|last| last.place == place) {
+        let location = shares
+            .iter()
+            .max_by_key(|(location, size)| (*size, *location != 0))
+            .map_or(0, |largest| largest.0);
+        let len = ((start(index + 1) >> shift) as u64 - unit).max(1);
+        match ranges.last_mut().filter(|last| last.location == location) {
             Some(last) => last.len += len,
-            None => ranges.push(Range { start: unit, len, place }),
+            None => ranges.push(LocatedRange { start: unit, len, location }),
         }
         unit += len;
     }
@@ -170,20 +180,26 @@ mod tests {
 
     #[test]
     fn unallocated_space_loses_a_placeholder_location_but_a_recent_allocation_keeps_its_own() {
-        let in_slash_32s =
-            |(start, len, place): (u64, u64, u32)| Range { start: start << 24, len: len << 24, place };
+        let in_slash_32s = |(start, len, location): (u64, u64, u32)| LocatedRange {
+            start: start << 24,
+            len: len << 24,
+            location,
+        };
         let registered = [(0, 1, 7), (1, 9999, 0)].map(in_slash_32s);
         let source = [(0, 2, 1), (2, 8, 2), (10, 9990, 1)].map(in_slash_32s);
-        let kept = without_unallocated(source.to_vec(), &registered);
-        assert_eq!(kept, [(0, 1, 1), (1, 1, 0), (2, 8, 2), (10, 9990, 0)].map(in_slash_32s));
+        let result = clear_unallocated(source.to_vec(), &registered);
+        assert_eq!(result, [(0, 1, 1), (1, 1, 0), (2, 8, 2), (10, 9990, 0)].map(in_slash_32s));
     }
 
     #[test]
-    fn a_divided_slash_24_gets_the_location_of_most_of_its_addresses() {
-        let stretches = [(0_u32, 0), (0x100, 1), (0x250, 2), (0x2a0, 1), (0x310, 3)];
-        let found =
-            ranges(&stretches.map(|(start, place)| LocationRange { start, location_id: place }), 32, 24);
-        let found: Vec<_> = found.iter().map(|range| (range.start, range.len, range.place)).collect();
+    fn split_slash_24_gets_the_location_of_most_of_its_addresses() {
+        let address_ranges = [(0_u32, 0), (0x100, 1), (0x250, 2), (0x2a0, 1), (0x310, 3)];
+        let found = quantize_ranges(
+            &address_ranges.map(|(start, location)| LocationRange { start, location_id: location }),
+            32,
+            24,
+        );
+        let found: Vec<_> = found.iter().map(|range| (range.start, range.len, range.location)).collect();
         assert_eq!(found, [(0, 1, 0), (1, 2, 1), (3, (1 << 24) - 3, 3)]);
     }
 }

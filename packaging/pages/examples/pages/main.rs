@@ -1,7 +1,8 @@
-//! Writes man pages, shell completions and the licences of all linked libraries into a directory.
+//! Writes man pages, shell completions and the licenses of all linked libraries into a directory.
+//!
 //! `cargo run --package steerdns-pages --example pages -- DIRECTORY`
 
-mod licences;
+mod licenses;
 
 use std::path::PathBuf;
 use std::{env, fs, io};
@@ -20,5 +21,5 @@ fn main() -> io::Result<()> {
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         generate_to(shell, &mut command, "steerdns", &completions)?;
     }
-    fs::write(directory.join("third-party-licences"), licences::text()?)
+    fs::write(directory.join("third-party-licences"), licenses::collect_license_texts()?)
 }

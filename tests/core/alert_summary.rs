@@ -1,0 +1,213 @@
+//! Tests the problem summary in typical situations: its headline, its list of problems, and the states of
+//! nodes and clusters.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns::insight::alert::display_state::{DisplayState, collect_node_states};
+use steerdns::insight::alert::evaluate::health_conditions;
+use steerdns::insight::alert::summary::ProblemSummary;
+use steerdns::steering::choose::choose_cluster;
+
+const NOW: Duration = Duration::from_secs(1_800_000_000);
+
+const CLUSTERS: &str = "\
+[check.edge]
+kind = \"tcp\"
+port = 80
+interval = \"100ms\"
+timeout = \"1s\"
+fall = 3
+rise = 3
+[policy.everywhere]
+clusters = [\"sin\", \"fra\"]
+[cluster.sin]
+place = [1.35, 103.82]
+check = \"edge\"
+[cluster.sin.node]
+sin-1 = [\"192.0.2.11\", \"2001:db8:1::11\"]
+sin-2 = [\"192.0.2.12\", \"2001:db8:1::12\"]
+[cluster.fra]
+place = [50.11, 8.68]
+check = \"edge\"
+[cluster.fra.node]
+fra-1 = [\"192.0.2.21\", \"2001:db8:2::21\"]
+[cluster.dallas]
+place = [32.78, -96.8]
+check = \"edge\"
+[cluster.dallas.node]
+dallas-1 = [\"192.0.2.31\", \"2001:db8:3::31\"]
+";
+
+/// Starts a simulation of [`CLUSTERS`] in which all probed nodes are up. No service uses Dallas.
+fn start_sim(service_settings: &str) -> SimServer {
+    start_sim_with_clusters(CLUSTERS, service_settings)
+}
+
+fn config_files(clusters: &str, service_settings: &str) -> MemoryFiles {
+    let mut files = MemoryFiles::default();
+    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    files.insert("zones/clusters.toml", clusters);
+    let service_settings =
+        format!("[service.play]\npolicy = \"everywhere\"\nttl = \"5s\"\n{service_settings}");
+    files.insert("zones/live.example.com.toml", &service_settings);
+    let zone = "$TTL 1h\n@ SOA ns1 hostmaster.example.com. 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";
+    files.insert("zones/live.example.com.zone", zone);
+    files
+}
+
+/// Starts a simulation of `clusters`, brings all nodes up, and advances 100 s. `service_settings` is TOML for
+/// the service `play`.
+fn start_sim_with_clusters(clusters: &str, service_settings: &str) -> SimServer {
+    let mut sim = SimServer::start(&config_files(clusters, service_settings)).unwrap();
+    sim.bring_all_up();
+    sim.advance(Duration::from_secs(100));
+    sim
+}
+
+fn mark_down(sim: &mut SimServer, selectors: &[&str]) {
+    for selector in selectors {
+        for target in sim.select_targets(selector, None) {
+            sim.bring_down(&target);
+        }
+    }
+}
+
+fn problem_summary(sim: &SimServer) -> ProblemSummary {
+    let conditions = health_conditions(&sim.snapshot, sim.now, NOW).unwrap_or_default();
+    ProblemSummary::new(&sim.snapshot, &conditions, &BTreeMap::new())
+}
+
+/// Returns the headline after the targets that match `selectors` go down.
+fn headline_after_failure(selectors: &[&str]) -> String {
+    let mut sim = start_sim("");
+    mark_down(&mut sim, selectors);
+    problem_summary(&sim).one_line_summary()
+}
+
+/// Returns the headline after the targets in `failed` go down and `target` gets the override `verdict`.
+fn headline_after_override(verdict: &str, target: &str, failed: &[&str]) -> String {
+    let mut sim = start_sim("");
+    mark_down(&mut sim, failed);
+    sim.apply_override(verdict, target, None).unwrap();
+    problem_summary(&sim).one_line_summary()
+}
+
+#[test]
+fn headline_states_viewer_impact_and_what_is_down() {
+    assert_eq!(headline_after_failure(&[]), "Viewers are served. All is well: 3 nodes, none of them down");
+    assert_eq!(headline_after_failure(&["sin/sin-1"]), "Viewers are served. sin/sin-1 is down");
+    assert_eq!(
+        headline_after_failure(&["sin/sin-1/192.0.2.11"]),
+        "Viewers are served. sin/sin-1 is partly down"
+    );
+    assert_eq!(
+        headline_after_failure(&["sin"]),
+        "Viewers are served. sin is down: 0 of 2 nodes, connect: refused"
+    );
+    let ipv4_targets = ["sin/sin-1/192.0.2.11", "sin/sin-2/192.0.2.12"];
+    assert_eq!(
+        headline_after_failure(&ipv4_targets),
+        "Viewers are served. 1 thing is wrong: sin has no IPv4 address up (check edge)"
+    );
+    let expected = "Viewers of play.live.example.com get dead addresses. This nameserver cannot reach anything, or something such as a \
+                release broke all nodes: those of 2 clusters failed within 1 s, and there are no canaries to tell which";
+    assert_eq!(headline_after_failure(&["sin", "fra"]), expected);
+    let ipv4_targets = [&ipv4_targets[..], &["fra/fra-1/192.0.2.21"]].concat();
+    let expected = "Viewers of play.live.example.com can connect only over IPv6. No node of play.live.example.com over IPv4 is up";
+    assert_eq!(headline_after_failure(&ipv4_targets), expected);
+}
+
+#[test]
+fn server_without_steered_names_reports_that_no_service_uses_a_node() {
+    let mut files = config_files(CLUSTERS, "");
+    files.insert("zones/live.example.com.toml", "# Nothing is steered.\n");
+    let headline = problem_summary(&SimServer::start(&files).unwrap()).one_line_summary();
+    assert!(headline.contains("All is well, but no service uses a node"), "{headline}");
+}
+
+#[test]
+fn headline_reports_no_answer_when_all_down_is_servfail() {
+    let mut sim = start_sim("all_down = \"servfail\"\n");
+    mark_down(&mut sim, &["sin", "fra"]);
+    assert!(
+        problem_summary(&sim)
+            .one_line_summary()
+            .starts_with("Viewers of play.live.example.com get no answer. ")
+    );
+}
+
+#[test]
+fn viewers_pinned_to_a_down_cluster_are_reported_as_not_served() {
+    let rule = "[[policy.everywhere.rule]]\nfrom = { country = [\"SG\"] }\nonly = [\"sin\"]\n[cluster.sin]";
+    let mut sim = start_sim_with_clusters(&CLUSTERS.replacen("[cluster.sin]", rule, 1), "");
+    assert!(problem_summary(&sim).one_line_summary().starts_with("Viewers are served. "));
+    mark_down(&mut sim, &["sin"]);
+    let headline = problem_summary(&sim).one_line_summary();
+    assert!(headline.starts_with("Viewers of some networks get dead addresses. sin is down"), "{headline}");
+}
+
+#[test]
+fn unused_cluster_has_a_state_but_is_not_a_problem() {
+    let sim = start_sim("");
+    assert_eq!(problem_summary(&sim).problems, []);
+    let states = collect_node_states(&sim.snapshot);
+    assert_eq!([0, 1, 2].map(|index| states[index].is_used), [true, true, false]);
+    assert_eq!(DisplayState::from_node_states(&states[2].states), DisplayState::Unused);
+}
+
+#[test]
+fn override_of_all_nodes_is_reported_with_its_viewer_impact() {
+    let down = headline_after_override("hold-down", "*", &[]);
+    let expected = "Viewers of play.live.example.com get no answer. The override `down` of * takes out every node of play.live.example.com";
+    assert_eq!(down, expected);
+    let drained = headline_after_override("drain", "*", &[]);
+    let expected = "Viewers are served. 1 thing is wrong: the override `drain` of * holds for every node of play.live.example.com";
+    assert!(drained.starts_with(expected), "{drained}");
+    let up = headline_after_override("hold-up", "*", &[]);
+    assert!(up.starts_with("Viewers are served. 1 thing is wrong: the override `up` of * holds"), "{up}");
+    let up = headline_after_override("hold-up", "*", &["sin", "fra"]);
+    assert!(up.starts_with("Viewers get dead addresses. "), "{up}");
+    assert_eq!(
+        headline_after_override("drain", "sin", &[]),
+        "Viewers are served. All is well: 3 nodes, none of them down, 2 out by override"
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    // For any failures and overrides, the headline agrees with the problem list, the node states and the DNS
+    // answers.
+    #[test]
+    fn headline_is_consistent_with_problems_node_states_and_answers(
+        failed in prop::collection::vec(any::<bool>(), 6),
+        overrides in prop::collection::vec((0..3usize, 0..5usize), 0..3),
+    ) {
+        let mut sim = start_sim("");
+        let addresses = ["sin/sin-1/192.0.2.11", "sin/sin-1/2001:db8:1::11", "sin/sin-2/192.0.2.12", "sin/sin-2/2001:db8:1::12",
+            "fra/fra-1/192.0.2.21", "fra/fra-1/2001:db8:2::21"];
+        let failed: Vec<&str> = addresses.into_iter().zip(failed).filter(|(_, failed)| *failed).map(|(address, _)| address).collect();
+        mark_down(&mut sim, &failed);
+        for (verdict, target) in overrides {
+            let target = ["sin", "fra", "sin/sin-1", "*", "fra/fra-1"][target];
+            sim.apply_override(["drain", "hold-down", "hold-up"][verdict], target, None).unwrap();
+        }
+        let summary = problem_summary(&sim);
+        let headline = summary.one_line_summary();
+        prop_assert!(!headline.contains(" 0 thing") || headline.contains(". 0 "), "{}", headline);
+        prop_assert_eq!(headline.contains("All is well"), summary.problems.is_empty(), "{}", headline);
+        let is_unhealthy = |state: &DisplayState| matches!(state, DisplayState::Down | DisplayState::PartlyDown | DisplayState::HeldUp);
+        let has_unhealthy = collect_node_states(&sim.snapshot).iter().filter(|nodes| nodes.is_used).flat_map(|nodes| nodes.states.clone()).any(|state| is_unhealthy(&state));
+        prop_assert!(!has_unhealthy || !summary.problems.is_empty(), "{}", headline);
+        let snapshot = &sim.snapshot;
+        let unanswered = snapshot.plan.groups.iter().any(|group| {
+            let pool = |id: steerdns::places::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+            choose_cluster(&group.candidates, 0, 0, pool).is_none()
+        });
+        prop_assert!(!unanswered || !headline.starts_with("Viewers are served"), "{}", headline);
+    }
+}

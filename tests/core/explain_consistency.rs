@@ -1,0 +1,353 @@
+//! Tests that `explain`, DNS answers, `_why`, the status and logged events stay consistent whenever the
+//! chosen cluster changes.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::support::dns_client::{TestQuery, TestResponse, test_now};
+use crate::support::sim_server::{MemoryFiles, SimServer};
+use serde_json::Value;
+use steerdns::health::probe_details::ProbeDetail;
+use steerdns::health::scheduler::VerdictChange;
+use steerdns::insight::explain::AnswerExplanation;
+use steerdns::insight::why_txt::answer_why_query;
+use steerdns::server::admin::explain_request::ExplainRequest;
+use steerdns::server::stats::ServerStats;
+use steerdns::serving::answer::respond::respond;
+use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
+
+const SERVICE: &str = "play.live.example.com.";
+/// A viewer in Germany.
+const CLIENT: &str = "20.2.1.0/24";
+
+const CLUSTERS: &str = r#"
+[check.edge]
+kind = "tcp"
+port = 80
+fall = 3
+rise = 2
+[cluster.fra]
+place = [50.11, 8.68]
+check = "edge"
+[cluster.fra.node]
+fra-1 = ["198.51.100.21"]
+fra-2 = ["198.51.100.22"]
+[cluster.lhr]
+place = [51.51, -0.13]
+check = "edge"
+[cluster.lhr.node]
+lhr-1 = ["198.51.100.31"]
+[cluster.sin]
+place = [1.35, 103.82]
+check = "edge"
+[cluster.sin.node]
+sin-1 = ["192.0.2.11"]
+[policy.near]
+"#;
+
+fn config_files() -> MemoryFiles {
+    let mut files = MemoryFiles::default();
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"tests/data/maxmind/GeoLite2-ASN-Test.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
+    );
+    files.insert("own.csv", "20.2.0.0/16,DE,,,\n");
+    files.insert("zones/clusters.toml", CLUSTERS);
+    files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"near\"\n");
+    files.insert(
+        "zones/live.example.com.zone",
+        "$TTL 1h\n@ SOA ns1 h 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
+    );
+    files
+}
+
+/// What each interface reports at one instant.
+struct InterfaceViews {
+    dns_answer: TestResponse,
+    explanation: AnswerExplanation,
+    /// The explanation with GeoIP data, as `steerdns explain` prints it.
+    explain_text: String,
+    why_lines: Vec<String>,
+    status: Value,
+    verdict_changes: Vec<VerdictChange>,
+}
+
+/// Queries every interface about [`SERVICE`] for [`CLIENT`], and drains the pending state changes.
+fn capture_views(sim: &mut SimServer) -> InterfaceViews {
+    let question = TestQuery::new(SERVICE, "A").with_subnet(CLIENT);
+    let dns_answer = question.resolve(&sim.snapshot, &mut Worker::default(), sim.now);
+
+    let query = "name=play.live.example.com&type=A&client=20.2.1.0/24&resolver=192.0.2.53&format=text";
+    let request = ExplainRequest::from_query_string(query).unwrap();
+    let locate = |address| Ok(sim.geography.lookup_vicinity(address, &sim.geography.build_location_table()));
+    let explanation = request.explain(&sim.snapshot, locate, &[], sim.now).unwrap();
+
+    let peer: IpAddr = "127.0.0.1".parse().unwrap();
+    let question =
+        TestQuery { peer, ..TestQuery::new(&format!("_why.{SERVICE}"), "TXT").with_subnet(CLIENT) };
+    let query = question.to_bytes();
+    let mut buf = vec![0; 4096];
+    let mut worker = Worker::default();
+    let mut send_query = |worker: &mut Worker| {
+        buf[..query.len()].copy_from_slice(&query);
+        let (now, len) = (test_now(sim.now), query.len());
+        (respond(&sim.snapshot, worker, now, &mut buf, len, peer, Transport::Udp), buf.clone())
+    };
+    let (ReplyAction::Defer(deferred), _) = send_query(&mut worker) else { panic!("it waits") };
+    worker.explanation =
+        answer_why_query(&sim.snapshot, &deferred.query, peer, sim.now, &[], |_| Err(String::new()))
+            .map(Box::new);
+    let (ReplyAction::Send(len, _), response_bytes) = send_query(&mut worker) else {
+        panic!("it is answered")
+    };
+    let why = TestResponse::parse(&response_bytes[..len], None);
+    assert_eq!(why.scope_len, dns_answer.scope_len, "the reason is told with the scope of what it explains");
+    let why = why.message.answers.iter().map(|stats| stats.data.to_string()).collect();
+
+    let stats = ServerStats::new(sim.now);
+    let verdict_changes = std::mem::take(&mut sim.changes)
+        .into_iter()
+        .flat_map(|verdict_changes| verdict_changes.verdicts)
+        .collect();
+    let explain_text = request.format_explanation(&explanation);
+    InterfaceViews {
+        dns_answer,
+        explain_text,
+        explanation,
+        why_lines: why,
+        status: serde_json::json!(stats.build_status(&sim.snapshot, sim.now)),
+        verdict_changes,
+    }
+}
+
+impl InterfaceViews {
+    /// Asserts that all interfaces agree on the cluster, the reason, the addresses and the TTL.
+    fn assert_choice(&self, cluster: &str, reason: &str, addresses: &[&str], ttl_secs: u32) {
+        let sorted_strings = |mut ips: Vec<IpAddr>| {
+            ips.sort();
+            ips.iter().map(IpAddr::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(sorted_strings(self.dns_answer.addresses()), addresses, "dig");
+        assert!(
+            self.dns_answer.message.answers.iter().all(|stats| stats.ttl == ttl_secs),
+            "dig: TTL {ttl_secs}"
+        );
+        let steered = self.dns_answer.info.unwrap().decision.unwrap();
+        assert_eq!(steered.reason.name(), reason, "what is counted");
+
+        let explanation = &self.explanation;
+        assert_eq!((explanation.cluster.as_deref(), explanation.reason), (Some(cluster), reason), "explain");
+        assert_eq!(
+            (sorted_strings(explanation.answer.clone()), explanation.ttl_s),
+            (sorted_strings(self.dns_answer.addresses()), ttl_secs)
+        );
+        assert_eq!(Some(explanation.scope), self.dns_answer.scope_len, "explain: scope");
+        assert!(
+            self.explain_text.contains(&format!("answer   {cluster} ({reason})")),
+            "{}",
+            self.explain_text
+        );
+
+        let answer = format!("answer {cluster} ({reason}) ttl {ttl_secs}: ");
+        let why = self
+            .why_lines
+            .iter()
+            .find_map(|line| line.strip_prefix(&answer))
+            .unwrap_or_else(|| panic!("{:?}", self.why_lines));
+        let why = sorted_strings(why.split(' ').map(|address| address.parse().unwrap()).collect());
+        assert_eq!(why, addresses, "_why");
+    }
+
+    /// Asserts that all interfaces agree on a node's verdict and its cause.
+    fn assert_node_verdict(&self, node: &str, verdict: &str, cause: Option<&str>) {
+        let nodes: Vec<_> = self.explanation.list.iter().flat_map(|entry| &entry.nodes).collect();
+        let explained_node = nodes.iter().find(|entry| entry.node == node).unwrap();
+        assert_eq!(
+            (explained_node.verdict, &*explained_node.cause),
+            (verdict, cause.unwrap_or_default()),
+            "explain"
+        );
+
+        let line = self.why_lines.iter().find(|line| line.starts_with(&format!("{node} ")));
+        match cause {
+            Some(cause) => {
+                let line = line.unwrap_or_else(|| panic!("{:?}", self.why_lines));
+                assert!(line.contains(verdict) && line.ends_with(cause), "_why: {line}");
+            }
+            None => assert_eq!(line, None, "_why names what fails alone"),
+        }
+
+        let clusters = self.status["clusters"].as_array().unwrap();
+        let mut targets = clusters.iter().flat_map(|cluster| cluster["targets"].as_array().unwrap());
+        let target = targets.find(|target| target["node"] == node).unwrap();
+        assert_eq!(target["verdict"], verdict, "status");
+        if let Some(cause) = cause {
+            assert_eq!(target["cause"], cause, "status");
+        }
+
+        if let Some(change) = self.verdict_changes.iter().rev().find(|change| *change.spec.key.node == *node)
+        {
+            assert_eq!(change.to.as_str(), verdict, "what is logged");
+            let logged = change.cause.as_ref().map(|logged| logged.to_string());
+            assert!(cause.is_none() || logged.as_deref() == cause, "what is logged: {logged:?}");
+        }
+    }
+}
+
+fn start_sim() -> SimServer {
+    let mut sim = SimServer::start(&config_files()).unwrap();
+    sim.bring_all_up();
+    sim
+}
+
+#[test]
+fn status_shows_node_reported_details_until_they_change() {
+    let mut sim = start_sim();
+    let first_node = sim.select_targets("fra/fra-1", None)[0].clone();
+    let node_details = |sim: &mut SimServer| {
+        // Details that do not change answers are displayed within a second.
+        sim.advance(Duration::from_secs(1));
+        let status = capture_views(sim).status;
+        let targets = status["clusters"].as_array().unwrap().iter();
+        let mut targets = targets.flat_map(|cluster| cluster["targets"].as_array().unwrap().clone());
+        let target = targets.find(|target| target["node"] == "fra-1").unwrap();
+        ["load", "drain", "warning"].map(|key| target[key].to_string())
+    };
+    assert_eq!(node_details(&mut sim), ["null", "false", "null"]);
+    sim.record_detail(&first_node, ProbeDetail::Load { used: 0.4249 });
+    sim.record_detail(&first_node, ProbeDetail::Drain(true));
+    sim.record_detail(&first_node, ProbeDetail::Warning(Some("disk is filling".into())));
+    assert_eq!(node_details(&mut sim), ["0.42", "true", "\"disk is filling\""]);
+    sim.record_detail(&first_node, ProbeDetail::Drain(false));
+    sim.record_detail(&first_node, ProbeDetail::Warning(None));
+    assert_eq!(node_details(&mut sim), ["0.42", "false", "null"]);
+}
+
+#[test]
+fn self_draining_node_gets_no_clients_while_others_are_available() {
+    let mut sim = start_sim();
+    let [first_node, second_node] =
+        ["fra/fra-1", "fra/fra-2"].map(|node| sim.select_targets(node, None)[0].clone());
+    let assert_answer = |sim: &mut SimServer, cluster: &str, reason: &str, addresses: &[&str]| {
+        capture_views(sim).assert_choice(cluster, reason, addresses, 20);
+    };
+    sim.record_detail(&first_node, ProbeDetail::Drain(true));
+    assert_answer(&mut sim, "fra", "first", &["198.51.100.22"]);
+    sim.record_detail(&second_node, ProbeDetail::Drain(true));
+    assert_answer(&mut sim, "lhr", "next", &["198.51.100.31"]);
+    // Once all other clusters are down, the draining nodes serve again.
+    for other in ["lhr", "sin"].map(|cluster| sim.select_targets(cluster, None)).concat() {
+        sim.bring_down(&other);
+    }
+    assert_answer(&mut sim, "fra", "short", &["198.51.100.21", "198.51.100.22"]);
+    sim.record_detail(&second_node, ProbeDetail::Drain(false));
+    assert_answer(&mut sim, "fra", "first", &["198.51.100.22"]);
+    // An override takes precedence over the node's own drain request.
+    sim.apply_override("hold-up", "fra/fra-1", None).unwrap();
+    assert_answer(&mut sim, "fra", "first", &["198.51.100.21", "198.51.100.22"]);
+}
+
+#[test]
+fn suspect_down_and_recovered_nodes_are_reported_consistently() {
+    let mut sim = start_sim();
+    let all_up = capture_views(&mut sim);
+    all_up.assert_choice("fra", "first", &["198.51.100.21", "198.51.100.22"], 20);
+    all_up.assert_node_verdict("fra-1", "up", None);
+    assert!(
+        all_up.verdict_changes.iter().all(|change| change.to.as_str() == "up")
+            && all_up.verdict_changes.len() == 4
+    );
+
+    let [first_node, second_node] =
+        ["fra/fra-1", "fra/fra-2"].map(|node| sim.select_targets(node, None)[0].clone());
+    sim.record_late_probe(&first_node, Duration::from_secs(7));
+    sim.advance(Duration::from_secs(2));
+    let suspect = capture_views(&mut sim);
+    suspect.assert_choice("fra", "first", &["198.51.100.21", "198.51.100.22"], 5);
+    suspect.assert_node_verdict("fra-1", "suspect", Some("late: no answer after 10 ms"));
+    assert_eq!(suspect.verdict_changes.len(), 1);
+    assert_eq!(suspect.status["clusters"][0]["targets"][0]["decided_within_s"], 5.0);
+
+    sim.bring_down(&first_node);
+    let one_down = capture_views(&mut sim);
+    one_down.assert_choice("fra", "first", &["198.51.100.22"], 20);
+    one_down.assert_node_verdict("fra-1", "down", Some("connect: refused"));
+    assert!(one_down.verdict_changes.last().unwrap().failure.is_some());
+
+    sim.bring_down(&second_node);
+    let both_down = capture_views(&mut sim);
+    both_down.assert_choice("lhr", "next", &["198.51.100.31"], 20);
+    both_down.assert_node_verdict("fra-2", "down", Some("connect: refused"));
+    both_down.assert_node_verdict("lhr-1", "up", None);
+
+    let quiet = capture_views(&mut sim);
+    assert!(quiet.verdict_changes.is_empty(), "nothing happened, nothing is logged");
+
+    sim.bring_up(&second_node);
+    let one_recovered = capture_views(&mut sim);
+    one_recovered.assert_choice("fra", "first", &["198.51.100.22"], 20);
+    one_recovered.assert_node_verdict("fra-2", "up", None);
+    assert_eq!(one_recovered.verdict_changes.len(), 1);
+}
+
+#[test]
+fn last_resort_answer_is_reported_consistently() {
+    let mut sim = start_sim();
+    for target in sim.select_targets("all", None) {
+        sim.bring_down(&target);
+    }
+    let all_down = capture_views(&mut sim);
+    all_down.assert_choice("fra", "serve-all", &["198.51.100.21", "198.51.100.22"], 20);
+    assert!(all_down.explanation.list.iter().all(|entry| entry.pool_status == "dead"));
+    assert!(all_down.why_lines.iter().any(|line| line.contains("fra") && line.contains("dead 0/2")));
+}
+
+#[test]
+fn policy_change_is_reported_consistently() {
+    let mut sim = start_sim();
+    let nearest = capture_views(&mut sim);
+    assert_eq!(nearest.explanation.rule, "none: by nearness");
+
+    let mut rule_config = config_files();
+    rule_config.append(
+        "zones/clusters.toml",
+        "[[policy.near.rule]]\nfrom = { country = [\"DE\"] }\nprefer = [\"sin\"]\n",
+    );
+    sim.reload(&rule_config).unwrap();
+    let by_rule = capture_views(&mut sim);
+    by_rule.assert_choice("sin", "first", &["192.0.2.11"], 20);
+    assert_eq!(by_rule.explanation.rule, "rule 1 of `near`: prefer sin");
+    assert!(
+        by_rule.explain_text.contains("rule     rule 1 of `near`: prefer sin"),
+        "{}",
+        by_rule.explain_text
+    );
+    assert!(by_rule.why_lines.iter().any(|line| line.starts_with("policy near: sin ")));
+
+    let mut drain_config = config_files();
+    let with_override = CLUSTERS.replace(
+        "fra-1 = [\"198.51.100.21\"]",
+        "fra-1 = { addresses = [\"198.51.100.21\"], override = { verdict = \"drain\", why = \"moving racks\" } }",
+    );
+    drain_config.insert("zones/clusters.toml", &with_override);
+    sim.reload(&drain_config).unwrap();
+    let by_operator = capture_views(&mut sim);
+    by_operator.assert_choice("fra", "first", &["198.51.100.22"], 20);
+    by_operator.assert_node_verdict("fra-1", "up", None);
+    assert!(
+        by_operator.explain_text.contains("override drain: moving racks"),
+        "{}",
+        by_operator.explain_text
+    );
+    assert_eq!(by_operator.status["clusters"][0]["targets"][0]["override"]["why"], "moving racks");
+
+    let mut long_ttl_config = config_files();
+    long_ttl_config.insert(
+        "zones/live.example.com.toml",
+        "[service.play]\npolicy = \"near\"\nttl = \"45s\"\nanswers = 1\n",
+    );
+    sim.reload(&long_ttl_config).unwrap();
+    let by_service = capture_views(&mut sim);
+    let address = by_service.dns_answer.addresses()[0].to_string();
+    by_service.assert_choice("fra", "first", &[&address], 45);
+}

@@ -1,0 +1,46 @@
+//! Tests the lint that compares a cluster's configured location with the GeoIP location of its addresses.
+
+use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
+
+use crate::support::sim_server::MemoryFiles;
+
+/// Addresses that the built-in table locates in India and in the United States. Nothing is sent to them.
+const INDIA: &str = "117.192.0.11";
+const UNITED_STATES: &str = "12.0.0.11";
+const SINGAPORE: &str = "[1.35, 103.82]";
+
+/// Returns the diagnostics for a cluster with this location and address. A second cluster is in Frankfurt.
+fn load_diagnostics(location: &str, address: &str, geofeed: &str) -> String {
+    let mut files = MemoryFiles::default();
+    let geoip = if geofeed.is_empty() { "" } else { "[geoip]\ngeofeeds = [\"own.csv\"]\n" };
+    files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n{geoip}"));
+    files.insert("own.csv", geofeed);
+    let clusters = format!(
+        "[cluster.own]\nplace = {location}\nnode.a = [\"{address}\"]\n\
+         [cluster.fra]\nplace = \"FRA\"\nnode.a = [\"192.0.2.21\"]\n[check.edge]\nkind = \"http\"\n"
+    );
+    files.insert("small/clusters.toml", &clusters);
+    files.insert(
+        "small/live.example.com.zone",
+        "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
+    );
+    shown(&files.load().unwrap().diagnostics, DiagnosticFormat::Short)
+}
+
+#[test]
+fn location_far_from_geoip_gets_a_note_unless_a_geofeed_confirms_it() {
+    assert_eq!(load_diagnostics("\"Mumbai\"", INDIA, ""), "");
+    assert_eq!(
+        load_diagnostics(SINGAPORE, INDIA, ""),
+        "small/clusters.toml:2:9: note: cluster `own` stands far from IN, where GeoIP locates its addresses (correct the place; if it \
+         is right, locate the addresses by a geofeed: docs/geoip.md)\n"
+    );
+    assert_eq!(load_diagnostics(SINGAPORE, INDIA, "117.192.0.0/24,SG,,,\n"), "");
+}
+
+#[test]
+fn us_registered_addresses_may_be_anywhere_but_a_missing_minus_sign_gets_a_note() {
+    assert_eq!(load_diagnostics(SINGAPORE, UNITED_STATES, ""), "");
+    let boise = load_diagnostics("[43.62, 116.2]", UNITED_STATES, "");
+    assert!(boise.contains("(west is negative, east positive: `[43.62, -116.2]` is there)"), "{boise}");
+}

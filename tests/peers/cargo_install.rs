@@ -1,0 +1,89 @@
+//! Tests that each `cargo install` method installs exactly one program, whose demo runs in any directory.
+//!
+//! Dependencies are reused from the `cargo test` build, so each method compiles only steerdns.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::UdpSocket;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::support::dns_client::{TestQuery, TestResponse};
+use crate::support::server_process::TEST_TIMEOUT;
+
+const MANIFEST_DIR: &str = env!("CARGO_MANIFEST_DIR");
+
+/// Runs cargo in `directory`, and panics with its output if it fails.
+fn run_cargo(directory: &Path, args: &[&str]) {
+    let mut command = Command::new(env!("CARGO"));
+    command.current_dir(directory).args(args).env("CARGO_TARGET_DIR", format!("{MANIFEST_DIR}/target"));
+    // Remove the variables that cargo sets for this test. If they change, the TLS library and all its
+    // dependents are rebuilt.
+    let is_test_variable =
+        |name: &str| ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.starts_with(prefix));
+    for (name, _) in std::env::vars().filter(|(name, _)| is_test_variable(name)) {
+        command.env_remove(name);
+    }
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "cargo {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Runs `cargo install` with `args` from an empty directory, and tests the installed program.
+fn assert_installs(args: &[&str]) {
+    let dir = TempDir::new().unwrap();
+    let root = dir.path().join("root");
+    let install_args = ["install", "--locked", "--debug", "--root", root.to_str().unwrap()];
+    run_cargo(dir.path(), &[&install_args, args].concat());
+    let programs: Vec<_> =
+        fs::read_dir(root.join("bin")).unwrap().map(|entry| entry.unwrap().path()).collect();
+    assert_eq!(programs, [root.join("bin/steerdns")], "one program");
+    assert_demo_answers(&programs[0], dir.path());
+}
+
+/// Asserts that the demo answers queries without the source tree.
+fn assert_demo_answers(program: &Path, directory: &Path) {
+    let mut command = Command::new(program);
+    command.current_dir(directory).args(["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+    let mut demo = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut greeting = String::new();
+    BufReader::new(demo.stdout.take().unwrap()).read_line(&mut greeting).unwrap();
+    let address = greeting.trim_end().rsplit(' ').next().unwrap();
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    socket.connect(address).unwrap_or_else(|error| panic!("{greeting}: {error}"));
+    socket.send(&TestQuery::new("play.live.example.com.", "A").to_bytes()).unwrap();
+    let mut buf = [0; 4096];
+    let len = socket.recv(&mut buf).unwrap();
+    assert!(!TestResponse::parse(&buf[..len], None).addresses().is_empty());
+    demo.stdin.take().unwrap().write_all(b"quit\n").unwrap();
+    assert!(demo.wait().unwrap().success());
+}
+
+#[test]
+fn installs_from_a_git_url() {
+    let dir = TempDir::new().unwrap();
+    let clone = dir.path().join("steerdns");
+    // The clone contains only the current commit, without uncommitted edits.
+    let cloned = Command::new("git").args(["clone", "--quiet", MANIFEST_DIR]).arg(&clone).status();
+    assert!(cloned.unwrap().success());
+    assert_installs(&["--git", &format!("file://{}", clone.display())]);
+}
+
+#[test]
+fn installs_from_a_directory() {
+    assert_installs(&["--path", MANIFEST_DIR]);
+}
+
+#[test]
+fn installs_from_the_packaged_crate() {
+    // Package the working tree, including uncommitted edits.
+    run_cargo(Path::new(MANIFEST_DIR), &["package", "--locked", "--allow-dirty", "--no-verify", "--quiet"]);
+    let version = env!("CARGO_PKG_VERSION");
+    let unpacked = TempDir::new().unwrap();
+    let archive = format!("{MANIFEST_DIR}/target/package/steerdns-{version}.crate");
+    let status = Command::new("tar").args(["xzf", &archive, "-C"]).arg(unpacked.path()).status();
+    assert!(status.unwrap().success());
+    assert_installs(&["--path", unpacked.path().join(format!("steerdns-{version}")).to_str().unwrap()]);
+}

@@ -1,0 +1,77 @@
+//! Tests TLS probes and their reports of certificate expiry.
+
+use std::time::Duration;
+
+use steerdns::health::check::{CheckKind, CheckTlsConfig, HttpCheck};
+use steerdns::health::probe_details::ProbeDetail;
+
+use crate::support::web::{
+    TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
+    start_web_server, tls_acceptor, tls_settings,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Returns the remaining validity of the certificate. Panics unless that is the only entry of `details`.
+fn remaining_validity(details: &[ProbeDetail]) -> Duration {
+    match details {
+        [ProbeDetail::Certificate { remaining: left }] => *left,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn tls_probe_needs_only_a_handshake_with_a_valid_certificate() {
+    let cert = generate_certificate(30);
+    let addr = start_web_server(Some(tls_acceptor(&cert, &[])), |_| async { ok_response("") }).await;
+    assert_eq!(
+        probe_once(CheckKind::Tls(tls_settings(Some(&root_pem(&cert))), vec![]), addr).await,
+        "succeeded"
+    );
+    let named = CheckTlsConfig { sni: Some("other.example".into()), ..tls_settings(Some(&root_pem(&cert))) };
+    let other = probe_once(CheckKind::Tls(named, vec![]), addr).await;
+    assert!(other.starts_with("tls: invalid peer certificate"), "{other}");
+}
+
+#[tokio::test]
+async fn server_must_select_an_offered_alpn_protocol() {
+    let cert = generate_certificate(30);
+    let serve =
+        |protocols| start_web_server(Some(tls_acceptor(&cert, protocols)), |_| async { ok_response("") });
+    let offer = |protocol: &str| CheckKind::Tls(tls_settings(Some(&root_pem(&cert))), vec![protocol.into()]);
+    assert_eq!(probe_once(offer("h2"), serve(&["http/1.1", "h2"]).await).await, "succeeded");
+    assert_eq!(probe_once(offer("h2"), serve(&[]).await).await, "tls: the server chooses none of h2");
+    let rejected = probe_once(offer("h2"), serve(&["http/1.1"]).await).await;
+    assert!(rejected.starts_with("tls: received fatal alert"), "{rejected}");
+}
+
+#[tokio::test]
+async fn every_tls_probe_reports_the_remaining_certificate_validity() {
+    let cert = generate_certificate(30);
+    let addr = start_web_server(Some(tls_acceptor(&cert, &[])), |_| async { ok_response("alive") }).await;
+    let tls_config = tls_settings(Some(&root_pem(&cert)));
+    let expects_503 = HttpCheck { status: vec![(503, 503)], ..default_http_check() };
+    let kinds = [
+        (CheckKind::Tls(tls_config.clone(), vec![]), "succeeded"),
+        (CheckKind::Https(default_http_check(), tls_config.clone()), "succeeded"),
+        (CheckKind::Https(default_http_check(), tls_settings(None)), "succeeded"),
+        (CheckKind::Https(expects_503, tls_config), "status: 200 for `/`, not 503"),
+    ];
+    for (kind, expected) in kinds {
+        let (result, details) = TestProber::new(kind, addr).probe().await;
+        assert_eq!(result, expected);
+        assert!((DAY * 28..=DAY * 29).contains(&remaining_validity(&details)), "{details:?}");
+    }
+}
+
+#[tokio::test]
+async fn expired_certificate_fails_only_if_verified_and_is_always_reported() {
+    let expired = generate_certificate(1);
+    let addr = start_web_server(Some(tls_acceptor(&expired, &[])), |_| async { ok_response("") }).await;
+    let (result, details) =
+        TestProber::new(CheckKind::Tls(tls_settings(Some(&root_pem(&expired))), vec![]), addr).probe().await;
+    assert!(result.to_lowercase().contains("expired"), "{result}");
+    assert_eq!(remaining_validity(&details), Duration::ZERO);
+    let (result, details) = TestProber::new(CheckKind::Tls(tls_settings(None), vec![]), addr).probe().await;
+    assert_eq!((result.as_str(), remaining_validity(&details)), ("succeeded", Duration::ZERO));
+}

@@ -1,0 +1,165 @@
+//! Tests probes of external targets, which are resolved by name: how they handle resolver responses and
+//! timeouts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Instant;
+
+use steerdns::dns::wire::name::{Name, wire_len};
+use steerdns::health::check::CheckKind;
+use steerdns::health::target::{NamedHost, ProbeSpec};
+use steerdns::io::probe::TargetProbeState;
+use steerdns::io::probe::check_state::SharedCheckState;
+use steerdns::places::geo::location::Prefix;
+use tokio::net::TcpListener;
+
+use super::mock_udp::spawn_udp_server;
+use crate::support::ports::{free_port, shut_down_listener};
+use crate::support::probing::{LONG_TIMEOUT, probe_spec, probe_with_state};
+
+const TARGET_NAME: &str = "play.cdn-a.example.net.";
+
+/// How the mock resolver responds.
+#[derive(Clone, Copy, Debug)]
+enum ResolverMode {
+    /// Returns 127.0.0.1 and an unroutable IPv6 address, both with a TTL of 0.
+    Answer,
+    Silent,
+    /// Returns SERVFAIL, as a resolver also does when its own queries go unanswered.
+    ServFail,
+    /// Returns NXDOMAIN.
+    NxDomain,
+}
+
+/// An external target named [`TARGET_NAME`], with its mock resolver and the state that its probes share.
+struct NamedTarget {
+    spec: ProbeSpec,
+    prepared: SharedCheckState,
+    memory: TargetProbeState,
+    mode: Arc<AtomicU8>,
+}
+
+impl NamedTarget {
+    /// Creates a target with a `tcp` check on `port`.
+    async fn new(port: u16) -> NamedTarget {
+        let mode = Arc::new(AtomicU8::new(ResolverMode::Answer as u8));
+        let shared_mode = Arc::clone(&mode);
+        let resolver =
+            spawn_udp_server(move |_, query| resolver_response(query, shared_mode.load(Ordering::SeqCst)))
+                .await;
+        let mut spec = probe_spec(CheckKind::Tcp, ([0, 1, 2, 3], port).into());
+        let name = Name::parse(TARGET_NAME, None).unwrap();
+        spec.named_host =
+            Some(Arc::new(NamedHost { name, resolvers: [resolver.addr].into(), private_networks: None }));
+        NamedTarget {
+            prepared: SharedCheckState::new(&spec.check),
+            spec,
+            memory: TargetProbeState::default(),
+            mode,
+        }
+    }
+
+    fn set_resolver_mode(&self, mode: ResolverMode) {
+        self.mode.store(mode as u8, Ordering::SeqCst);
+    }
+
+    async fn run_probe(&self) -> String {
+        probe_with_state(&self.spec, &self.prepared, &self.memory, LONG_TIMEOUT).await.0
+    }
+
+    /// Probes until the result differs from `last`, and returns the new result.
+    async fn probe_until_changed(&self, last: &str) -> String {
+        let started = Instant::now();
+        loop {
+            let result = self.run_probe().await;
+            if result != last {
+                return result;
+            }
+            assert!(started.elapsed() < LONG_TIMEOUT, "still {last}");
+        }
+    }
+}
+
+/// Builds the resolver's response to `query`, or none if it is silent. `mode` is a `ResolverMode`
+/// discriminant.
+fn resolver_response(query: &[u8], mode: u8) -> Vec<Vec<u8>> {
+    let question = &query[12..12 + wire_len(&query[12..]).unwrap() + 4];
+    let is_a = question[question.len() - 3] == 1;
+    let (rcode, address): (u8, &[u8]) = match (mode, is_a) {
+        (0, true) => (0, &[127, 0, 0, 1]),
+        (0, false) => (0, &[0xfe, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
+        (1, _) => return Vec::new(),
+        (2, _) => (2, &[]),
+        _ => (3, &[]),
+    };
+    let mut bytes = vec![query[0], query[1], 0x81, 0x80 | rcode, 0, 1, 0, 0, 0, 0, 0, 0];
+    bytes.extend(question);
+    if !address.is_empty() {
+        bytes[7] = 1;
+        let rtype = question[question.len() - 3];
+        bytes.extend([0xc0, 12, 0, rtype, 0, 1, 0, 0, 0, 0, 0, address.len() as u8]);
+        bytes.extend(address);
+    }
+    vec![bytes]
+}
+
+#[tokio::test]
+async fn dynamic_target_is_probed_on_loopback_only_if_networks_allows_it() {
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    for (network, expected) in [("127.0.0.0/8", "succeeded"), ("203.0.113.0/24", "which is not public")] {
+        let mut target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+        let by_name = Arc::make_mut(target.spec.named_host.as_mut().unwrap());
+        by_name.private_networks = Some([Prefix::parse(network).unwrap()].into());
+        let result = target.run_probe().await;
+        assert!(result.contains(expected), "{result}");
+    }
+}
+
+#[tokio::test]
+async fn cached_addresses_are_probed_while_resolution_fails() {
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    let target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+    assert_eq!(target.run_probe().await, "succeeded");
+    for failure_mode in [ResolverMode::Silent, ResolverMode::ServFail] {
+        target.set_resolver_mode(failure_mode);
+        let mut quickest = LONG_TIMEOUT;
+        for _ in 0..3 {
+            let started = Instant::now();
+            assert_eq!(target.run_probe().await, "succeeded", "{failure_mode:?}");
+            quickest = quickest.min(started.elapsed());
+        }
+        assert!(quickest < LONG_TIMEOUT / 20, "it waits for the resolver: {failure_mode:?}");
+    }
+    shut_down_listener(&edge);
+    assert_eq!(target.run_probe().await, "connect: refused", "and their death is seen");
+}
+
+#[tokio::test]
+async fn nxdomain_is_a_failure_but_a_name_never_resolved_is_not() {
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    let target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+    target.set_resolver_mode(ResolverMode::ServFail);
+    assert!(target.run_probe().await.starts_with("Local("), "nothing is known of it yet");
+    target.set_resolver_mode(ResolverMode::Answer);
+    assert_eq!(target.run_probe().await, "succeeded");
+    target.set_resolver_mode(ResolverMode::NxDomain);
+    let gone = target.probe_until_changed("succeeded").await;
+    assert_eq!(gone, format!("resolve: `{TARGET_NAME}`: Non-Existent Domain"));
+    target.set_resolver_mode(ResolverMode::Answer);
+    assert_eq!(target.probe_until_changed(&gone).await, "succeeded");
+}
+
+/// Otherwise, on a machine without IPv6, half of the probes of a failed CDN would go to unreachable addresses
+/// and be inconclusive.
+#[tokio::test]
+async fn addresses_without_a_route_are_skipped() {
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    let target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+    for _ in 0..4 {
+        assert_eq!(target.run_probe().await, "succeeded");
+    }
+    shut_down_listener(&edge);
+    for _ in 0..4 {
+        assert_eq!(target.run_probe().await, "connect: refused");
+    }
+}

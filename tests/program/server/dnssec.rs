@@ -1,0 +1,201 @@
+//! Tests that a signed zone stays signed for as long as its parent has a DS record for it.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::support::dns_client::TestQuery;
+use crate::support::fixture::{SERVER_TOML, ServerFixture};
+use crate::support::message::ParsedMessage;
+use crate::support::server_process::{ServerProcess, connect_udp, run_steerdns, udp_exchange, wait_until};
+use crate::support::signed_zone::{ORIGIN, ZONE_TEXT, zone_toml};
+
+/// Writes the parent zone with the given serial and DS record.
+fn write_parent_zone(parent_fixture: &ServerFixture, serial: u32, ds: &str) {
+    let apex = format!("$TTL 3\n@ SOA ns1 hostmaster {serial} 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n");
+    parent_fixture.write_file(
+        "zones/example.com.zone",
+        &format!("{apex}live NS ns1.live\nns1.live A 192.0.2.53\n{ds}\n"),
+    );
+}
+
+#[test]
+fn a_zone_stays_signed_while_its_parent_has_a_ds_record_even_after_a_restart() {
+    let (fixture, parent_fixture) = (ServerFixture::new(), ServerFixture::new());
+    fixture.write_file("zones/live.example.com.zone", ZONE_TEXT);
+    let write_dnssec_config =
+        |dnssec: &str| fixture.write_file("zones/live.example.com.toml", &zone_toml(dnssec));
+    let update_parent = |serial: u32, ds: &str| write_parent_zone(&parent_fixture, serial, ds);
+    let is_signed = |server: &ServerProcess| {
+        let query = TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(ORIGIN, "SOA") };
+        server.query(&query).answers().len() == 2
+    };
+    let assert_reload_rejected = |server: &ServerProcess| {
+        let reload = run_steerdns(&["reload"], &server.config);
+        let message = [reload.stdout, reload.stderr].concat();
+        let message = String::from_utf8_lossy(&message);
+        assert!(!reload.status.success() && message.contains("cannot go unsigned yet"), "{message}");
+    };
+    update_parent(1, "");
+    let parent_server = ServerProcess::start(&parent_fixture.config_path());
+    let signing_config = format!("sign = true\nparent = [\"{}\"]\n", parent_server.addresses[0]);
+    write_dnssec_config(&signing_config);
+    let server = ServerProcess::start(&fixture.config_path());
+    let ds = server.cli_stdout(&["key", "ds"]);
+    update_parent(2, ds.lines().next().unwrap());
+    parent_server.cli_stdout(&["reload"]);
+    wait_until("the good files are kept", || fixture.path("state/last-good.tar").exists());
+    // The parent has only just published the record.
+    write_dnssec_config("");
+    assert_reload_rejected(&server);
+    assert!(server.stop().success());
+    let server = ServerProcess::start(&fixture.config_path());
+    assert!(is_signed(&server));
+    assert_reload_rejected(&server);
+    update_parent(3, "");
+    parent_server.cli_stdout(&["reload"]);
+    let reload = || run_steerdns(&["reload"], &server.config);
+    let message = String::from_utf8(reload().stderr).unwrap();
+    assert!(message.contains("until then caches may have its DS record"), "{message}");
+    wait_until("caches have forgotten it", || reload().status.success());
+    assert!(!is_signed(&server));
+    assert!(server.stop().success());
+    assert!(!is_signed(&ServerProcess::start(&fixture.config_path())));
+}
+
+/// This happens when a signed zone is migrated without its keys, or a server loses its disk. With a new key,
+/// validators would reject every response.
+#[test]
+fn no_key_is_generated_while_the_parent_has_a_ds_record_for_another_key() {
+    let (old_fixture, fixture, parent_fixture) =
+        (ServerFixture::new(), ServerFixture::new(), ServerFixture::new());
+    let write_dnssec_config = |fixture: &ServerFixture, dnssec: &str| {
+        fixture.write_file("zones/live.example.com.zone", ZONE_TEXT);
+        fixture.write_file("zones/live.example.com.toml", &zone_toml(dnssec));
+    };
+    write_dnssec_config(&old_fixture, "sign = true\nparent = [\"127.0.0.1:9\"]");
+    let generated = run_steerdns(&["key", "generate"], &old_fixture.config_path());
+    let generated = String::from_utf8(generated.stdout).unwrap();
+    let ds = generated.lines().find(|line| line.contains(" DS ")).unwrap();
+    write_parent_zone(&parent_fixture, 1, ds);
+    let parent_server = ServerProcess::start(&parent_fixture.config_path());
+    let signing_config = format!("sign = true\nparent = [\"{}\"]\n", parent_server.addresses[0]);
+
+    write_dnssec_config(&fixture, "");
+    let server = ServerProcess::start(&fixture.config_path());
+    write_dnssec_config(&fixture, &signing_config);
+    for _ in 0..2 {
+        let reload = run_steerdns(&["reload"], &server.config);
+        let message = String::from_utf8_lossy(&reload.stderr).into_owned();
+        assert!(message.contains("its parent has a DS record for another one: import that key"), "{message}");
+    }
+    // The zone was not signed, so it may stay unsigned.
+    write_dnssec_config(&fixture, "");
+    server.cli_stdout(&["reload"]);
+
+    // At startup the zone is served anyway, since not all resolvers validate.
+    write_dnssec_config(&fixture, &signing_config);
+    assert!(server.stop().success());
+    let server = ServerProcess::start(&fixture.config_path());
+    let keys = || {
+        let query = TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(ORIGIN, "DNSKEY") };
+        server.query(&query).answers().len()
+    };
+    assert_eq!(keys(), 0);
+    wait_until("an alert tells it", || server.admin_get("/status").contains("import that key"));
+    let mut files = fs::read_dir(old_fixture.path("state/keys")).unwrap().map(|file| file.unwrap().path());
+    let private =
+        files.find(|file| file.extension().is_some_and(|extension| extension == "private")).unwrap();
+    server.cli_stdout(&["key", "import", private.to_str().unwrap()]);
+    wait_until("it signs with that key", || keys() == 2);
+    assert!(server.cli_stdout(&["key", "ds"]).contains(ds.split_once(" DS ").unwrap().1));
+}
+
+/// Simulates `sudo steerdns key generate` on a new machine whose server drops privileges.
+#[test]
+fn a_server_signs_with_keys_generated_by_root() {
+    let Some(fixture) = ServerFixture::with_user_nobody() else { return };
+    fixture.write_file("zones/live.example.com.toml", &zone_toml("sign = true\nparent = [\"127.0.0.1:9\"]"));
+    let generate = || run_steerdns(&["key", "generate"], &fixture.config_path()).status.success();
+    assert!(generate());
+    let server = fixture.start_server();
+    assert_eq!(server.query(&TestQuery::new(ORIGIN, "DNSKEY")).answers().len(), 1);
+    assert!(server.stop().success());
+
+    // Root does not follow a symlink that the server's user could have planted.
+    fs::create_dir(fixture.path("foreign")).unwrap();
+    fs::remove_dir_all(fixture.path("state/keys")).unwrap();
+    symlink(fixture.path("foreign"), fixture.path("state/keys")).unwrap();
+    assert!(!generate());
+    assert_eq!(fs::read_dir(fixture.path("foreign")).unwrap().count(), 0);
+    assert_eq!(fs::metadata(fixture.path("foreign")).unwrap().uid(), 0);
+
+    // The layout of systemd's `DynamicUser`: only root can traverse the parent directory.
+    fixture.write_file("steerdns.toml", SERVER_TOML);
+    fs::remove_dir_all(fixture.path("state")).unwrap();
+    fs::create_dir_all(fixture.path("private/state")).unwrap();
+    chown(fixture.path("private/state"), Some(65_534), Some(65_534)).unwrap();
+    fs::set_permissions(fixture.path("private"), Permissions::from_mode(0o700)).unwrap();
+    symlink(fixture.path("private/state"), fixture.path("state")).unwrap();
+    assert!(generate());
+    assert_eq!(fs::metadata(fixture.path("state/keys")).unwrap().uid(), 65_534);
+}
+
+/// This happens after `chmod -R` or a directory restore. Other changes must not wait for the keys to be
+/// fixed.
+#[test]
+fn a_zone_stays_signed_and_accepts_changes_while_its_keys_cannot_be_loaded() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/live.example.com.zone", ZONE_TEXT);
+    fixture.write_file("zones/live.example.com.toml", &zone_toml("sign = true\nparent = [\"127.0.0.1:9\"]"));
+    let server = fixture.start_warm_server();
+    let keys = || fs::read_dir(fixture.path("state/keys")).unwrap().map(|key| key.unwrap().path());
+    keys().for_each(|key| fs::set_permissions(key, Permissions::from_mode(0o644)).unwrap());
+    fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}added TXT \"new\"\n"));
+    server.cli_stdout(&["reload"]);
+    let query = TestQuery::new("added.live.example.com.", "TXT");
+    let answers = server.query(&TestQuery { edns: Some(4096), dnssec_ok: true, ..query }).answers();
+    assert_eq!(answers.len(), 2, "{answers:?}");
+    wait_until("an alert tells it", || server.admin_get("/status").contains("can be read by others"));
+    keys().for_each(|key| fs::set_permissions(key, Permissions::from_mode(0o600)).unwrap());
+    wait_until("and ends", || server.run_cli(&["key", "ds"]).status.success());
+}
+
+/// This happens when the clock's battery fails. NTP may depend on the very names that this server signs.
+#[test]
+fn a_clock_behind_the_state_directory_alerts_and_signatures_are_valid_at_both_times() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/live.example.com.zone", ZONE_TEXT);
+    fixture.write_file("zones/live.example.com.toml", &zone_toml("sign = true\nparent = [\"127.0.0.1:9\"]"));
+    assert!(fixture.start_warm_server().stop().success());
+    let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+    let clock = File::create(fixture.path("state/clock")).unwrap();
+    clock.set_modified(now + 15 * day).unwrap();
+
+    let server = fixture.start_warm_server();
+    wait_until("an alert tells it", || {
+        server.admin_get("/status").contains("clock is 15 days behind the newest file")
+    });
+    let query = TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(ORIGIN, "SOA") };
+    let validity = || {
+        let response = ParsedMessage::parse(
+            &udp_exchange(&connect_udp(server.addresses[0]), &query.to_bytes()).unwrap(),
+        )
+        .unwrap();
+        let rrsig = response.answer.iter().find(|rr| rr.rtype == 46).unwrap().rdata.clone();
+        let read_time = |offset: usize| {
+            let unix_secs = u32::from_be_bytes(rrsig[offset..offset + 4].try_into().unwrap());
+            UNIX_EPOCH + Duration::from_secs(unix_secs.into())
+        };
+        read_time(12)..read_time(8)
+    };
+    let validity = validity();
+    assert!(validity.contains(&now) && validity.contains(&(now + 26 * day)), "{validity:?}");
+    assert!(!validity.contains(&(now + 30 * day)), "{validity:?}");
+    // The next run detects it too.
+    assert!(server.stop().success());
+    let server = fixture.start_warm_server();
+    wait_until("the alert goes on", || {
+        server.admin_get("/status").contains("clock is 15 days behind the newest file")
+    });
+}

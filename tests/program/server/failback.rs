@@ -1,0 +1,47 @@
+//! Tests `failback = "manual"`: the clients of a failed cluster stay on other clusters until
+//! `steerdns clear`.
+
+use serde_json::json;
+
+use crate::support::fixture::{SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict};
+use crate::support::server_process::wait_until;
+
+const SINGAPORE_ADDRESSES: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
+
+#[test]
+fn manual_failback_waits_for_the_operator_even_after_a_crash() {
+    let mut fixture = ServerFixture::new();
+    let clusters = fixture.clusters_toml(&["sin-1", "sin-2"], "");
+    fixture.write_file(
+        "zones/clusters.toml",
+        &clusters.replace("[cluster.sin]\n", "[cluster.sin]\nfailback = \"manual\"\n"),
+    );
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
+    wait_until("sin has failed", || resolve_play(&server, SINGAPORE) == ["203.0.113.11"]);
+    fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
+    let message =
+        "sin is up again, but its clients stay elsewhere until an operator runs `steerdns clear sin`";
+    server.wait_for_log(0, message);
+    wait_for_verdict(&server, "sin-1", "up");
+    wait_for_verdict(&server, "sin-2", "up");
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
+    wait_until("status tells it", || server.cli_stdout(&["status", "--format", "text"]).contains(message));
+    let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
+    assert!(explanation.contains("held back until `steerdns clear sin`"), "{explanation}");
+    assert_eq!(server.metric("steerdns_cluster_held_back{cluster=\"sin\"}"), 1.0);
+
+    // The pending failback survives a kill.
+    drop(server);
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
+    assert!(fetch_status(&server)["clusters"][1]["held_back_s"].is_u64());
+    assert_eq!(server.cli_stdout(&["clear", "sin"]), "sin: its clients return\n");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    assert_eq!(fetch_status(&server)["clusters"][1]["held_back_s"], json!(null));
+    // The completed failback is persisted too.
+    drop(server);
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+}

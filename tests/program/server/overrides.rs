@@ -1,0 +1,464 @@
+//! Tests overrides on a running server: `drain`, `down`, `up`, `clear` and `overrides`.
+
+use std::fs;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use steerdns::insight::alert::message::{format_rfc3339, humanize_rfc3339};
+use steerdns::io::clock::unix_now;
+
+use crate::support::fixture::{
+    SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
+};
+use crate::support::mock_webhook::MockWebhook;
+use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
+
+const SINGAPORE_ADDRESSES: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8(output.stderr.clone()).unwrap()
+}
+
+const BY_ANA: [&str; 4] = ["--why", "disk replaced", "--who", "ana"];
+
+#[test]
+fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    let reply = server.cli_stdout(&[&["drain", "sin/sin-1", "--for", "2h"], &BY_ANA[..]].concat());
+    assert_eq!(reply, "sin/sin-1 (1 node): drain for 2h\nits clients go to the other nodes of sin\n");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
+    let first_override = |server: &ServerProcess| {
+        let mut entry = fetch_status(server)["overrides"][0].clone();
+        let remaining_secs = entry["ends_in_s"].as_u64().unwrap();
+        assert!((7000..=7200).contains(&remaining_secs), "{remaining_secs}");
+        entry["ends_in_s"] = Value::Null;
+        entry["age_s"] = Value::Null;
+        entry
+    };
+    let entry = json!({
+        "target": "sin/sin-1", "verdict": "drain", "why": "disk replaced", "who": "ana",
+        "age_s": null, "begins": null, "begins_in_s": null, "ends_in_s": null, "nodes": ["sin/sin-1"], "fleet": false, "in_files": [], "kept": true,
+    });
+    assert_eq!(first_override(&server), entry);
+    // The server is killed, but a confirmed override is already on disk.
+    drop(server);
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
+    assert_eq!(first_override(&server), entry);
+    let listing = server.cli_stdout(&["overrides"]);
+    assert!(listing.starts_with("sin/sin-1  drain  for ") && listing.lines().count() == 1, "{listing}");
+    assert!(listing.ends_with(" more, 1 node, set by ana: disk replaced\n"), "{listing}");
+    let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
+    assert!(explanation.contains("drain by ana: disk replaced"), "{explanation}");
+    assert_eq!(
+        server.cli_stdout(&["clear", "sin/sin-1"]),
+        "sin/sin-1: override cleared, probes decide again\n"
+    );
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    assert_eq!(server.cli_stdout(&["overrides"]), "there are no overrides\n");
+    drop(server);
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES, "what was cleared does not come back");
+}
+
+#[test]
+fn down_reports_where_clients_go_and_clear_accepts_the_same_flags() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let message = server.cli_stdout(&[&["down", "sin"], &BY_ANA[..]].concat());
+    assert!(message.contains("\nits clients go to fra\n"), "{message}");
+    let cleared = server.cli_stdout(&[&["clear", "sin", "--format", "json"], &BY_ANA[..]].concat());
+    let cleared: Value = serde_json::from_str(&cleared).unwrap();
+    assert_eq!(cleared["outcome"], "sin: override cleared, probes decide again");
+    server.cli_stdout(&[&["reload"], &BY_ANA[..]].concat());
+    let audit_log = server.cli_stdout(&["audit", "--format", "json"]);
+    let audit_log: Vec<Value> = audit_log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let who_and_reason = |entry: &Value| (entry["who"].clone(), entry["asked"]["why"].clone());
+    assert_eq!(
+        audit_log.iter().map(who_and_reason).collect::<Vec<_>>(),
+        vec![(json!("ana"), json!("disk replaced")); 3]
+    );
+}
+
+#[test]
+fn a_reload_that_renames_a_drained_node_reports_the_lost_drain() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&[&["drain", "sin/sin-1"], &BY_ANA[..]].concat());
+    let clusters = fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
+    fixture.write_file("zones/clusters.toml", &clusters.replace("sin-1", "sin-one"));
+    let reloaded = server.cli_stdout(&["reload"]);
+    assert!(reloaded.contains("sin/sin-1 is overridden no more"), "{reloaded}");
+    assert!(!server.cli_stdout(&["reload"]).contains("overridden"), "it is news once");
+}
+
+/// Overriding the last nodes prints a warning. Drained nodes then stay in rotation.
+#[test]
+fn an_override_of_all_nodes_prints_a_warning() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let message = server.cli_stdout(&[&["drain", "*"], &BY_ANA[..]].concat());
+    assert!(message.contains("no other node is up for play.live.example.com. A"), "{message}");
+    assert!(message.contains("these stay in the answers"), "{message}");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    let message = server.cli_stdout(&[&["down", "*"], &BY_ANA[..]].concat());
+    assert!(message.contains("`all_down` decides"), "{message}");
+}
+
+/// An operator can remove a broken node from rotation even if the configuration is invalid.
+#[test]
+fn overrides_are_accepted_while_the_configuration_is_invalid() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    fixture.write_file("steerdns.toml", &format!("nsidd = \"a\"\n{SERVER_TOML}"));
+    let output = server.run_cli(&[&["drain", "sin/sin-1"], &BY_ANA[..]].concat());
+    assert!(output.status.success() && resolve_play(&server, SINGAPORE).len() == 1, "{}", stderr(&output));
+    assert!(stderr(&output).contains("`nsidd` is not a key"), "{}", stderr(&output));
+    // The cluster name is optional, including in `clear`.
+    let run_for_stdout = |args: &[&str]| String::from_utf8(server.run_cli(args).stdout).unwrap();
+    assert_eq!(
+        run_for_stdout(&[&["drain", "sin-2"], &BY_ANA[..]].concat()),
+        "sin/sin-2 (1 node): drain until it is cleared\nits clients go to fra\n"
+    );
+    assert_eq!(run_for_stdout(&["undrain", "sin-2"]), "sin/sin-2: override cleared, probes decide again\n");
+}
+
+#[test]
+fn an_operator_without_a_user_name_is_identified_by_uid() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let mut drain = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+    drain.args(["drain", "sin/sin-1", "--why", "a test", "--config"]).arg(&server.config);
+    for name in ["SUDO_USER", "USER", "LOGNAME"] {
+        drain.env_remove(name);
+    }
+    assert!(drain.output().unwrap().status.success());
+    assert_eq!(fetch_status(&server)["overrides"][0]["who"], format!("uid {}", nix::unistd::getuid()));
+}
+
+#[test]
+fn an_override_expires_and_is_reported_once() {
+    let hook = MockWebhook::start(&[]);
+    let fixture = ServerFixture::new();
+    let alerts = format!("[alert.to.chat]\nkind = \"webhook\"\nurl = \"http://{}/alert\"\n", hook.address);
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{alerts}"));
+    let server = fixture.start_warm_server();
+    let started = Instant::now();
+    server.cli_stdout(&[&["drain", "sin/sin-1", "--for", "2s"], &BY_ANA[..]].concat());
+    wait_until("it is back", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES);
+    assert!(started.elapsed() >= Duration::from_secs(2), "not before its time");
+    assert_eq!(fetch_status(&server)["overrides"], json!([]));
+    server.wait_for_log(0, "override expired: ");
+    let messages = server.log_messages();
+    let log_message = |kind: &str| format!("override {kind}: sin/sin-1 drain");
+    let entries: Vec<&String> = messages.iter().filter(|message| message.starts_with("override ")).collect();
+    assert_eq!(entries, [&log_message("given"), &log_message("expired")]);
+    let notification = hook.wait_for_requests(1).remove(0).body;
+    assert_eq!(
+        notification["summary"],
+        "the override `drain` of sin/sin-1 has ended (given by ana: disk replaced)"
+    );
+    assert_eq!([&notification["alert"], &notification["severity"]], ["OverrideExpired", "info"]);
+    assert_eq!(notification["alerts"][0]["labels"], json!({ "target": "sin/sin-1", "verdict": "drain" }));
+    let firing = "steerdns_alerts_firing{alert=\"OverrideExpired\",severity=\"info\"}";
+    assert_eq!(server.metric(firing), 1.0);
+    // A restart neither reports it again nor restores the override.
+    let read_alert_state = || std::fs::read_to_string(fixture.path("state/alerts.json")).unwrap_or_default();
+    wait_until_with_details(
+        "it is kept as told",
+        || {
+            read_alert_state().contains("OverrideExpired")
+                && read_alert_state().contains("\"undelivered\":{}")
+        },
+        read_alert_state,
+    );
+    drop(server);
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    assert_eq!(hook.wait_for_requests(2).remove(1).body["event"], "resolved");
+    wait_until("it is over", || fetch_status(&server)["alerts"] == json!([]));
+    assert_eq!(hook.wait_for_requests(2).len(), 2);
+}
+
+#[test]
+fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let from_now = |seconds| unix_now() + Duration::from_secs(seconds);
+    let drain = |target: &str, start_time: Duration| {
+        server.cli_stdout(
+            &[&["drain", target, "--at", &format_rfc3339(start_time), "--for", "1h"], &BY_ANA[..]].concat(),
+        )
+    };
+    let later = from_now(86_400 + 5400);
+    let formatted = humanize_rfc3339(&format_rfc3339(later));
+    assert_eq!(
+        drain("sin", later),
+        format!(
+            "sin (2 nodes): drain at {formatted}, in 1 day 1 h, for 1h\n\
+             if the health of all nodes is then as it is now:\nits clients go to fra\n"
+        )
+    );
+    let soon = from_now(4);
+    drain("sin-1", soon);
+    wait_until("it has begun", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
+    assert!(unix_now() >= soon, "not before its time");
+    server.wait_for_log(0, "override given: sin/sin-1 drain");
+    let messages = server.log_messages();
+    let override_messages: Vec<_> =
+        messages.iter().filter(|message| message.starts_with("override ")).collect();
+    let scheduled = |target: &str, start_time| {
+        format!("override scheduled: {target} drain at {}", humanize_rfc3339(&format_rfc3339(start_time)))
+    };
+    let expected =
+        [scheduled("sin", later), scheduled("sin/sin-1", soon), "override given: sin/sin-1 drain".into()];
+    assert_eq!(override_messages, expected.iter().collect::<Vec<_>>());
+    // The server is killed.
+    drop(server);
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
+    let listing = server.cli_stdout(&["overrides"]);
+    let lines: Vec<&str> = listing.lines().collect();
+    assert!(lines[0].starts_with("sin/sin-1  drain  for 59m"), "{listing}");
+    assert_eq!(
+        lines[1..],
+        [format!("sin  drain  at {formatted}, in 1 day 1 h, for 1h, 2 nodes, set by ana: disk replaced")]
+    );
+    let exported = server.cli_stdout(&["overrides", "--format", "toml"]);
+    assert!(exported.starts_with(&format!("# `drain sin` begins at {formatted}: ")), "{exported}");
+    assert_eq!(server.cli_stdout(&["clear", "sin"]), format!("sin: drain at {formatted} cancelled\n"));
+    assert_eq!(server.cli_stdout(&["clear", "sin-1"]), "sin/sin-1: override cleared, probes decide again\n");
+    assert_eq!(
+        (resolve_play(&server, SINGAPORE), &*server.cli_stdout(&["overrides"])),
+        (SINGAPORE_ADDRESSES.map(String::from).into(), "there are no overrides\n")
+    );
+    let invalid = server.run_cli(&["drain", "sin", "--at", "tomorrow", "--why", "a test"]);
+    assert!(stderr(&invalid).contains("`tomorrow` is no time: write e.g. `20"), "{}", stderr(&invalid));
+}
+
+#[test]
+fn an_override_that_expires_during_downtime_is_reported_only_at_the_next_start() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&[&["drain", "sin/sin-1", "--for", "1h"], &BY_ANA[..]].concat());
+    server.cli_stdout(&[&["drain", "sin/sin-2"], &BY_ANA[..]].concat());
+    server.stop();
+    // Simulate an hour passing.
+    let state_path = fixture.path("state/overrides.json");
+    let mut entries: Value = serde_json::from_str(&std::fs::read_to_string(&state_path).unwrap()).unwrap();
+    for time in ["since_unix_ms", "until_unix_ms"] {
+        entries[0][time] = (entries[0][time].as_u64().unwrap() - 3_600_001).into();
+    }
+    fixture.write_file("state/overrides.json", &entries.to_string());
+    let server = fixture.start_warm_server();
+    server.wait_for_log(0, "override expired: sin/sin-1 drain");
+    // Expired overrides are marked but stay in the file, in case the clock was ahead.
+    let count_active = || {
+        let rows: Value = serde_json::from_str(&std::fs::read_to_string(&state_path).unwrap()).unwrap();
+        rows.as_array().unwrap().iter().filter(|row| row["over"] != true).count()
+    };
+    wait_until("the other one alone stands", || count_active() == 1);
+    server.stop();
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[..1]);
+    server.cli_stdout(&[&["up", "fra"], &BY_ANA[..]].concat());
+    server.wait_for_log(0, "override given: ");
+    let messages = server.log_messages();
+    let override_messages: Vec<_> =
+        messages.iter().filter(|message| message.starts_with("override ")).collect();
+    assert_eq!(override_messages, ["override given: fra up"], "nothing of the one that was told");
+}
+
+#[test]
+fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
+    let mut fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    fixture.backends[0].close();
+    wait_for_verdict(&server, "sin-1", "down");
+    wait_until("it has left", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
+    let reply = server.cli_stdout(&["up", "sin/sin-1", "--why", "the check is wrong"]);
+    assert_eq!(reply, "sin/sin-1 (1 node): up until it is cleared\n");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    assert_eq!(
+        server.cli_stdout(&["down", "sin", "--why", "moving"]),
+        "sin (2 nodes): down until it is cleared\nits clients go to the other nodes of sin\n"
+    );
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the newest of two holds");
+    server.cli_stdout(&["clear", "sin"]);
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    server.cli_stdout(&["clear", "sin/sin-1"]);
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..], "the probes decide");
+}
+
+/// Returns the override kind and reason for each node in Singapore.
+fn singapore_overrides(server: &ServerProcess) -> Vec<(String, String)> {
+    let status = fetch_status(server);
+    let sin =
+        status["clusters"].as_array().unwrap().iter().find(|cluster| cluster["cluster"] == "sin").unwrap();
+    let field = |target: &Value, key: &str| target["override"][key].as_str().unwrap_or("nothing").to_owned();
+    let targets = sin["targets"].as_array().unwrap().iter();
+    targets.map(|target| (field(target, "verdict"), field(target, "why"))).collect()
+}
+
+/// Returns `clusters` with each exported line inserted where its comment says.
+fn apply_export(clusters: &str, exported: &str) -> String {
+    let mut lines: Vec<String> = clusters.lines().map(str::to_owned).collect();
+    let mut index = None;
+    for line in exported.lines() {
+        let find_line = |prefix: &str| lines.iter().position(|line| line.starts_with(prefix)).unwrap();
+        match line.strip_prefix("# in [cluster.sin") {
+            Some("]:") => index = Some((find_line("[cluster.sin]"), false)),
+            Some(node) => {
+                let node = node.strip_prefix(".node], ").unwrap();
+                let (node, _) = node.split_once(" = { addresses = …, and this }:").unwrap();
+                index = Some((find_line(&format!("{node} = {{ ")), true));
+            }
+            None if line.starts_with('#') => {}
+            None => match index.take().unwrap() {
+                (index, false) => lines[index] = format!("{}\n{line}", lines[index]),
+                (index, true) => {
+                    // Replaces an existing override.
+                    let node_line =
+                        lines[index].split(", override").next().unwrap().trim_end_matches(" }").to_owned();
+                    lines[index] = format!("{node_line}, {line} }}");
+                }
+            },
+        }
+    }
+    lines.join("\n")
+}
+
+/// Runs the override `commands`, exports the overrides into the configuration, clears them, and asserts that
+/// both Singapore nodes still have the `expected` override. Returns the exported text.
+fn assert_export_round_trips(
+    clusters: impl Fn(&ServerFixture) -> String,
+    commands: &[&[&str]],
+    expected: [&str; 2],
+) -> String {
+    let fixture = ServerFixture::new();
+    let before = clusters(&fixture);
+    fixture.write_file("zones/clusters.toml", &before);
+    let server = fixture.start_warm_server();
+    for command in commands {
+        server.cli_stdout(&[command, &["--who", "ana", "--why", command[0]][..]].concat());
+    }
+    let kinds =
+        |overrides: Vec<(String, String)>| overrides.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>();
+    let before_export = kinds(singapore_overrides(&server));
+    assert_eq!(before_export, expected);
+    let exported = server.cli_stdout(&["overrides", "--format", "toml"]);
+    fixture.write_file("zones/clusters.toml", &apply_export(&before, &exported));
+    server.cli_stdout(&["reload"]);
+    for command in commands {
+        server.cli_stdout(&["clear", command[1]]);
+    }
+    assert_eq!(kinds(singapore_overrides(&server)), before_export, "{exported}");
+    exported
+}
+
+fn default_clusters(fixture: &ServerFixture) -> String {
+    fixture.clusters_toml(&["sin-1", "sin-2"], "")
+}
+
+#[test]
+fn exported_overrides_have_the_same_effect_in_the_configuration() {
+    // The newest override applies, even if an older one names the node itself: the export has no line for
+    // sin-1.
+    let exported = assert_export_round_trips(
+        default_clusters,
+        &[&["up", "sin/sin-1"], &["drain", "sin"]],
+        ["drain", "drain"],
+    );
+    let drain = "override = { verdict = \"drain\", why = \"drain (ana)\" }\n";
+    assert_eq!(exported, format!("# in [cluster.sin]:\n{drain}"));
+    let exported = assert_export_round_trips(
+        default_clusters,
+        &[&["drain", "sin"], &["up", "sin/sin-1"]],
+        ["up", "drain"],
+    );
+    assert_eq!(
+        exported,
+        format!(
+            "# in [cluster.sin.node], sin-1 = {{ addresses = …, and this }}:\n\
+             override = {{ verdict = \"up\", why = \"up (ana)\" }}\n# in [cluster.sin]:\n{drain}"
+        )
+    );
+    // A node that two patterns match gets one override.
+    let exported = assert_export_round_trips(
+        default_clusters,
+        &[&["down", "*/sin-*"], &["up", "s*/*-2", "--for", "2h"]],
+        ["down", "up"],
+    );
+    assert_eq!(exported.matches("override = ").count(), 2, "{exported}");
+    assert!(exported.starts_with("# ends by itself in "), "{exported}");
+    assert!(exported.contains("; in a file it stands until you take it out\n"), "{exported}");
+    // The configuration forces sin-2 up, but the override on its cluster takes precedence.
+    let pinned = |fixture: &ServerFixture| {
+        let clusters = default_clusters(fixture);
+        let line = clusters.lines().find(|line| line.starts_with("sin-2")).unwrap();
+        let with_override =
+            format!("{}, override = {{ verdict = \"up\", why = \"x\" }} }}", line.trim_end_matches(" }"));
+        clusters.replace(line, &with_override)
+    };
+    assert_export_round_trips(pinned, &[&["drain", "sin"]], ["drain", "drain"]);
+}
+
+#[test]
+fn the_reason_is_exported_verbatim() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&["drain", "sin", "--why", "a \"quoted\" \\ reason", "--who", "ana"]);
+    let exported = server.cli_stdout(&["overrides", "--format", "toml"]);
+    fixture.write_file("zones/clusters.toml", &apply_export(&default_clusters(&fixture), &exported));
+    server.cli_stdout(&["reload"]);
+    server.cli_stdout(&["clear", "sin"]);
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "now the file says so");
+    assert_eq!(singapore_overrides(&server)[0], ("drain".into(), "a \"quoted\" \\ reason (ana)".into()));
+}
+
+#[test]
+fn invalid_commands_are_reported_and_change_nothing() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let reason_args = ["--why", "a test"];
+    let run_failing = |args: &[&str]| {
+        let output = server.run_cli(args);
+        assert!(output.stdout.is_empty(), "{args:?}");
+        (output.status.code(), stderr(&output))
+    };
+    let assert_error = |args: &[&str], error: &str| {
+        let expected = (Some(1), format!("steerdns: {error}\n"));
+        assert_eq!(run_failing(args), expected, "{args:?}");
+    };
+    assert_error(&["drain", "sni", "--why", "a test"], "no node matches `sni`. Did you mean `sin`?");
+    assert_error(
+        &["drain", "sin/sin-9", "--why", "a test"],
+        "no node matches `sin/sin-9`. Did you mean `sin/sin-1`?",
+    );
+    assert_error(&["down", "region:asia", "--why", "a test"], "no node matches `region:asia`");
+    assert_error(
+        &["up", "sin sin-1", "--why", "a test"],
+        "`sin sin-1` is not a node selector: write `cluster`, `cluster/node` or `region:name`, with `*` for any characters",
+    );
+    assert_error(&["drain", "sin", "--why", " "], "give a reason: --why \"disk replaced\"");
+    let duration_error =
+        |text: &str| format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
+    for text in ["2", "0s", "400d", "soon"] {
+        assert_error(&[&["drain", "sin", "--for", text], &reason_args[..]].concat(), &duration_error(text));
+    }
+    assert_error(&["clear", "sin"], "there are no overrides");
+    let (code, usage) = run_failing(&["drain", "sin"]);
+    assert_eq!(code, Some(2));
+    assert!(usage.contains("--why <WORDS>"), "{usage}");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    server.cli_stdout(&["drain", "sin/sin-1", "--why", "a test"]);
+    assert_error(&["clear", "sin"], "there is no override of `sin`, only of `sin/sin-1`");
+    assert_eq!(fetch_status(&server)["overrides"].as_array().unwrap().len(), 1);
+    server.stop();
+    let offline = run_steerdns(&["drain", "sin", "--why", "a test"], &fixture.config_path());
+    assert_eq!(offline.status.code(), Some(1));
+    assert!(stderr(&offline).contains("no server answers on"), "{}", stderr(&offline));
+}
