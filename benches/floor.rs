@@ -38,13 +38,13 @@ mod linux {
     use std::thread::{self, JoinHandle};
     use std::time::{Duration, Instant};
 
+    use steerdns::authority::answer::counters::QueryCounters;
+    use steerdns::authority::answer::respond;
+    use steerdns::authority::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
+    use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
     use steerdns::io::net::handler::{HandlerContext, QueryHandler};
     use steerdns::io::net::{deferred, listen, udp};
-    use steerdns::places::cluster::IpFamily;
-    use steerdns::serving::answer::counters::QueryCounters;
-    use steerdns::serving::answer::respond;
-    use steerdns::serving::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
-    use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
+    use steerdns::topology::cluster::IpFamily;
 
     use super::support::{self, BenchFixture, NETWORK_COUNT, QUERY_CASES, QueryCase, QueryRunner};
 

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
-use steerdns::files::validate::ValidatedConfig;
+use steerdns::config::validate::ValidatedConfig;
 use steerdns::io::load::{ConfigLoader, LoadTimings, LoadedConfig};
 use support::{city_db_path, load_example};
 use tempfile::TempDir;

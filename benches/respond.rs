@@ -5,26 +5,26 @@
 //! cycles through 100,000 client subnets, and uses the City database in `STEERDNS_CITY_DB` if that is set.
 #![allow(clippy::disallowed_methods, reason = "a bench has a clock of its own")]
 
+#[path = "support/mod.rs"]
+mod bench_support;
 #[path = "../tests/support/mod.rs"]
 mod support;
 #[path = "support/timing.rs"]
 mod timing;
-#[path = "support/mod.rs"]
-mod world;
 
 use std::hint::black_box;
 use std::path::Path;
 use std::time::Instant;
 
+use bench_support::{BenchFixture, QUERY_CASES, QueryRunner};
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
 use support::dns_client::{TestQuery, test_now};
 use support::packet_server;
 use support::sample_queries::{SAMPLE_QUERIES, sample_snapshot};
 use timing::run_bench;
-use world::{BenchFixture, QUERY_CASES, QueryRunner};
 
 /// Benchmarks each kind of response from a zone without services.
 fn bench_static_zone() {

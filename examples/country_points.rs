@@ -1,9 +1,9 @@
-//! Generates `src/places/geo/country_data.rs`: each country's continent and the centroid of its largest polygon.
+//! Generates `src/topology/geo/country_data.rs`: each country's continent and the centroid of its largest polygon.
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7 countries-list@3        (and unpack them)
 //! cargo run --example country_points -- world-atlas/countries-50m.json i18n-iso-countries/codes.json \
-//!     countries-list/countries.min.json > src/places/geo/country_data.rs
+//!     countries-list/countries.min.json > src/topology/geo/country_data.rs
 //! ```
 //!
 //! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
@@ -113,7 +113,7 @@ fn main() {
         "//! Made by `examples/country_points.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit."
     );
     println!(
-        "\nuse super::place::Continent::{{self, Africa, Antarctica, Asia, Europe, NorthAmerica, Oceania, SouthAmerica}};"
+        "\nuse super::location::Continent::{{self, Africa, Antarctica, Asia, Europe, NorthAmerica, Oceania, SouthAmerica}};"
     );
     println!("\n/// Code, continent, latitude, longitude; sorted by code.");
     println!(

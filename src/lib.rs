@@ -1,9 +1,9 @@
 //! **steerdns**: an authoritative nameserver for a delegated subdomain. It sends every viewer and every
 //! streamer to the nearest healthy cluster, and takes a dead node out of its answers within one TTL.
 //!
-//! One pure function answers a query from one immutable [`serving::snapshot::Snapshot`]. Every change (a
-//! probe's outcome, a reload) is an event for one writer, the [`serving::publisher::Publisher`], which makes
-//! the next Snapshot.
+//! One pure function answers a query from one immutable [`authority::snapshot::Snapshot`]. Every change (a
+//! probe's outcome, a reload) is an event for one writer, the [`authority::publisher::Publisher`], which
+//! makes the next Snapshot.
 //!
 //! # How a query flows
 //!
@@ -25,10 +25,10 @@
 //! the sockets, and answers them by the same loop.
 //!
 //! TCP, TLS, HTTP and QUIC ([`io::net::stream`], [`io::net::http`], [`io::net::quic`]) call the same
-//! `respond`, message by message. Only the manifests for players come from [`serving::content_steering`].
+//! `respond`, message by message. Only the manifests for players come from [`authority::content_steering`].
 //!
-//! Copies of queries and answers go to dnstap and the log: [`serving::answer::query_tap`] --bounded queue-->
-//! `server::listeners::query_log` --> [`io::dnstap`], the log.
+//! Copies of queries and answers go to dnstap and the log: [`authority::answer::query_tap`] --bounded
+//! queue--> `server::listeners::query_log` --> [`io::dnstap`], the log.
 //!
 //! # How a probe's outcome flows
 //!
@@ -40,23 +40,23 @@
 //! ```
 //!
 //! Alerts follow from the current state, not from events: `server::alerts` reads the Snapshot in force,
-//! [`insight::alert::manager`] decides when an alert fires, and [`io::notifier`] sends it.
+//! [`observability::alert::manager`] decides when an alert fires, and [`io::notifier`] sends it.
 //!
 //! Operators and their tools send requests to [`io::admin::routes`]: commands through a Unix socket, browsers
 //! and programs through the admin listener. [`server::stats`] keeps the latest events for clients that follow
 //! them, and `server::admin::audit_log` writes each change to the audit log.
 //!
 //! `server::history` compares each Snapshot with the one before on a thread of its own
-//! ([`insight::history::outages`], [`insight::history::traffic_shifts`]), and appends what changed to the
-//! history in the state directory, with changes, alerts and notifications. `steerdns report` makes one
-//! [`insight::history::report`] of the histories of a fleet.
+//! ([`observability::history::outages`], [`observability::history::traffic_shifts`]), and appends what
+//! changed to the history in the state directory, with changes, alerts and notifications. `steerdns report`
+//! makes one [`observability::history::report`] of the histories of a fleet.
 //!
 //! With `failback = "manual"`, [`health::failback`] remembers that a cluster has failed: its pools are up,
 //! but closed to all slots, until an operator clears it.
 //!
 //! Once a second, apart from that flow, `server::traffic::balancer` reads the latency and the load that
-//! probes measured ([`health::quality`]), [`serving::rerank`] derives the current order of the ranked lists,
-//! and `PublisherEvent::Reranked` puts it in force.
+//! probes measured ([`health::quality`]), [`authority::rerank`] derives the current order of the ranked
+//! lists, and `PublisherEvent::Reranked` puts it in force.
 //!
 //! SIGHUP, a command, changed files (`server::config::file_watcher`) and a new commit of the repository
 //! (`server::config::git_sync`, [`io::git`]) all cause a reload in the same way (`server::config::reload`):
@@ -68,7 +68,7 @@
 //! ([`io::fleet`]), and hears theirs: `PublisherEvent::QuorumChanged` has their votes, and [`health::quorum`]
 //! makes one verdict of all.
 //!
-//! An UPDATE goes from the cold lane to [`server::dynamic_update`]: [`serving::update`] judges it, the
+//! An UPDATE goes from the cold lane to [`server::dynamic_update`]: [`authority::update`] judges it, the
 //! journal in the state directory keeps its writes, `PublisherEvent::DynamicUpdate` applies them, and
 //! `server::fleet` pushes them to the other nameservers before the client gets its answer.
 //!
@@ -92,36 +92,38 @@
 //!   octets out. [`dns::zone`]: all names of all zones, and their answers as wire templates. [`dns::dnssec`]:
 //!   keys, their rollover, and the signatures of answers. [`dns::dynamic`]: the RRsets that machines wrote,
 //!   and their replication.
-//! - [`places`]: [`places::geo`], the place of an address (databases, geofeeds, the built-in tables), and the
-//!   prefix map; [`places::cluster`]: clusters, nodes, their addresses.
+//! - [`topology`]: [`topology::geo`], the place of an address (databases, geofeeds, the built-in tables), and
+//!   the prefix map; [`topology::cluster`]: clusters, nodes, their addresses.
 //! - [`health`]: checks; a state machine for each probed target; what the publisher knows of targets; the
 //!   one-TTL promise.
 //! - [`steering`]: policies compiled to maps (address -> ranked list and tile), slots, the nodes of a slot,
 //!   the choice; which clients move so that no cluster is overloaded ([`steering::balance`]).
-//! - [`serving`]: from compiled files and verdicts to answers.
-//!   - [`serving::plan`]: the compiled files; `placed` there looks up a client's ranked list, slot, and the
-//!     ECS scope of its answer. [`serving::snapshot`]: a Plan with the health of one instant.
-//!     [`serving::publisher`]: the one writer of Snapshots. [`serving::dynamic`]: the written records of each
-//!     dynamic zone, in maps that Snapshots share, so that a change copies little.
-//!     [`serving::snapshot::view`]: a service from the files or a dynamic name, for answers and for all that
-//!     evaluates them.
-//!   - [`serving::impact`]: the effect of a failure in numbers, from two Snapshots of one Plan; which cluster
-//!     serves which places of the world. [`serving::rerank`]: the current order of ranked lists, after
-//!     penalties for quality and the balance of load.
-//!   - [`serving::answer`]: packet -> Reply. [`serving::answer::counters`] declares the counters of a thread,
-//!     [`serving::answer::metrics`] adds them up for Prometheus. Rare questions have modules of their own:
-//!     options and signatures, bindings (HTTPS, SVCB, SRV), DNAME, other classes, transfers.
-//!   - [`serving::export`]: editions of zones for secondaries. [`serving::update`]: the effect of an UPDATE
-//!     (RFC 2136), which may change dynamic zones and ACME challenge records. [`serving::content_steering`]:
-//!     the clusters of a service in a client's order, for players that change over while they play.
-//! - [`insight`]: what operators learn. [`insight::explain`]: the reasons for a choice. [`insight::why_txt`]:
-//!   those reasons as TXT records, for dig. [`insight::alert`]: what is wrong with what viewers notice
-//!   ([`insight::alert::summary`]), when an alert fires, and its text. [`insight::status`]: the types of
-//!   `/status`. [`insight::expectation`]: what operators expect of their files, tested in worlds with nodes
-//!   down. [`insight::history`]: what happened, as entries of a log and as a report.
-//! - [`files`]: what operators write: text in, types or Issues out. The only room that knows TOML.
-//!   [`files::import`]: converts another server's configuration into such texts. [`files::init`]: writes the
-//!   first ones, for `steerdns init`.
+//! - [`authority`]: from compiled files and verdicts to answers.
+//!   - [`authority::plan`]: the compiled files; `placed` there looks up a client's ranked list, slot, and the
+//!     ECS scope of its answer. [`authority::snapshot`]: a Plan with the health of one instant.
+//!     [`authority::publisher`]: the one writer of Snapshots. [`authority::dynamic`]: the written records of
+//!     each dynamic zone, in maps that Snapshots share, so that a change copies little.
+//!     [`authority::snapshot::view`]: a service from the files or a dynamic name, for answers and for all
+//!     that evaluates them.
+//!   - [`authority::impact`]: the effect of a failure in numbers, from two Snapshots of one Plan; which
+//!     cluster serves which places of the world. [`authority::rerank`]: the current order of ranked lists,
+//!     after penalties for quality and the balance of load.
+//!   - [`authority::answer`]: packet -> Reply. [`authority::answer::counters`] declares the counters of a
+//!     thread, [`authority::answer::metrics`] adds them up for Prometheus. Rare questions have modules of
+//!     their own: options and signatures, bindings (HTTPS, SVCB, SRV), DNAME, other classes, transfers.
+//!   - [`authority::export`]: editions of zones for secondaries. [`authority::update`]: the effect of an
+//!     UPDATE (RFC 2136), which may change dynamic zones and ACME challenge records.
+//!     [`authority::content_steering`]: the clusters of a service in a client's order, for players that
+//!     change over while they play.
+//! - [`observability`]: what operators learn. [`observability::explain`]: the reasons for a choice.
+//!   [`observability::why_txt`]: those reasons as TXT records, for dig. [`observability::alert`]: what is
+//!   wrong with what viewers notice ([`observability::alert::summary`]), when an alert fires, and its text.
+//!   [`observability::status`]: the types of `/status`. [`observability::expectation`]: what operators expect
+//!   of their files, tested in worlds with nodes down. [`observability::history`]: what happened, as entries
+//!   of a log and as a report.
+//! - [`config`]: what operators write: text in, types or Issues out. The only room that knows TOML.
+//!   [`config::import`]: converts another server's configuration into such texts. [`config::init`]: writes
+//!   the first ones, for `steerdns init`.
 //! - [`io`]: sockets, disks and other programs. No module of this room imports another but [`io::clock`], the
 //!   wall clock, so each can be read alone.
 //!   - [`io::net`] answers queries. [`io::probe`] probes nodes. [`io::dns_notify`] sends NOTIFY to
@@ -141,8 +143,8 @@
 //! # Common additions
 //!
 //! - A kind of check: its settings in `health/check`, their text in `files/clusters/checks` and
-//!   `files/keys/checks`, its probe in `io/probe`.
-//! - A kind of receiver for alerts: `files/server/alerts` and `files/keys/alerts`, its text in
+//!   `config/schema/checks`, its probe in `io/probe`.
+//! - A kind of receiver for alerts: `files/server/alerts` and `config/schema/alerts`, its text in
 //!   `insight/alert/message`. `io/courier` sends it, and judges the response in `refusal`.
 //! - A counter of queries: a row of the table in `serving/answer/tally`.
 //!
@@ -172,26 +174,26 @@
 //! | its conclusion; with its age and cause | [`health::verdict::Verdict`], [`health::verdict::DatedVerdict`] |
 //! | what the publisher knows of the target | [`health::target_status::TargetVerdict`] |
 //! | the same for one check of a pool, after hold-down and the fleet's votes | [`health::state_table::MemberVerdict`] |
-//! | what a Snapshot tells of the target | [`serving::snapshot::TargetState`] |
+//! | what a Snapshot tells of the target | [`authority::snapshot::TargetState`] |
 //!
 //! # Deliberately absent
 //!
 //! - Nothing received from the network can panic, allocate without bound, or loop without bound.
 //! - No global, no lock on the path of a query; no struct that owns the subsystems and is imported by them.
-//! - No TOML outside [`files`], no clock, socket or disk below [`io`].
+//! - No TOML outside [`config`], no clock, socket or disk below [`io`].
 //! - No name whose existence depends on the client (RFC 7871 §7.4), and no scope that depends on health. The
 //!   one answer that health can empty is that of an address family which is down while the other works.
 //! - No answer with addresses of others: a service that may lead to a CDN is a CNAME for every client and
-//!   type ([`serving::plan::services`]).
+//!   type ([`authority::plan::services`]).
 
+pub mod authority;
 pub mod base;
 pub mod cli;
+pub mod config;
 pub mod dns;
-pub mod files;
 pub mod health;
-pub mod insight;
 pub mod io;
-pub mod places;
+pub mod observability;
 pub mod server;
-pub mod serving;
 pub mod steering;
+pub mod topology;

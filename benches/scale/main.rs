@@ -31,6 +31,12 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
 
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::authority::plan::Plan;
+use steerdns::authority::plan::input::RrlConfig;
+use steerdns::authority::publisher::{Publisher, PublisherEvent};
+use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns::health::scheduler::HealthReport;
 use steerdns::health::state_machine::VerdictTracker;
 use steerdns::health::target_status::TargetVerdict;
@@ -38,12 +44,6 @@ use steerdns::health::verdict::Verdict;
 use steerdns::io::load::geo_data::ActiveGeoSources;
 use steerdns::io::load::map_cache::MapCache;
 use steerdns::io::load::{ConfigLoader, LoadTimings, LoadedConfig};
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::input::RrlConfig;
-use steerdns::serving::publisher::{Publisher, PublisherEvent};
-use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
 
 use configs::{AXES, ConfigSizes, QUERY_COUNT, ScaleAxis};
 use plot::{DataPoint, DataSeries};

@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::authority::plan::input::RrlConfig;
+use steerdns::authority::publisher::Publisher;
+use steerdns::authority::snapshot::Snapshot;
+use steerdns::config::read::FileSystem;
 use steerdns::dns::dnssec::key::{DnssecKey, KSK};
 use steerdns::dns::dnssec::key_file::KeyTiming;
 use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
 use steerdns::dns::wire::name;
-use steerdns::files::read::FileSystem;
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::serving::plan::input::RrlConfig;
-use steerdns::serving::publisher::Publisher;
-use steerdns::serving::snapshot::Snapshot;
 
 /// The environment variable with the path of a City database. If it is unset, benchmarks use the built-in
 /// country table.

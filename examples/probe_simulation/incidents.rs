@@ -6,7 +6,10 @@ use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::files::read::FileSystem;
+use steerdns::authority::plan::Plan;
+use steerdns::authority::publisher::{Publisher, PublisherEvent};
+use steerdns::authority::snapshot::Snapshot;
+use steerdns::config::read::FileSystem;
 use steerdns::health::check::{HealthCheck, HoldDown};
 use steerdns::health::scheduler::HealthReport;
 use steerdns::health::state_machine::VerdictTracker;
@@ -14,11 +17,8 @@ use steerdns::health::target::TargetId;
 use steerdns::health::target_status::TargetVerdict;
 use steerdns::health::verdict::Verdict;
 use steerdns::io::load::ConfigLoader;
-use steerdns::places::cluster::ClusterId;
-use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::{Publisher, PublisherEvent};
-use steerdns::serving::snapshot::Snapshot;
 use steerdns::steering::choose::PoolStatus;
+use steerdns::topology::cluster::ClusterId;
 
 use crate::simulation::{FailureMode, LossModel, ProbeSimulation, SimPath, SimRng, TCP_SEGMENTS, tcp_check};
 

@@ -19,22 +19,22 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use steerdns::authority::answer::counters::QueryCounters;
+use steerdns::authority::answer::respond::respond as answer;
+use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::authority::export::attach_zone_versions;
+use steerdns::authority::publisher::Publisher;
+use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns::config::diagnostic::SourceFile;
+use steerdns::config::read::FileSystem;
+use steerdns::config::zonefile;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::SourceFile;
-use steerdns::files::read::FileSystem;
-use steerdns::files::zonefile;
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use steerdns::io::net::handler::HandlerContext;
 use steerdns::io::net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
 use steerdns::io::net::{deferred, listen};
-use steerdns::places::cluster::IpFamily;
-use steerdns::places::geo::database::GeoDatabase;
-use steerdns::serving::answer::counters::QueryCounters;
-use steerdns::serving::answer::respond::respond as answer;
-use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::serving::export::attach_zone_versions;
-use steerdns::serving::publisher::Publisher;
-use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
+use steerdns::topology::cluster::IpFamily;
+use steerdns::topology::geo::database::GeoDatabase;
 
 pub use self::frames::fuzz_frame;
 

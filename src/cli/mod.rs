@@ -18,9 +18,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::files::server::ServerConfig;
-use crate::places::geo::embedded::BuiltinTable;
-use crate::serving::plan::input::VERSION;
+use crate::authority::plan::input::VERSION;
+use crate::config::server::ServerConfig;
+use crate::topology::geo::embedded::BuiltinTable;
 
 /// The template for `steerdns --help`, with one line for each command.
 const HELP_TEMPLATE: &str = "\

@@ -17,7 +17,7 @@ pub use self::publish::{
 };
 pub use self::secrets::{CheckSecrets, KEY_PLACEHOLDER};
 use super::http_resource::{FlvCheck, GrpcCheck, HlsCheck, WhipCheck};
-use crate::places::cluster::CheckId;
+use crate::topology::cluster::CheckId;
 
 /// The maximum number of probes in flight for one target, unless `fall` is larger.
 pub const MAX_IN_FLIGHT: u32 = 16;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 /// How long the nameservers of a fleet may disagree, since they do not all detect a failure at the same time.
 const MAX_DISAGREEMENT: Duration = Duration::from_secs(10);

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use super::check::{CheckKind, HealthCheck};
 use super::target::{ProbeSpec, ProbeTarget, TargetKey};
-use crate::places::cluster::{CheckId, ClusterId, IpFamily};
+use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 
 /// Failures within this time, plus the interval of their check, count as one event.
 pub const FAILURE_WINDOW: Duration = Duration::from_secs(10);

@@ -15,7 +15,7 @@ pub use self::lifecycle::{OverrideEvent, OverrideStage};
 pub use self::persistence::OverrideEntry;
 pub use self::scheduled::ScheduledStart;
 pub use self::selector::NodeSelector;
-use crate::places::cluster::{Cluster, Node, OverrideKind};
+use crate::topology::cluster::{Cluster, Node, OverrideKind};
 
 /// The maximum number of active and scheduled runtime overrides. Any more belong in the configuration.
 pub const MAX_OVERRIDES: usize = 1000;
@@ -238,8 +238,8 @@ impl OverrideStore {
 #[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
 mod tests {
     use super::*;
-    use crate::places::cluster::StaticOverride;
-    use crate::places::geo::location::GeoPoint;
+    use crate::topology::cluster::StaticOverride;
+    use crate::topology::geo::location::GeoPoint;
 
     fn make_node(key: &str) -> Node {
         Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }

@@ -16,7 +16,7 @@ use super::state_machine::VerdictTracker;
 use super::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
 use super::target_status::{StoredVerdict, TargetVerdict};
 use super::verdict::{DatedVerdict, Verdict};
-use crate::places::cluster::{CheckId, ClusterId, IpFamily};
+use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 
 /// The health status of every probe target.
 #[derive(Clone, Debug, Default)]
@@ -223,7 +223,8 @@ impl HealthTable {
     }
 
     /// Returns the verdicts of `check` on the members of a pool, in the order of
-    /// [`Cluster::members`](crate::places::cluster::Cluster::members). `checks` is the Plan's list of checks.
+    /// [`Cluster::members`](crate::topology::cluster::Cluster::members). `checks` is the Plan's list of
+    /// checks.
     pub fn pool_verdicts(
         &self,
         checks: &[Arc<HealthCheck>],

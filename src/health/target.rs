@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::check::{HealthCheck, leaf_checks};
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{CheckId, ClusterId, Inventory, IpFamily};
-use crate::places::geo::location::Prefix;
+use crate::topology::cluster::{CheckId, ClusterId, Inventory, IpFamily};
+use crate::topology::geo::location::Prefix;
 
 /// A target's index in the [`HealthTable`](super::state_table::HealthTable). It changes with each reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -119,9 +119,9 @@ impl ProbeSpec {
 pub struct ProbeTarget {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The node's index in [`Cluster::nodes`](crate::places::cluster::Cluster::nodes).
+    /// The node's index in [`Cluster::nodes`](crate::topology::cluster::Cluster::nodes).
     pub node: u16,
-    /// The address's index among the [`Cluster::members`](crate::places::cluster::Cluster::members) of its
+    /// The address's index among the [`Cluster::members`](crate::topology::cluster::Cluster::members) of its
     /// family, 0..128. This is its bit in masks.
     pub member: u8,
     /// The check.
@@ -216,8 +216,8 @@ fn build_cluster_targets(
 mod tests {
     use super::*;
     use crate::health::check::CheckKind;
-    use crate::places::cluster::{Cluster, Node, NodeAddress};
-    use crate::places::geo::location::GeoPoint;
+    use crate::topology::cluster::{Cluster, Node, NodeAddress};
+    use crate::topology::geo::location::GeoPoint;
 
     fn make_address(ip: &str) -> NodeAddress {
         NodeAddress::new(ip.parse().unwrap())

@@ -12,8 +12,8 @@ use super::history::HistoryWriter;
 use super::publishing::requests::PublisherSender;
 use super::state_writer::StateWriter;
 use super::traffic::balancer::SharedQuality;
+use crate::authority::snapshot::SnapshotCell;
 use crate::server::stats::ServerStats;
-use crate::serving::snapshot::SnapshotCell;
 
 /// Handles that most server tasks need. Each is cheap to clone, and none owns a task. A task that needs only
 /// one or two of them takes just those.

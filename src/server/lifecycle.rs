@@ -16,8 +16,8 @@ use super::listeners::query_log::QueryLoggerHandle;
 use super::process::status_line::format_status_line;
 use super::publishing::handle::ServerHandle;
 use super::state_writer::StateWriter;
-use crate::files::server::ServerConfig;
-use crate::serving::snapshot::SnapshotCell;
+use crate::authority::snapshot::SnapshotCell;
+use crate::config::server::ServerConfig;
 
 /// A running server.
 #[derive(Debug)]

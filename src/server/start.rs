@@ -57,24 +57,24 @@ use super::traffic::lost_overrides::report_lost_overrides;
 use super::traffic::prober::ProberHandle;
 use super::transfers::secondary_monitor;
 use super::transfers::zone_export::{self, NotifySender, SerialStore, build_zone_versions};
+use crate::authority::plan::Plan;
+use crate::authority::publisher::{Publisher, PublisherEvent};
+use crate::authority::snapshot::SnapshotCell;
+use crate::authority::update::acme_journal;
 use crate::base::lock::lock_ignore_poison;
+use crate::config::diagnostic::render;
+use crate::config::diagnostic::{Diagnostic, Severity};
+use crate::config::server::ServerConfig;
 use crate::dns::dynamic::journal::RecordJournal;
-use crate::files::diagnostic::render;
-use crate::files::diagnostic::{Diagnostic, Severity};
-use crate::files::server::ServerConfig;
 use crate::health::clock_step::WallClock;
-use crate::insight::alert::large_removal::LargeRemoval;
 use crate::io::admin::events::EventKind;
 use crate::io::clock::duration_to_millis;
 use crate::io::load::geo_data::ActiveGeoSources;
 use crate::io::load::{LoadedConfig, TrackedLoad};
 use crate::io::net::panics;
 use crate::io::state::{self, CorruptStateFile, OVERRIDES_FILE};
+use crate::observability::alert::large_removal::LargeRemoval;
 use crate::server::stats::ServerStats;
-use crate::serving::plan::Plan;
-use crate::serving::publisher::{Publisher, PublisherEvent};
-use crate::serving::snapshot::SnapshotCell;
-use crate::serving::update::acme_journal;
 
 /// Loads the entire configuration. Repository files come from the given working copy, or else from the active
 /// one. `demo` supplies its own loader.

@@ -68,7 +68,7 @@ impl WriteQueue {
 
 impl std::fmt::Debug for StateWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Keeper").finish_non_exhaustive()
+        f.debug_struct("StateWriter").finish_non_exhaustive()
     }
 }
 

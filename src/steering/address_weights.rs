@@ -11,8 +11,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::client::unroutable_blocks;
 use super::compile::PolicyMap;
-use crate::places::cluster::IpFamily;
-use crate::places::geo::location_table::LocationTable;
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::location_table::LocationTable;
 
 /// Returns each list's fraction of the clients of a family within the key `ranges`; the fractions add up
 /// to 1. `runs` yields (first key, list) in ascending order.

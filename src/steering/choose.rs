@@ -1,7 +1,7 @@
 //! Chooses a cluster from a ranked list, given the client's slot and the state of the pools.
 
 use super::service::AllDownAction;
-use crate::places::cluster::ClusterId;
+use crate::topology::cluster::ClusterId;
 
 /// The availability of a pool: one cluster's addresses in the answer's family, under the service's health
 /// check.

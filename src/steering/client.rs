@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::dns::wire::edns::ClientSubnet;
-use crate::places::geo::location::Prefix;
+use crate::topology::geo::location::Prefix;
 
 /// The address for which an answer is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use super::prefix_match::PrefixMatchTable;
 use super::ranker::{ClassGranularity, ClientClass, ClientCosts, ClusterRanker};
 use super::segments::{AddressSegment, for_each_segment};
 use crate::base::parallel::join;
-use crate::places::cluster::{ClusterId, IpFamily};
-use crate::places::geo::location::GeoLocation;
-use crate::places::geo::location_table::LocationTable;
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location::GeoLocation;
+use crate::topology::geo::location_table::LocationTable;
 
 /// The maximum number of ranked lists per policy. If more are needed, clients are classified more coarsely.
 /// Only the coarsest granularity may exceed this, since its lists cannot be merged further.
@@ -351,11 +351,11 @@ impl ListCostSum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::location::GeoPoint;
-    use crate::places::geo::location_table::LocationRange;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rank::tests::{cluster_id, test_inventory};
     use crate::steering::rules::RuleOrder;
+    use crate::topology::geo::location::GeoPoint;
+    use crate::topology::geo::location_table::LocationRange;
 
     /// Returns locations all over the globe, each with its own address range.
     fn global_grid() -> LocationTable {

@@ -9,10 +9,10 @@ use super::exact_prefixes::ExactLists;
 use super::ranker::{ClassGranularity, NO_VANTAGE};
 use super::rules::SpreadPrefixLen;
 use super::unused_rules::UnusedRules;
-use crate::places::cluster::ClusterId;
-use crate::places::geo::codec::{BinaryReader, BinaryWriter};
-use crate::places::geo::location::Prefix;
-use crate::places::geo::prefix_map::PrefixMap;
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::codec::{BinaryReader, BinaryWriter};
+use crate::topology::geo::location::Prefix;
+use crate::topology::geo::prefix_map::PrefixMap;
 
 impl PolicyMap {
     /// Encodes the map for [`PolicyMap::decode`].

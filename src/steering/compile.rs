@@ -19,10 +19,10 @@ use super::shares::ShareSplit;
 use super::subnets::{SCOPE_MAX_V4, SCOPE_MAX_V6, SUBNET_SHIFT_V4, SUBNET_SHIFT_V6, SubnetListBuilder};
 use super::unused_rules::UnusedRules;
 use crate::base::parallel::join;
-use crate::places::cluster::{ClusterId, Inventory, IpFamily};
-use crate::places::geo::location::Prefix;
-use crate::places::geo::location_table::LocationTable;
-use crate::places::geo::prefix_map::PrefixMap;
+use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
+use crate::topology::geo::location::Prefix;
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::prefix_map::PrefixMap;
 
 /// A policy compiled for one set of candidates: the ranked list of every client. Does not depend on health.
 #[derive(Clone, Debug)]
@@ -266,12 +266,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::geo::location::{Continent, Country, GeoLocation};
-    use crate::places::geo::location_table::LocationRange;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rank::rank_clusters;
     use crate::steering::rank::tests::{cluster_id, location_at, test_inventory};
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RttSource, RuleOrder};
+    use crate::topology::geo::location::{Continent, Country, GeoLocation};
+    use crate::topology::geo::location_table::LocationRange;
 
     /// Returns four locations: unknown, Kuala Lumpur, Rio and Lyon.
     fn sample_locations() -> Vec<GeoLocation> {

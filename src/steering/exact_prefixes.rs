@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::places::geo::codec::{BinaryReader, BinaryWriter};
+use crate::topology::geo::codec::{BinaryReader, BinaryWriter};
 
 /// Marks addresses whose list comes from the prefix map.
 const USE_PREFIX_MAP: u32 = u32::MAX;

@@ -12,9 +12,9 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 use super::client_classes::RankedList;
 use super::compile::{PolicyMap, compile_policy};
 use super::rules::{Policy, RttSource, RuleOrder};
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::location::GeoPoint;
-use crate::places::geo::location_table::LocationTable;
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::location::GeoPoint;
+use crate::topology::geo::location_table::LocationTable;
 
 /// The inputs from which a map is compiled: a policy and the clusters that it may choose.
 #[derive(Clone, Copy, Debug)]
@@ -132,12 +132,12 @@ fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> P
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::cluster::Cluster;
-    use crate::places::geo::location::{Continent, Country, Prefix};
-    use crate::places::geo::location_table::LocationRange;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rank::tests::{location_at, test_inventory};
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, SpreadPrefixLen};
+    use crate::topology::cluster::Cluster;
+    use crate::topology::geo::location::{Continent, Country, Prefix};
+    use crate::topology::geo::location_table::LocationRange;
 
     /// Returns the six test clusters, `sin jkt … gru`, plus six more at the same sites.
     fn doubled_inventory() -> Inventory {
@@ -173,7 +173,7 @@ mod tests {
 
     fn test_locations() -> LocationTable {
         let distinct = vec![
-            crate::places::geo::location::GeoLocation::default(),
+            crate::topology::geo::location::GeoLocation::default(),
             location_at("MY", Continent::Asia, 3.139, 101.687),
             location_at("BR", Continent::SouthAmerica, -22.91, -43.17),
         ];

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::slots::{SLOTS, splitmix64};
-use crate::places::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
+use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 
 /// The fixed-point scale of a node's weight. It is divisible by 1..=16, so that a node's addresses can share
 /// the weight evenly.
@@ -229,8 +229,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::cluster::{Node, NodeAddress};
-    use crate::places::geo::location::GeoPoint;
+    use crate::topology::cluster::{Node, NodeAddress};
+    use crate::topology::geo::location::GeoPoint;
 
     /// Builds a cluster from each node's weight and number of IPv4 addresses.
     fn test_cluster(nodes: &[(u32, u8)]) -> Cluster {

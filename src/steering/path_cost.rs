@@ -4,8 +4,8 @@
 use super::prefix_match::{PrefixMatch, PrefixMatchTable};
 use super::ranker::{ClientCosts, ClusterRanker, CostBasis};
 use super::rules::{Policy, RttSource};
-use crate::places::cluster::{ClusterId, Inventory, IpFamily};
-use crate::places::geo::location::GeoLocation;
+use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
+use crate::topology::geo::location::GeoLocation;
 
 /// Computes path costs under a policy.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use super::choose::{PoolAvailability, PoolStatus};
 use super::node_assignment::member_indices;
 use super::slots::SLOTS;
 use super::slow_start::{INITIAL_SLOTS, SlowStart};
-use crate::places::cluster::OverrideMasks;
+use crate::topology::cluster::OverrideMasks;
 
 /// The members of a pool, grouped by health check result.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use super::rules::{Policy, RttSource};
-use crate::places::cluster::{ClusterId, IpFamily};
-use crate::places::geo::location::Prefix;
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location::Prefix;
 
 /// The policy prefixes that contain a client's address, from both rules and the RTT table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -14,8 +14,8 @@ use super::ranker::{
     ClassGranularity, ClientClass, ClientCosts, ClusterRanker, CostBasis, RankReason, estimate_rtt_ms,
 };
 use super::rules::Policy;
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::location::GeoLocation;
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::location::GeoLocation;
 
 /// The order of clusters for one client, with reasons.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,10 +85,10 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::places::cluster::Cluster;
-    use crate::places::geo::location::{Continent, Country, GeoPoint, Prefix};
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RttSource, RuleOrder};
+    use crate::topology::cluster::Cluster;
+    use crate::topology::geo::location::{Continent, Country, GeoPoint, Prefix};
 
     /// The test clusters, in file order.
     const TEST_CLUSTERS: [(&str, f64, f64); 6] = [

@@ -9,9 +9,9 @@ use super::prefix_match::PrefixMatch;
 use super::rtt_lookup::RttIndex;
 use super::rule_index::RuleIndex;
 use super::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::location::GeoLocation;
-use crate::places::geo::vector::UnitVector;
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::location::GeoLocation;
+use crate::topology::geo::vector::UnitVector;
 
 /// The number of leading clusters that clients must have in common to share a list.
 pub const HEAD_LEN: usize = 3;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::balance::output::{ClusterBalance, StartRanks};
 use super::client_classes::RankedList;
 use super::rules::QualityWeight;
-use crate::places::cluster::ClusterId;
+use crate::topology::cluster::ClusterId;
 
 /// How long a path must be degraded before its penalty rises. When all paths degrade together, some are
 /// measured earlier than others; the delay avoids moving clients in the meantime.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use super::prefix_match::PrefixMatch;
 use super::rules::{Policy, RttSource};
-use crate::places::cluster::ClusterId;
-use crate::places::geo::location::{Country, GeoLocation, GeoPoint, Subdivision};
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::location::{Country, GeoLocation, GeoPoint, Subdivision};
 
 /// A measured point applies to locations within this distance.
 const POINT_RADIUS_KM: f64 = 400.0;
@@ -147,9 +147,9 @@ impl MeasuredPoints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::location::Prefix;
     use crate::steering::prefix_match::tests::test_policy;
     use crate::steering::rules::RttRow;
+    use crate::topology::geo::location::Prefix;
 
     /// Returns the RTT to cluster 0, in ms, that these rows give a client in Kuala Lumpur.
     fn lookup_ms(rows: &[(RttSource, f64)]) -> Option<f64> {

@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use super::prefix_match::PrefixMatch;
 use super::rules::PolicyRule;
-use crate::places::geo::location::{Continent, Country, GeoLocation, Subdivision};
+use crate::topology::geo::location::{Continent, Country, GeoLocation, Subdivision};
 
 /// An index of the rules without prefixes, each under its most selective condition. Rules with prefixes are
 /// found through the client's [`PrefixMatch`].
@@ -107,9 +107,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::places::geo::location::Prefix;
     use crate::steering::prefix_match::tests::test_policy;
     use crate::steering::rules::{ClientMatch, RuleOrder};
+    use crate::topology::geo::location::Prefix;
 
     const COUNTRIES: [(&str, Continent); 3] =
         [("MY", Continent::Asia), ("ID", Continent::Asia), ("FR", Continent::Europe)];

@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::shares::{ShareId, TrafficShare};
-use crate::places::cluster::ClusterId;
-use crate::places::geo::location::{Continent, Country, GeoLocation, GeoPoint, Prefix, Subdivision};
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Prefix, Subdivision};
 
 /// An index into the plan's policies. Each configuration load assigns new ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

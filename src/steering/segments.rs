@@ -1,8 +1,8 @@
 //! Splits the address space into segments wherever the location changes or a policy prefix starts or ends.
 
 use super::prefix_match::PrefixMatchTable;
-use crate::places::cluster::IpFamily;
-use crate::places::geo::location_table::{LocationRange, LocationTable};
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::location_table::{LocationRange, LocationTable};
 
 /// Returns the last address of a family, as a number.
 pub(super) fn last_address(family: IpFamily) -> u128 {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::dns::wire::name::Name;
-use crate::places::cluster::{CheckId, ClusterId, FailbackMode, Inventory};
 use crate::steering::rules::PolicyId;
+use crate::topology::cluster::{CheckId, ClusterId, FailbackMode, Inventory};
 
 /// An index into the plan's services. Each configuration load assigns new ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

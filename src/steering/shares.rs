@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::client_classes::RankedList;
 use super::compile::PolicyMap;
 use super::slots::SHARE_BUCKETS;
-use crate::places::cluster::ClusterId;
+use crate::topology::cluster::ClusterId;
 
 /// An index into [`Policy::shares`](super::rules::Policy::shares).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -153,8 +153,8 @@ fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::prefix_map::PrefixMap;
     use crate::steering::rules::SpreadPrefixLen;
+    use crate::topology::geo::prefix_map::PrefixMap;
 
     fn cluster_ids(ids: &[u16]) -> Vec<ClusterId> {
         ids.iter().copied().map(ClusterId).collect()

@@ -4,8 +4,8 @@
 use super::exact_prefixes::ExactRuns;
 use super::prefix_match::{policy_prefixes, prefix_bounds};
 use super::rules::Policy;
-use crate::places::cluster::IpFamily;
-use crate::places::geo::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
 
 /// The longest IPv4 scope prefix, and the longest client subnet that RFC 7871 §11.1 recommends.
 pub const SCOPE_MAX_V4: u8 = SUBNET_LEN_V4;

@@ -3,7 +3,7 @@
 use super::client_classes::ClientProfiles;
 use super::prefix_match::PrefixMatchTable;
 use super::ranker::ClusterRanker;
-use crate::places::geo::codec::{BinaryReader, BinaryWriter};
+use crate::topology::geo::codec::{BinaryReader, BinaryWriter};
 
 /// The maximum number of unused rules that get a reason. After fixing these, the operator sees the next ones.
 const EXPLAINED_MAX: usize = 100;
@@ -107,12 +107,12 @@ impl UnusedRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::geo::location::{Continent, Country, GeoLocation, Prefix, Subdivision};
-    use crate::places::geo::location_table::{LocationRange, LocationTable};
     use crate::steering::compile::compile_policy;
     use crate::steering::prefix_match::tests::test_policy;
     use crate::steering::rank::tests::{location_at, test_inventory};
     use crate::steering::rules::{ClientMatch, PolicyRule, RuleOrder};
+    use crate::topology::geo::location::{Continent, Country, GeoLocation, Prefix, Subdivision};
+    use crate::topology::geo::location_table::{LocationRange, LocationTable};
 
     /// 10.0.0.0/8 is in Kuala Lumpur, and all higher addresses are in Lyon.
     fn test_locations() -> LocationTable {

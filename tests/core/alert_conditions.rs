@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns::authority::publisher::PublisherEvent;
 use steerdns::health::probe_details::ProbeDetail;
-use steerdns::insight::alert::condition::{AlertCondition, AlertKind, AlertLabel};
-use steerdns::insight::alert::evaluate::{DatabaseBuildDate, health_conditions, stale_database_conditions};
-use steerdns::insight::alert::expiry::expiry_conditions;
-use steerdns::serving::publisher::PublisherEvent;
+use steerdns::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
+use steerdns::observability::alert::evaluate::{
+    DatabaseBuildDate, health_conditions, stale_database_conditions,
+};
+use steerdns::observability::alert::expiry::expiry_conditions;
 use steerdns::steering::balance::output::{BalanceRole, ClusterBalance};
 use steerdns::steering::rerank::RankAdjustments;
 

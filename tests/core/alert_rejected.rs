@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use steerdns::dns::wire::name::Name;
-use steerdns::insight::alert::rejected::{RejectionMonitor, UpdateSource};
+use steerdns::observability::alert::rejected::{RejectionMonitor, UpdateSource};
 
 /// Drives a rejection monitor in virtual time. Each step returns whether the alert condition is active
 /// afterward.

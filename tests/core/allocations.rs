@@ -2,7 +2,7 @@
 #![allow(unsafe_code, reason = "an allocator that counts is an allocator")]
 
 #[path = "../../benches/support/mod.rs"]
-mod world;
+mod bench_support;
 
 use crate::support::packet_server;
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use crate::support::dns_client::{TestQuery, test_now};
 use crate::support::sample_queries::{SAMPLE_QUERIES, sample_snapshot};
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
-use world::{BenchFixture, QUERY_CASES, QueryRunner};
+use bench_support::{BenchFixture, QUERY_CASES, QueryRunner};
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
 
 thread_local! {
     /// The allocation count of this thread. It is per thread so that other tests do not affect it.

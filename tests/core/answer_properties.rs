@@ -11,17 +11,17 @@ use crate::support::dns_client::{TestQuery, TestResponse, test_now};
 use crate::support::scenario::response_lines;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use proptest::prelude::*;
+use steerdns::authority::answer::prefetch::BatchPrefetcher;
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns::authority::plan::Plan;
+use steerdns::authority::publisher::{Publisher, PublisherEvent};
+use steerdns::authority::snapshot::Snapshot;
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::verdict::{FailureCause, ProbeResult, Verdict};
-use steerdns::places::geo::location::Prefix;
-use steerdns::serving::answer::prefetch::BatchPrefetcher;
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::{Publisher, PublisherEvent};
-use steerdns::serving::snapshot::Snapshot;
 use steerdns::steering::choose::ChoiceReason;
-use steerdns::steering::client::{AddressSource, LocatedNetworks, SteeringClient as By};
+use steerdns::steering::client::{AddressSource, LocatedNetworks, SteeringClient};
+use steerdns::topology::geo::location::Prefix;
 
 /// The TTL of the generated service.
 const TTL_SECS: u32 = 20;
@@ -201,7 +201,7 @@ pub(crate) fn arb_client() -> impl Strategy<Value = ClientNetwork> {
 /// Returns whether the client subnet determines the answer, which is the case unless it is known not to be
 /// public.
 pub(crate) fn is_subnet_used((address, bits): ClientNetwork) -> bool {
-    let client = By::new(
+    let client = SteeringClient::new(
         ClientSubnet::new(address, bits).as_ref(),
         IpAddr::V4(ipv4_from_low_bits(0)),
         &LocatedNetworks::default(),

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::files::diagnostic::Severity;
+use steerdns::authority::snapshot::Snapshot;
+use steerdns::config::diagnostic::Severity;
 use steerdns::io::load::geo_data::ActiveGeoSources;
 use steerdns::io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns::io::load::map_cache::MapCache;
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::places::geo::embedded::BuiltinTable;
 use steerdns::server::admin::explain_request::ExplainRequest;
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::topology::geo::embedded::BuiltinTable;
 
 use crate::support::config_dir::ConfigDir;
 use crate::support::countries;

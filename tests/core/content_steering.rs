@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use steerdns::authority::answer::worker::QueryTime;
+use steerdns::authority::content_steering::{PathwayRanking, SteeredPlayer, rank_pathways};
 use steerdns::dns::wire::name::Name;
-use steerdns::places::cluster::ClusterId;
-use steerdns::serving::answer::worker::QueryTime;
-use steerdns::serving::content_steering::{PathwayRanking, SteeredPlayer, rank_pathways};
+use steerdns::topology::cluster::ClusterId;
 
 use crate::support::signed_zone::config_files;
 use crate::support::sim_server::SimServer;

@@ -20,12 +20,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use steerdns::config::diagnostic::render::{DiagnosticFormat, format_counts, render_diagnostics};
+use steerdns::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
+use steerdns::config::read::{FileSystem, WorkingCopy, read_config};
+use steerdns::config::validate::ValidatedConfig;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::files::diagnostic::render::{DiagnosticFormat, format_counts, render_diagnostics as shown};
-use steerdns::files::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
-use steerdns::files::read::{FileSystem, WorkingCopy, read_config};
-use steerdns::files::validate::ValidatedConfig;
 
 type ConfigTexts = BTreeMap<PathBuf, String>;
 
@@ -162,7 +162,7 @@ fn read_case_files() -> Vec<(String, String)> {
 #[test]
 fn valid_config_has_no_diagnostics() {
     let (linked, diagnostics) = load_config(&valid_config());
-    assert_eq!(shown(&diagnostics, DiagnosticFormat::Short), "");
+    assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Short), "");
     assert_eq!(linked.unwrap().parts.services().count(), 2);
 }
 
@@ -173,7 +173,7 @@ fn every_case_produces_exactly_its_expected_messages() {
         for case in parse_cases(&text) {
             count += 1;
             let (linked, diagnostics) = load_config(&apply_case(&case));
-            let output = shown(&diagnostics, DiagnosticFormat::Short);
+            let output = render_diagnostics(&diagnostics, DiagnosticFormat::Short);
             let expected: String = case.expected.iter().map(|line| format!("{line}\n")).collect();
             if output != expected {
                 let output: String = output.lines().map(|line| format!("says {line}\n")).collect();
@@ -193,7 +193,7 @@ fn error_in_a_cluster_with_a_warning_is_downgraded_to_a_warning() {
     let text = "== IPv6 only at sin\nin zones/clusters.toml\n- fra-1 = [\"192.0.2.21\", \"2001:db8:2::21\"]\n+ fra-1 = [\"127.0.0.1\"]\n";
     let (linked, diagnostics) = load_config(&apply_case(&parse_cases(text)[0]));
     assert!(
-        shown(&diagnostics, DiagnosticFormat::Short).contains(
+        render_diagnostics(&diagnostics, DiagnosticFormat::Short).contains(
             "warning: an error once these nodes have public addresses: `fra-2` has no IPv6 address"
         )
     );
@@ -229,7 +229,7 @@ error: no check is called `egde`
   = help: there is `edge`
 
 ";
-    let output = shown(&diagnostics, DiagnosticFormat::Full);
+    let output = render_diagnostics(&diagnostics, DiagnosticFormat::Full);
     assert_eq!(output, expected, "\n{output}");
     assert_eq!(format_counts(&diagnostics), "2 errors");
 }
@@ -246,7 +246,7 @@ fn json_format_has_one_object_per_diagnostic() {
         r#""line":4,"column":1,"end_line":4,"end_column":4,"message":"first written here"}}"#,
         "\n"
     );
-    assert_eq!(shown(&diagnostics, DiagnosticFormat::Json), expected);
+    assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Json), expected);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn non_utf8_file_gets_an_encoding_error() {
     );
     assert!(linked.is_none());
     assert_eq!(
-        shown(&diagnostics, DiagnosticFormat::Short),
+        render_diagnostics(&diagnostics, DiagnosticFormat::Short),
         "zones/clusters.toml:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n"
     );
 }
@@ -292,7 +292,7 @@ fn unreadable_file_causes_no_follow_on_errors() {
         );
         assert!(linked.is_none());
         assert_eq!(
-            shown(&diagnostics, DiagnosticFormat::Short),
+            render_diagnostics(&diagnostics, DiagnosticFormat::Short),
             format!("zones/{unreadable}:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n")
         );
     }
@@ -318,7 +318,7 @@ fn load_example_config() -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
 #[test]
 fn example_config_has_no_diagnostics() {
     let (linked, diagnostics) = load_example_config();
-    assert_eq!(shown(&diagnostics, DiagnosticFormat::Full), "");
+    assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Full), "");
     let linked = linked.unwrap().parts;
     let keys: Vec<&str> = linked.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
     assert_eq!(keys, ["sin", "jkt", "bkk", "sgn", "iad", "pdx", "yyz", "fra", "lhr", "cdg", "gru", "eze"]);
@@ -353,7 +353,7 @@ proptest! {
         let (linked, diagnostics) = load_config(&config);
         prop_assert_eq!(linked.is_none(), diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error));
         for format in [DiagnosticFormat::Full, DiagnosticFormat::Colored, DiagnosticFormat::Short, DiagnosticFormat::Json] {
-            shown(&diagnostics, format);
+            render_diagnostics(&diagnostics, format);
         }
     }
 
@@ -363,7 +363,7 @@ proptest! {
         let mut config = valid_config();
         *config.values_mut().nth(file).unwrap() = text;
         let (_, diagnostics) = load_config(&config);
-        shown(&diagnostics, DiagnosticFormat::Full);
+        render_diagnostics(&diagnostics, DiagnosticFormat::Full);
     }
 
     // Errors in two files are both reported, independently of each other.
@@ -464,7 +464,7 @@ fn diagnostics_never_leak_a_mistyped_secret() {
             let diagnostics = load_config(&config).1;
             error_count += usize::from(has_errors(&diagnostics));
             for format in [DiagnosticFormat::Short, DiagnosticFormat::Json, DiagnosticFormat::Full] {
-                let output = shown(&diagnostics, format);
+                let output = render_diagnostics(&diagnostics, format);
                 assert!(!output.contains(marker), "{lines}{mistyped}:\n{output}");
             }
         }
@@ -475,7 +475,7 @@ fn diagnostics_never_leak_a_mistyped_secret() {
 /// Returns the source line that is printed for a diagnostic on the last character of `text`.
 fn render_last_line(path: &str, text: &str) -> String {
     let source = Arc::new(SourceFile { path: path.into(), text: text.into() });
-    let output = shown(
+    let output = render_diagnostics(
         &[Diagnostic::error(SourceSpan { source, range: text.len() - 1..text.len() }, "odd")],
         DiagnosticFormat::Full,
     );
@@ -536,6 +536,6 @@ proptest! {
         len in 0usize..20,
     ) {
         let span = SourceSpan { source: Arc::new(SourceFile { path: path.into(), text }), range: start..start + len };
-        prop_assert!(shown(&[Diagnostic::error(span, "odd")], DiagnosticFormat::Full).starts_with("error: odd"));
+        prop_assert!(render_diagnostics(&[Diagnostic::error(span, "odd")], DiagnosticFormat::Full).starts_with("error: odd"));
     }
 }

@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ring::signature::{ECDSA_P256_SHA256_FIXED, ED25519, UnparsedPublicKey, VerificationAlgorithm};
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::authority::export::build_first_version;
+use steerdns::authority::plan::Plan;
+use steerdns::authority::snapshot::Snapshot;
 use steerdns::dns::dnssec::key::{DnssecKey, KSK, PublicKey, ZSK};
 use steerdns::dns::dnssec::key_file::KeyTiming;
 use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
@@ -13,11 +18,6 @@ use steerdns::dns::wire::compression::compressible_name_layout;
 use steerdns::dns::wire::name::{Name, decompress_name};
 use steerdns::dns::zone::denial::DenialMethod;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::serving::export::build_first_version;
-use steerdns::serving::plan::Plan;
-use steerdns::serving::snapshot::Snapshot;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::signed_zone::{

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use clap::Parser;
 use clap::error::ErrorKind;
 use steerdns::cli;
+use steerdns::config::clusters;
+use steerdns::config::diagnostic::{Severity, SourceFile};
+use steerdns::config::expect;
+use steerdns::config::schema::{self, FILES, FileSchema};
+use steerdns::config::server;
+use steerdns::config::zone_config;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::clusters;
-use steerdns::files::diagnostic::{Severity, SourceFile};
-use steerdns::files::expect;
-use steerdns::files::schema::{self, FILES, FileSchema};
-use steerdns::files::server;
-use steerdns::files::zone_config;
-use steerdns::insight::alert::condition::{AlertKind, AlertSeverity as Severe};
+use steerdns::observability::alert::condition::{AlertKind, AlertSeverity};
 
 fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -419,7 +419,7 @@ fn assert_alerts_documented(directory: &str, cell: fn(&str) -> String, parts: [&
             assert_eq!(section.matches(part).count(), 1, "{directory}/runbook.md, {name}: {part}");
         }
         let paging_row = runbook.lines().find(|line| line.ends_with(row_suffix)).unwrap();
-        let is_critical = kind.severity() == Severe::Critical;
+        let is_critical = kind.severity() == AlertSeverity::Critical;
         assert_eq!(
             paging_row.contains(&format!("[{name}]")),
             is_critical,

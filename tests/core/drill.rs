@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use crate::support::dns_client::TestQuery;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns::authority::answer::worker::{Transport, Worker};
+use steerdns::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns::authority::impact::clients::{find_routes_losing_answers, select_monitored_queries};
+use steerdns::authority::impact::report::{ImpactReport, ServiceImpact};
+use steerdns::authority::plan::Plan;
+use steerdns::authority::publisher::Publisher;
+use steerdns::authority::publisher::simulate_balance::{describe_load_reporting, simulate_rebalance};
+use steerdns::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns::authority::snapshot::Snapshot;
 use steerdns::health::overrides::NodeSelector;
 use steerdns::health::quality::ReportedLoad;
 use steerdns::health::target::ProbeTarget;
-use steerdns::places::cluster::Node;
-use steerdns::places::geo::location_table::{LocationRange, LocationTable};
-use steerdns::serving::answer::worker::{Transport, Worker};
-use steerdns::serving::impact::baseline::{DemandModel, ImpactBaseline};
-use steerdns::serving::impact::clients::{find_routes_losing_answers, select_monitored_queries};
-use steerdns::serving::impact::report::{ImpactReport, ServiceImpact};
-use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::Publisher;
-use steerdns::serving::publisher::simulate_balance::{describe_load_reporting, simulate_rebalance};
-use steerdns::serving::rerank::{RerankMeasurements, Reranker};
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::topology::cluster::Node;
+use steerdns::topology::geo::location_table::{LocationRange, LocationTable};
 
 /// A geofeed with a quarter of the addresses in Singapore and the rest in Germany, for both families.
 const FEED: &str = "11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n11.32.0.0/11,DE,,,\n\
@@ -344,7 +344,7 @@ fn live_drill_does_not_watch_the_dns_name_of_the_killed_cluster() {
     let (before, _) = snapshots_before_and_after(&small_plan(CLUSTERS, &services), &[]);
     let watched =
         select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
-    let is_exposed = |route: &steerdns::serving::plan::ServiceRoute| {
+    let is_exposed = |route: &steerdns::authority::plan::ServiceRoute| {
         before.plan.services[route.service.0 as usize].is_exposed
     };
     assert!(before.plan.routes.iter().any(is_exposed));
@@ -456,7 +456,7 @@ fn drill_prediction_matches_actual_answers() {
 /// clients.
 fn assert_totals_add_up(impact: &ImpactReport) {
     for entry in &impact.services {
-        let sum = |answered: bool, part: fn(&steerdns::serving::impact::report::ShareBreakdown) -> f64| {
+        let sum = |answered: bool, part: fn(&steerdns::authority::impact::report::ShareBreakdown) -> f64| {
             let moves = entry.moves.iter().filter(|entry| (entry.outcome == "answered") == answered);
             moves.map(|entry| part(&entry.part)).sum::<f64>()
         };

@@ -5,13 +5,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use proptest::prelude::*;
+use steerdns::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use steerdns::authority::publisher::PublisherEvent;
+use steerdns::authority::publisher::changes::FailbackEvent;
 use steerdns::health::quorum::{Quorum, QuorumPeer};
 use steerdns::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
-use steerdns::insight::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
-use steerdns::insight::alert::evaluate::health_conditions;
-use steerdns::serving::plan::{ClientMapping, Plan, ServiceRoute};
-use steerdns::serving::publisher::PublisherEvent;
-use steerdns::serving::publisher::changes::FailbackEvent;
+use steerdns::observability::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
+use steerdns::observability::alert::evaluate::health_conditions;
 use steerdns::steering::choose::PoolStatus;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};

@@ -6,12 +6,12 @@ use std::time::Duration;
 use steerdns::dns::wire::name::Name;
 use steerdns::health::target::ProbeTarget;
 use steerdns::health::verdict::{FailureCause, ProbeResult};
-use steerdns::insight::alert::condition::AlertKind;
-use steerdns::insight::alert::evaluate::health_conditions;
-use steerdns::insight::alert::summary::ProblemSummary;
-use steerdns::insight::alert::viewer_impact::ViewerImpact;
-use steerdns::insight::explain::{ExplainContext, explain_route};
-use steerdns::places::cluster::IpFamily;
+use steerdns::observability::alert::condition::AlertKind;
+use steerdns::observability::alert::evaluate::health_conditions;
+use steerdns::observability::alert::summary::ProblemSummary;
+use steerdns::observability::alert::viewer_impact::ViewerImpact;
+use steerdns::observability::explain::{ExplainContext, explain_route};
+use steerdns::topology::cluster::IpFamily;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::scenario::response_lines;

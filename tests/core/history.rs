@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use steerdns::authority::impact::displaced::DisplacementReason;
 use steerdns::health::verdict::{FailureCause, ProbeResult};
-use steerdns::insight::history::entry::{HistoryEntry, HistoryEvent, TargetOutage};
-use steerdns::insight::history::outages::OutageTracker;
-use steerdns::insight::history::period::{ClockReading, ReportPeriod};
-use steerdns::insight::history::report::IncidentReport;
-use steerdns::insight::history::report_text::build_report_document;
-use steerdns::insight::history::server_log::ServerLog;
-use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
 use steerdns::io::admin::dashboard::render_report_html;
 use steerdns::io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
-use steerdns::serving::impact::displaced::DisplacementReason;
+use steerdns::observability::history::entry::{HistoryEntry, HistoryEvent, TargetOutage};
+use steerdns::observability::history::outages::OutageTracker;
+use steerdns::observability::history::period::{ClockReading, ReportPeriod};
+use steerdns::observability::history::report::IncidentReport;
+use steerdns::observability::history::report_text::build_report_document;
+use steerdns::observability::history::server_log::ServerLog;
+use steerdns::observability::history::traffic_shifts::TrafficShiftTracker;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::symlink;
 
-use steerdns::files::diagnostic::Severity::{Error, Note, Warning};
+use steerdns::config::diagnostic::Severity::{Error, Note, Warning};
 use steerdns::io::load::ConfigLoader;
 
 use crate::support::config_dir::{ConfigDir, ZONE_HEADER};

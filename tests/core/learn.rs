@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::places::cluster::{Cluster, ClusterId, Inventory};
-use steerdns::places::geo::location::{Country, GeoLocation, GeoPoint};
-use steerdns::places::geo::location_table::{LocationRange, LocationTable};
 use steerdns::steering::learn::samples::SampleCollector;
 use steerdns::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
 use steerdns::steering::rank::rank_clusters;
 use steerdns::steering::ranker::estimate_rtt_ms;
 use steerdns::steering::rules::{Policy, RttSource, SpreadPrefixLen};
+use steerdns::topology::cluster::{Cluster, ClusterId, Inventory};
+use steerdns::topology::geo::location::{Country, GeoLocation, GeoPoint};
+use steerdns::topology::geo::location_table::{LocationRange, LocationTable};
 
 use crate::support::seeded_rng::SeededRng;
 

@@ -1,6 +1,6 @@
 //! Tests the lint that compares a cluster's configured location with the GeoIP location of its addresses.
 
-use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
+use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 
 use crate::support::sim_server::MemoryFiles;
 
@@ -24,7 +24,7 @@ fn load_diagnostics(location: &str, address: &str, geofeed: &str) -> String {
         "small/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
-    shown(&files.load().unwrap().diagnostics, DiagnosticFormat::Short)
+    render_diagnostics(&files.load().unwrap().diagnostics, DiagnosticFormat::Short)
 }
 
 #[test]

@@ -16,8 +16,8 @@ use crate::support::packet_server::{
 use crate::support::peers::find_dnspython;
 use crate::support::seeded_rng::SeededRng;
 use hickory_proto::op::Message;
+use steerdns::authority::answer::worker::{ReplyAction, Transport};
 use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
-use steerdns::serving::answer::worker::{ReplyAction, Transport};
 
 const QUERY_COUNT: usize = 100_000;
 const QUERY_COUNT_LONG: usize = 50_000_000;

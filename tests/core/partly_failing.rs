@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use steerdns::health::quorum::ClusterVotes;
 use steerdns::health::target::ProbeTarget;
-use steerdns::insight::alert::condition::{AlertCondition, AlertKind};
+use steerdns::observability::alert::condition::{AlertCondition, AlertKind};
 
 use crate::alert_conditions::{active_conditions, config_files};
 use crate::support::sim_server::SimServer;
@@ -91,7 +91,7 @@ fn prediction_treats_partially_failing_nodes_as_the_server_does() {
     let mut actual = self::server_with_partial_failures(&[("sin/sin-2", 3)]);
     let first = actual.select_targets("sin/sin-1", None).remove(0);
     actual.bring_down(&first);
-    let pool = |snapshot: &steerdns::serving::snapshot::Snapshot| {
+    let pool = |snapshot: &steerdns::authority::snapshot::Snapshot| {
         let pool = &snapshot.pools[0].pools[0];
         (pool.slots.to_vec(), pool.pool)
     };

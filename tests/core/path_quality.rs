@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use crate::probing::{FailureMode, HTTP_SEGMENTS, LossModel, SimPath, SimRng, TCP_SEGMENTS, tcp_check};
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns::authority::publisher::PublisherEvent;
+use steerdns::authority::rerank::{RerankMeasurements, Reranker};
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::quality::{PathQuality, QualityMonitor, compute_path_quality};
 use steerdns::health::scheduler::TargetResult;
 use steerdns::health::target::{ProbeTarget, TargetKey};
 use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
-use steerdns::serving::publisher::PublisherEvent;
-use steerdns::serving::rerank::{RerankMeasurements, Reranker};
 use steerdns::steering::rerank::{PENALTY_HOLD, PENALTY_RELEASE};
 
 fn lossy_path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> SimPath {

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns::authority::publisher::PublisherEvent;
+use steerdns::authority::rerank::{RerankMeasurements, Reranker};
 use steerdns::dns::wire::edns::ClientSubnet;
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
-use steerdns::insight::explain::{ExplainContext, explain_route};
-use steerdns::serving::publisher::PublisherEvent;
-use steerdns::serving::rerank::{RerankMeasurements, Reranker};
+use steerdns::observability::explain::{ExplainContext, explain_route};
 use steerdns::steering::balance::output::ClusterBalance;
 
 const CLUSTERS: &str = r#"

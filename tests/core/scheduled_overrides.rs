@@ -9,9 +9,9 @@ use steerdns::health::overrides::{
     ScheduledStart,
 };
 use steerdns::io::state;
-use steerdns::places::cluster::OverrideKind::{self, Drain, Up};
-use steerdns::places::cluster::{Cluster, Node};
-use steerdns::places::geo::location::GeoPoint;
+use steerdns::topology::cluster::OverrideKind::{self, Drain, Up};
+use steerdns::topology::cluster::{Cluster, Node};
+use steerdns::topology::geo::location::GeoPoint;
 
 /// The wall-clock time at the start of a test.
 const START_UNIX_SECS: u64 = 1_800_000_000;

@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use steerdns::authority::export::build_next_version;
+use steerdns::authority::export::notify::SoaQueryResult;
+use steerdns::authority::export::secondaries::SecondaryMonitor;
+use steerdns::authority::publisher::PublisherEvent;
+use steerdns::authority::snapshot::Snapshot;
 use steerdns::dns::wire::name::Name;
-use steerdns::insight::alert::condition::AlertCondition;
-use steerdns::insight::alert::manager::StoredAlert;
-use steerdns::insight::alert::notification::AlertGroup;
-use steerdns::insight::alert::secondaries::{RestoredSecondaryAlerts, old_tls_conditions};
-use steerdns::serving::export::build_next_version;
-use steerdns::serving::export::notify::SoaQueryResult;
-use steerdns::serving::export::secondaries::SecondaryMonitor;
-use steerdns::serving::publisher::PublisherEvent;
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::observability::alert::condition::AlertCondition;
+use steerdns::observability::alert::manager::StoredAlert;
+use steerdns::observability::alert::notification::AlertGroup;
+use steerdns::observability::alert::secondaries::{RestoredSecondaryAlerts, old_tls_conditions};
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

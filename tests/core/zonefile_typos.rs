@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use steerdns::config::diagnostic::Severity::{self, Error, Note, Warning};
+use steerdns::config::diagnostic::{SourceFile, render};
+use steerdns::config::zonefile;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::Severity::{self, Error, Note, Warning};
-use steerdns::files::diagnostic::{SourceFile, render};
-use steerdns::files::zonefile;
 
 use crate::support::config_dir::{ConfigDir, ZONE_HEADER};
 

@@ -30,8 +30,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use steerdns::insight::alert::message::format_rfc3339;
 use steerdns::io::clock::unix_now;
+use steerdns::observability::alert::message::format_rfc3339;
 
 use self::backends::{CLUSTERS, MockBackends, NODES, node_address};
 use self::ground_truth::derive_problems;
@@ -195,7 +195,7 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
 }
 
 /// The full name of the following test, which reruns itself in a network namespace.
-const PARTITION_TEST: &str = "bad_night::servers_never_report_healthy_during_uplink_loss_or_a_mass_outage";
+const PARTITION_TEST: &str = "chaos::servers_never_report_healthy_during_uplink_loss_or_a_mass_outage";
 
 #[test]
 fn servers_never_report_healthy_during_uplink_loss_or_a_mass_outage() {

@@ -29,14 +29,14 @@ use compare::{ComparisonCase, compare_responses};
 use generator::ZoneSet;
 use mutants::MUTANTS;
 use peer_bugs::{PEER_BUGS, PeerBug};
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns::authority::plan::Plan;
+use steerdns::authority::plan::input::{AuthoritySettings, PlanInput, ZoneInput};
+use steerdns::authority::publisher::Publisher;
+use steerdns::authority::snapshot::Snapshot;
 use steerdns::dns::wire::name::Name;
-use steerdns::places::geo::location_table::LocationTable;
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::input::{AuthoritySettings, PlanInput, ZoneInput};
-use steerdns::serving::publisher::Publisher;
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::topology::geo::location_table::LocationTable;
 use zone_model::ZoneModel;
 
 /// The number of zone sets served at once.

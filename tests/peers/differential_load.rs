@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::seeded_rng::SeededRng;
+use steerdns::config::diagnostic::Severity;
+use steerdns::config::zonefile;
+use steerdns::config::zonefile::encoding::decode_zone_file;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::Severity;
-use steerdns::files::zonefile;
-use steerdns::files::zonefile::encoding::decode_zone_file;
 
 const ORIGIN: &str = "example.com.";
 

@@ -31,7 +31,7 @@ use nodes::{CERTIFICATE_NAME, FailureMode, NginxNode, ServicePorts};
 use report::{FailoverReport, RemovalMeasurement};
 
 /// The full name of the test, which reruns itself in a network namespace.
-const TEST_NAME: &str = "deaths::failed_nodes_are_removed_in_time_and_no_answer_is_wrong_or_lost";
+const TEST_NAME: &str = "failover::failed_nodes_are_removed_in_time_and_no_answer_is_wrong_or_lost";
 /// The number of nodes per cluster.
 const NODES: usize = 2;
 /// The minimum number of queries.

@@ -15,12 +15,12 @@ use crate::support::sim_server::{MemoryFiles, SimServer};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
-use steerdns::files::import::{ImportFormat, ImportOptions, import_config};
+use steerdns::authority::answer::worker::Worker;
+use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns::config::import::{ImportFormat, ImportOptions, import_config};
 use steerdns::io::load::disk::local_file_system;
-use steerdns::places::geo::countries;
-use steerdns::places::geo::location::Country;
-use steerdns::serving::answer::worker::Worker;
+use steerdns::topology::geo::countries;
+use steerdns::topology::geo::location::Country;
 use tempfile::TempDir;
 
 /// Subdivisions (ISO 3166-2) for additional clients, which follow the countries in the database.
@@ -95,8 +95,9 @@ fn import_and_start(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
         local_file_system(),
         &ImportOptions { current_dir: "/".into(), default_check_port: 443, ..ImportOptions::default() },
     );
-    let imported =
-        imported.unwrap_or_else(|diagnostics| panic!("{}", shown(&diagnostics, DiagnosticFormat::Short)));
+    let imported = imported.unwrap_or_else(|diagnostics| {
+        panic!("{}", render_diagnostics(&diagnostics, DiagnosticFormat::Short))
+    });
     let mut texts = MemoryFiles::default();
     imported.files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let mut server = SimServer::start(&texts).unwrap();
@@ -395,8 +396,10 @@ fn powerdns_import_gives_the_same_answers_for_a_zone_in_zones_dir() {
 /// Imports `config`, and asserts that steerdns and the peer at `addr` have the same records at `names`.
 fn assert_same_records(peer: ImportFormat, config: PathBuf, addr: SocketAddr, names: &[&str]) {
     let options = ImportOptions { default_check_port: 443, ..ImportOptions::default() };
-    let imported = import_config(peer, &[config], local_file_system(), &options)
-        .unwrap_or_else(|diagnostics| panic!("{}", shown(&diagnostics, DiagnosticFormat::Short)));
+    let imported =
+        import_config(peer, &[config], local_file_system(), &options).unwrap_or_else(|diagnostics| {
+            panic!("{}", render_diagnostics(&diagnostics, DiagnosticFormat::Short))
+        });
     let mut texts = MemoryFiles::default();
     imported.files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let (server, mut count) = (SimServer::start(&texts).unwrap(), 0);

@@ -21,7 +21,7 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
 use crate::support::nginx;
-use crate::support::peers::{PeerKind as Server, PeerServer, ZoneText};
+use crate::support::peers::{PeerKind, PeerServer, ZoneText};
 use crate::support::ports::free_port;
 use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once, probe_with_details};
 use crate::support::programs::{ChildProcess, are_installed};
@@ -50,7 +50,7 @@ fn dns_check(name: &str) -> DnsCheck {
 #[tokio::test]
 async fn dns_probe_classifies_all_nsd_responses() {
     let zone = ZoneText { origin: "example.com.".into(), text: ZONE.into() };
-    let Some(nsd) = PeerServer::start(Server::Nsd, &[zone]) else { return };
+    let Some(nsd) = PeerServer::start(PeerKind::Nsd, &[zone]) else { return };
     for over in [DnsCheckTransport::Udp, DnsCheckTransport::Tcp] {
         let cases = [
             (dns_check("www.example.com"), "succeeded"),

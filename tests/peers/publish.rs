@@ -11,8 +11,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::files::clusters;
-use steerdns::files::diagnostic::SourceFile;
+use steerdns::config::clusters;
+use steerdns::config::diagnostic::SourceFile;
 use steerdns::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
 use steerdns::health::probe_details::ProbeDetail;
 use tokio::net::UdpSocket;

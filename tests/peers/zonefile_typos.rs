@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
 
+use steerdns::config::diagnostic::{Severity, SourceFile};
+use steerdns::config::zonefile;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::{Severity, SourceFile};
-use steerdns::files::zonefile;
 
 use crate::support::config_dir::{ConfigDir, ZONE_HEADER};
 use crate::support::report_missing;

@@ -11,9 +11,9 @@ use crate::support::fixture::{
 };
 use crate::support::server_process::{ServerProcess, wait_until};
 use serde_json::{Value, json};
-use steerdns::insight::status::ServerStatus;
+use steerdns::authority::impact::coverage_map::{ClusterCoverage, CoverageMap};
 use steerdns::io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
-use steerdns::serving::impact::coverage_map::{ClusterCoverage as ServedBy, CoverageMap};
+use steerdns::observability::status::ServerStatus;
 
 /// Maximum size of the dashboard, including everything that it loads.
 const MAX_PAGE_BYTES: usize = 150_000;
@@ -306,7 +306,7 @@ fn simultaneous_events_of_a_cluster_are_merged() {
 
 #[test]
 fn healthy_cluster_without_clients_shows_the_reason() {
-    let cluster_share = |cluster: &str, clients: f64, unused| ServedBy {
+    let cluster_share = |cluster: &str, clients: f64, unused| ClusterCoverage {
         cluster: cluster.into(),
         place: Some([0.0, 0.0]),
         clients,

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use crate::support::seeded_rng::SeededRng;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
+use steerdns::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns::authority::plan::Plan;
+use steerdns::authority::snapshot::Snapshot;
+use steerdns::config::diagnostic::render;
 use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::files::diagnostic::render;
 use steerdns::io::load::ConfigLoader;
-use steerdns::places::geo::location_table::LocationTable;
-use steerdns::serving::impact::change::{ChangeReport, DiffSide};
-use steerdns::serving::plan::Plan;
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::topology::geo::location_table::LocationTable;
 use tempfile::TempDir;
 
 /// Copies the example configuration to a temporary directory, and selects the country table, which loads
@@ -549,7 +549,7 @@ fn is_client(address: Ipv4Addr, locations: &LocationTable) -> bool {
 fn chosen_cluster(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
     let plan: &Plan = &snapshot.plan;
     let route =
-        plan.routes.iter().find(|route| route.family == steerdns::places::cluster::IpFamily::V4).unwrap();
+        plan.routes.iter().find(|route| route.family == steerdns::topology::cluster::IpFamily::V4).unwrap();
     let subnet = ClientSubnet::new(IpAddr::V4(address), 24).unwrap();
     let client = plan.identify_client(route, Some(&subnet), IpAddr::V4(address));
     let choice = snapshot.choose_cluster(route, &plan.map_client(route, &client)).unwrap();

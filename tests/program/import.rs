@@ -20,12 +20,12 @@ use std::process::{Command, Output};
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use proptest::prelude::*;
-use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
-use steerdns::files::diagnostic::{Diagnostic, Severity};
-use steerdns::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
-use steerdns::files::read::FileSystem;
+use steerdns::authority::answer::worker::Worker;
+use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns::config::diagnostic::{Diagnostic, Severity};
+use steerdns::config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use steerdns::config::read::FileSystem;
 use steerdns::io::load::disk::list_entries;
-use steerdns::serving::answer::worker::Worker;
 
 /// Directory of the source configurations.
 const SOURCES_DIR: &str = "tests/data/import";
@@ -140,7 +140,7 @@ fn import_and_serve(source: ImportFormat, files: &[&str]) -> (SimServer, String)
 /// diagnostics, one per line. Panics if the import or the load failed.
 fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer, String) {
     let ImportOutput { files, diagnostics } =
-        imported.unwrap_or_else(|errors| panic!("{}", shown(&errors, DiagnosticFormat::Short)));
+        imported.unwrap_or_else(|errors| panic!("{}", render_diagnostics(&errors, DiagnosticFormat::Short)));
     let mut texts = MemoryFiles::default();
     files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let server = files.iter().find(|(path, _)| path.ends_with("steerdns.toml")).unwrap().0.to_str().unwrap();
@@ -148,7 +148,7 @@ fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer
     let dump: String = files.iter().map(|(path, text)| format!("=== {}\n{text}", path.display())).collect();
     let mut sim = SimServer::start(&texts).unwrap_or_else(|errors| panic!("{errors}\n{dump}"));
     sim.bring_all_up();
-    (sim, shown(&diagnostics, DiagnosticFormat::Short))
+    (sim, render_diagnostics(&diagnostics, DiagnosticFormat::Short))
 }
 
 /// Resolves `name` for the subnet `client`, following CNAMEs. Returns the sorted addresses, a CNAME target
@@ -309,7 +309,7 @@ fn secondary_zone_with_an_include_is_imported() {
     let disk = FileSystem { read_file: &file, list_dir: &|_| Ok(Vec::new()) };
     let imported = import_config(ImportFormat::Pdns, &["named.conf".into()], disk, &default_options());
     let ImportOutput { files, .. } =
-        imported.unwrap_or_else(|errors| panic!("{}", shown(&errors, DiagnosticFormat::Short)));
+        imported.unwrap_or_else(|errors| panic!("{}", render_diagnostics(&errors, DiagnosticFormat::Short)));
     let services = &files.iter().find(|(path, _)| path.ends_with("example.com.toml")).unwrap().1;
     assert!(services.contains("ttl = \"5m\""), "{services}");
 }

@@ -21,7 +21,7 @@ use steerdns::health::verdict::{ProbeResult, Verdict};
 use steerdns::io::probe::check_state::SharedCheckState;
 use steerdns::io::probe::runner::{self, ProberMessage};
 use steerdns::io::probe::{TargetProbeState, run_probe};
-use steerdns::places::cluster::{CheckId, ClusterId};
+use steerdns::topology::cluster::{CheckId, ClusterId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};

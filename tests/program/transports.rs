@@ -13,17 +13,17 @@ use std::sync::{Arc, Once};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use steerdns::authority::answer::counters::QueryCounters;
+use steerdns::authority::answer::metrics::QueryTotals;
+use steerdns::authority::answer::worker::{
+    DeferredQuery, QueryTime, ReplyAction, ResponseInfo, Transport, Worker,
+};
+use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns::io::net::deferred::{self, SlowPathJob};
 use steerdns::io::net::handler::HandlerContext;
 use steerdns::io::net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
 use steerdns::io::net::{hickory, listen, udp_portable};
-use steerdns::places::cluster::IpFamily;
-use steerdns::serving::answer::counters::QueryCounters;
-use steerdns::serving::answer::metrics::QueryTotals;
-use steerdns::serving::answer::worker::{
-    DeferredQuery, QueryTime, ReplyAction, ResponseInfo, Transport, Worker,
-};
-use steerdns::serving::snapshot::{Snapshot, SnapshotCell};
+use steerdns::topology::cluster::IpFamily;
 
 /// Upper limit for any wait; generous to allow for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(20);

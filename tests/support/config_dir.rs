@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use steerdns::files::diagnostic::render::{self, DiagnosticFormat};
-use steerdns::files::diagnostic::{Diagnostic, Severity};
+use steerdns::config::diagnostic::render::{self, DiagnosticFormat};
+use steerdns::config::diagnostic::{Diagnostic, Severity};
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
 use tempfile::TempDir;
 

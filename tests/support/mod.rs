@@ -38,11 +38,11 @@ use std::io::Write;
 use std::sync::Arc;
 
 use proptest::prelude::ProptestConfig;
+use steerdns::authority::plan::input::ZoneInput;
+use steerdns::authority::plan::zones::SecondariesConfig;
+use steerdns::config::diagnostic::{Diagnostic, Severity, SourceFile};
+use steerdns::config::zonefile;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::{Diagnostic, Severity, SourceFile};
-use steerdns::files::zonefile;
-use steerdns::serving::plan::input::ZoneInput;
-use steerdns::serving::plan::zones::SecondariesConfig;
 
 /// Parses the text of a zone file into a zone without services. Panics on errors.
 pub fn parse_zone(origin: &str, text: &str) -> ZoneInput {

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use steerdns::authority::answer::respond::respond;
+use steerdns::authority::answer::transfer::ZoneTransfer;
+use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns::authority::plan::Plan;
 use steerdns::dns::wire::name;
-use steerdns::serving::answer::respond::respond;
-use steerdns::serving::answer::transfer::ZoneTransfer;
-use steerdns::serving::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::serving::plan::Plan;
 
 use super::dns_client::type_number;
 use super::message::{ParsedMessage, ParsedRecord, parse_edns_options};

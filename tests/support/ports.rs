@@ -22,7 +22,7 @@ pub(crate) fn free_port() -> SocketAddr {
     for _ in 0..PORT_COUNT {
         let offset = (start + PORTS_TRIED.fetch_add(1, Ordering::Relaxed) % PORT_COUNT) % PORT_COUNT;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST_PORT + offset));
-        if is_claimed(address.port())
+        if try_reserve_port(address.port())
             && UdpSocket::bind(address).is_ok()
             && TcpListener::bind(address).map(|listener| shut_down_listener(&listener)).is_ok()
         {
@@ -41,7 +41,7 @@ pub(crate) fn shut_down_listener(listener: &impl AsFd) {
 /// Tries to reserve a port by binding an abstract socket, which is released when this process exits. Returns
 /// whether that succeeded.
 #[cfg(target_os = "linux")]
-fn is_claimed(port: u16) -> bool {
+fn try_reserve_port(port: u16) -> bool {
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixListener};
 
@@ -50,6 +50,6 @@ fn is_claimed(port: u16) -> bool {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn is_claimed(_: u16) -> bool {
+fn try_reserve_port(_: u16) -> bool {
     true
 }

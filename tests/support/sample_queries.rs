@@ -3,11 +3,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use steerdns::places::geo::location_table::LocationTable;
-use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::input::{AuthoritySettings, PlanInput};
-use steerdns::serving::publisher::Publisher;
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::authority::plan::Plan;
+use steerdns::authority::plan::input::{AuthoritySettings, PlanInput};
+use steerdns::authority::publisher::Publisher;
+use steerdns::authority::snapshot::Snapshot;
+use steerdns::topology::geo::location_table::LocationTable;
 
 use super::parse_zone;
 

@@ -7,10 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::countries;
+use steerdns::authority::export::attach_zone_versions;
+use steerdns::authority::plan::Plan;
+use steerdns::authority::publisher::changes::StateChanges;
+use steerdns::authority::publisher::{Publisher, PublisherEvent};
+use steerdns::authority::snapshot::Snapshot;
+use steerdns::config::diagnostic::Diagnostic;
+use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns::config::read::FileSystem;
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::Diagnostic;
-use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
-use steerdns::files::read::FileSystem;
 use steerdns::health::overrides::{
     ClearScope, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
@@ -22,12 +27,7 @@ use steerdns::health::target_status::{StoredVerdict, TargetVerdict};
 use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
 use steerdns::io::load::geo_data::GeoData;
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::places::cluster::OverrideKind;
-use steerdns::serving::export::attach_zone_versions;
-use steerdns::serving::plan::Plan;
-use steerdns::serving::publisher::changes::StateChanges;
-use steerdns::serving::publisher::{Publisher, PublisherEvent};
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::topology::cluster::OverrideKind;
 
 /// The fixed wall-clock time, from which zone serials for secondaries are derived.
 const UNIX_TIME_SECS: u64 = 1_800_000_000;
@@ -59,7 +59,8 @@ impl MemoryFiles {
         let file_system =
             FileSystem { read_file: &read_file, list_dir: &|directory| self.list_dir(directory) };
         let loaded = ConfigLoader::from_file_system(file_system, Path::new("steerdns.toml")).load();
-        loaded.map_err(|diagnostics: Vec<Diagnostic>| shown(&diagnostics, DiagnosticFormat::Short))
+        loaded
+            .map_err(|diagnostics: Vec<Diagnostic>| render_diagnostics(&diagnostics, DiagnosticFormat::Short))
     }
 
     /// Lists the file names in a directory: the in-memory ones if there are any, otherwise those in the

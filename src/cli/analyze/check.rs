@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::cli::{ConfigArgs, print_stdout};
-use crate::files::diagnostic::render;
-use crate::files::diagnostic::{Diagnostic, Severity};
-use crate::files::server::ServerConfig;
-use crate::files::text::wording::format_count;
-use crate::insight::alert::evaluate::stale_measurement_conditions;
-use crate::insight::alert::message::format_rfc3339;
+use crate::config::diagnostic::render;
+use crate::config::diagnostic::{Diagnostic, Severity};
+use crate::config::server::ServerConfig;
+use crate::config::text::wording::format_count;
 use crate::io::clock::unix_now;
 use crate::io::load::lint_builtin_geoip::lint_builtin_table;
 use crate::io::load::lint_permissions::lint_secret_permissions;
 use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::io::net::tls_cert::CertResolver;
+use crate::observability::alert::evaluate::stale_measurement_conditions;
+use crate::observability::alert::message::format_rfc3339;
 use crate::server::listeners::xdp::check_xdp_support;
 
 /// Reads and compiles all files as `serve` does, and prints their errors, warnings and notes. The exit status is 1 if there is an error.

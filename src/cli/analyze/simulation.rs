@@ -6,16 +6,16 @@ use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::authority::impact::baseline::ImpactBaseline;
+use crate::authority::impact::report::{ImpactReport, ImpactScore};
+use crate::authority::plan::Plan;
+use crate::authority::publisher::Publisher;
+use crate::authority::publisher::simulate_balance::{SimulatedBalancer, describe_load_reporting};
+use crate::authority::snapshot::Snapshot;
 use crate::health::overrides::NodeSelector;
 use crate::health::state_table::HealthTable;
 use crate::health::target::ProbeTarget;
-use crate::places::cluster::{Cluster, ClusterId, Node};
-use crate::serving::impact::baseline::ImpactBaseline;
-use crate::serving::impact::report::{ImpactReport, ImpactScore};
-use crate::serving::plan::Plan;
-use crate::serving::publisher::Publisher;
-use crate::serving::publisher::simulate_balance::{SimulatedBalancer, describe_load_reporting};
-use crate::serving::snapshot::Snapshot;
+use crate::topology::cluster::{Cluster, ClusterId, Node};
 
 /// The limit on the number of rebalanced failures times the number of ranked lists. Run time grows with both.
 const REBALANCE_BUDGET: usize = 1 << 16;

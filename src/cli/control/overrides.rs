@@ -11,8 +11,8 @@ use super::change_args::ChangeArgs;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::table::format_age;
 use crate::cli::{encode_query, print_stdout, report_failure};
-use crate::files::text::duration;
-use crate::insight::alert::message::humanize_rfc3339;
+use crate::config::text::duration;
+use crate::observability::alert::message::humanize_rfc3339;
 use crate::server::traffic::overrides::{CONFIRMATION_HINT, OverrideRequest, format_time_remaining};
 
 /// Sets an override.

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::change_args::login_name;
+use crate::authority::dynamic::DynamicZones;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlConnectError, extract_outcome, parse_reply};
 use crate::cli::support::table::{format_table, is_color_enabled};
@@ -11,7 +12,6 @@ use crate::cli::{encode_query, print_stdout, report_failure};
 use crate::io::load;
 use crate::io::state;
 use crate::server::dynamic_update::records::{ListedRecord, RecordFilter};
-use crate::serving::dynamic::DynamicZones;
 
 /// Lists the records that machines wrote into dynamic zones, and the proofs of ACME clients, with who wrote them and when. With --remove,
 /// takes records out, in a fleet at all servers.

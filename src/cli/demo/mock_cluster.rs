@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 
 use super::mock_node::{MockNode, MockNodeState};
 use crate::base::lock::lock_ignore_poison;
-use crate::places::cluster::{Inventory, NodeAddress};
+use crate::topology::cluster::{Inventory, NodeAddress};
 
 /// A cluster key and a node key.
 pub(crate) type MockNodeKey = (Arc<str>, Arc<str>);

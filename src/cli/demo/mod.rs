@@ -22,18 +22,18 @@ use self::dirs::DemoDir;
 use self::mock_cluster::{MockNodeKey, MockNodeSet};
 use self::mock_node::MockNodeState;
 use super::{print_stdout, report_failure};
-use crate::files::clusters::selectors::resolve_selector;
-use crate::files::diagnostic::Diagnostic;
-use crate::files::server::admin::AdminConfig;
-use crate::files::server::logs::{LogFormat, LogLevel};
-use crate::files::validate::ValidatedConfig;
+use crate::config::clusters::selectors::resolve_selector;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::server::admin::AdminConfig;
+use crate::config::server::logs::{LogFormat, LogLevel};
+use crate::config::validate::ValidatedConfig;
 use crate::health::overrides::NodeSelector;
 use crate::io::load::ConfigLoader;
 use crate::io::load::disk::local_file_system;
 use crate::io::logs::LogHandle;
-use crate::places::cluster::Cluster;
 use crate::server::config::initial_config::InitialConfig;
 use crate::server::{ConfigLoadFn, Server, StartError, start_server};
+use crate::topology::cluster::Cluster;
 
 /// How long `kill`, `freeze` and `revive` wait for the answers to change.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::files::diagnostic::render;
-use crate::files::text::wording::{closest_match, format_list};
-use crate::insight::alert::message;
-use crate::insight::alert::receiver::AlertReceiver;
+use crate::config::diagnostic::render;
+use crate::config::text::wording::{closest_match, format_list};
 use crate::io::clock::unix_now;
 use crate::io::load;
 use crate::io::notifier::{NotifyDestination, deliver_notification};
+use crate::observability::alert::message;
+use crate::observability::alert::receiver::AlertReceiver;
 
 /// Tests whether alerts arrive.
 #[derive(Debug, clap::Args)]

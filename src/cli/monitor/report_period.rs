@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::files::text::duration;
-use crate::insight::alert::message::{format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339};
-use crate::insight::history::period::ReportPeriod;
+use crate::config::text::duration;
 use crate::io::clock::duration_to_millis;
+use crate::observability::alert::message::{format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339};
+use crate::observability::history::period::ReportPeriod;
 
 const DAY_MS: u64 = 86_400_000;
 

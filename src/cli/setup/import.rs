@@ -8,12 +8,12 @@ use std::process::ExitCode;
 
 use crate::cli::analyze::check::DiagnosticFormatArg;
 use crate::cli::{print_stdout, report_failure};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::diagnostic::render;
+use crate::config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use crate::config::read::FileSystem;
+use crate::config::text::wording::{format_count, format_list};
 use crate::dns::wire::name::Name;
-use crate::files::diagnostic::Diagnostic;
-use crate::files::diagnostic::render;
-use crate::files::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
-use crate::files::read::FileSystem;
-use crate::files::text::wording::{format_count, format_list};
 use crate::io::load::ConfigLoader;
 use crate::io::load::disk::{list_entries, read_file};
 

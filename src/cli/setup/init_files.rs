@@ -5,9 +5,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::files::diagnostic::{Diagnostic, Severity, render};
-use crate::files::read::FileSystem;
-use crate::files::text::wording::format_list;
+use crate::config::diagnostic::{Diagnostic, Severity, render};
+use crate::config::read::FileSystem;
+use crate::config::text::wording::format_list;
 use crate::io::load::ConfigLoader;
 use crate::io::load::disk::local_file_system;
 

@@ -8,10 +8,10 @@ use serde_json::json;
 use crate::cli::control::change_args::login_name;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::files::text::wording::{format_count, format_value};
-use crate::insight::alert::message::format_rfc3339;
+use crate::config::text::wording::{format_count, format_value};
 use crate::io::admin::backend::AuditActor;
 use crate::io::clock::unix_now;
+use crate::observability::alert::message::format_rfc3339;
 use crate::server::backup;
 
 /// Restores a backup of `steerdns backup`: steerdns.toml to the path of --config, and the other files to where that names them. Before it

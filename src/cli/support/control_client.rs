@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path, demo::dirs};
-use crate::files::diagnostic::render;
-use crate::files::diagnostic::{Diagnostic, has_errors};
+use crate::config::diagnostic::render;
+use crate::config::diagnostic::{Diagnostic, has_errors};
 use crate::io::admin::control;
 use crate::io::load;
 
@@ -97,7 +97,8 @@ impl ControlClient {
         self.get_typed(path)
     }
 
-    /// Sends a GET request, and parses the reply as one of the [`status`](crate::insight::status) types.
+    /// Sends a GET request, and parses the reply as one of the [`status`](crate::observability::status)
+    /// types.
     pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         parse_reply(&self.get(path)??)
     }

@@ -44,7 +44,7 @@ type CacheShard = HashTable<(RrsetFingerprint, RrsetSignature)>;
 
 impl fmt::Debug for SignatureCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Signatures").finish_non_exhaustive()
+        f.debug_struct("SignatureCache").finish_non_exhaustive()
     }
 }
 

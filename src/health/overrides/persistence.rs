@@ -150,7 +150,7 @@ impl OverrideStore {
 mod tests {
     use super::*;
     use crate::health::overrides::{ClearScope, NodeSelector, OverrideChange};
-    use crate::places::cluster::OverrideKind;
+    use crate::topology::cluster::OverrideKind;
 
     fn make_override(
         target: &str,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::MAX_TEXT_CHARS;
 use crate::health::target::ProbeTarget;
-use crate::places::cluster::{Cluster, HOST_SEPARATOR, Inventory, Node};
+use crate::topology::cluster::{Cluster, HOST_SEPARATOR, Inventory, Node};
 
 /// Selects nodes: `sin/sin-1`, `sin` (a whole cluster), `region:southeast-asia`. `*` matches any characters
 /// (`*/edge-*`).
@@ -160,7 +160,7 @@ mod tests {
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::places::geo::location::GeoPoint;
+    use crate::topology::geo::location::GeoPoint;
 
     fn make_node(key: &str) -> Node {
         Node { key: key.into(), addresses: Vec::new(), weight: 1, static_override: None }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::health::baseline::median;
 use crate::health::path_stats::RecentPathStats;
 use crate::health::target::ProbeSpec;
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 /// The delay that a lost packet causes, in ms: the first retransmission timeout (RFC 6298 §2.1).
 const RETRANSMISSION_MS: f64 = 1000.0;

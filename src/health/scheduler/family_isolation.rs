@@ -12,7 +12,7 @@ use super::{ProbeScheduler, ScheduledTarget};
 use crate::base::io_error::REFUSED;
 use crate::health::check::CheckKind;
 use crate::health::verdict::{DRILL_LAYER, PARTIAL_LAYER, Verdict};
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 /// How likely it is that this server, and not the nodes, has lost an address family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

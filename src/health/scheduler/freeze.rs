@@ -10,7 +10,7 @@ use crate::health::isolation_detector::{
 };
 use crate::health::target_status::MAX_VERDICT_AGE;
 use crate::health::verdict::Verdict;
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 impl ProbeScheduler {
     /// Returns whether this server is isolated or any canary is not up.

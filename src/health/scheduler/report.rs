@@ -9,7 +9,7 @@ use crate::health::state_machine::{VerdictTracker, VerdictTransition};
 use crate::health::target::ProbeSpec;
 use crate::health::target_status::TargetVerdict;
 use crate::health::verdict::{FailureCause, FailureTimeline, Verdict};
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 /// The maximum number of verdict changes queued for a busy publisher. Beyond this, the older half is dropped.
 /// The resulting state is always reported.

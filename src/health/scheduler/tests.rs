@@ -2,7 +2,7 @@ use super::*;
 use crate::health::check::{CheckKind, HealthCheck};
 use crate::health::isolation_detector::TargetFraction;
 use crate::health::verdict::{FailureCause, FailureTimeline};
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 fn make_spec(node: &str, address: &str, kind: CheckKind, interval_secs: u64) -> Arc<ProbeSpec> {
     let second = Duration::from_secs(1);

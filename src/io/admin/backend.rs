@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::events::EventLog;
 use super::token_auth::TokenAuthenticator;
+use crate::authority::impact::coverage_map::CoverageMap;
 use crate::base::metrics::Exposition;
-use crate::insight::alert::message::format_rfc3339;
-use crate::insight::history::period::ReportPeriod;
-use crate::insight::status::{OverrideStatus, ServerStatus, TargetStatus};
-use crate::serving::impact::coverage_map::CoverageMap;
+use crate::observability::alert::message::format_rfc3339;
+use crate::observability::history::period::ReportPeriod;
+use crate::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
 /// A future that resolves to a JSON response or an error message.
 pub type JsonFuture = Pin<Box<dyn Future<Output = Result<Value, String>> + Send>>;

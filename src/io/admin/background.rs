@@ -8,7 +8,7 @@ use std::thread;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use tokio::sync::{Mutex as Turns, oneshot};
+use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
 use super::problem::ApiError;
 use crate::base::lock::lock_ignore_poison;
@@ -41,7 +41,7 @@ pub(super) async fn run_in_background<T: Send + 'static>(
 /// hundred polling clients cost one thread.
 #[derive(Debug, Default)]
 pub(super) struct ResponseCoalescer {
-    build_lock: Arc<Turns<()>>,
+    build_lock: Arc<AsyncMutex<()>>,
     /// The number of builds started so far.
     builds_started: AtomicU64,
     /// The latest response for each name, with the sequence number of its build.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::message::format_rfc3339;
+use crate::observability::alert::message::format_rfc3339;
 
 /// The maximum total size of buffered events: about 6,000 verdict changes.
 const MAX_BUFFER_BYTES: usize = 2 << 20;
@@ -110,7 +110,7 @@ type EventTapFn = dyn Fn(EventKind, &str, &Value) + Send + Sync;
 
 impl std::fmt::Debug for EventTap {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tap").finish_non_exhaustive()
+        f.debug_struct("EventTap").finish_non_exhaustive()
     }
 }
 

@@ -76,14 +76,14 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
+    use crate::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
     use crate::base::metrics::{Exposition, MetricKind};
     use crate::dns::wire::digest::HashedToken;
-    use crate::insight::status::{ServerStatus, TargetStatus};
     use crate::io::admin::backend::{LoadReportError, LoadReporter};
     use crate::io::admin::events;
     use crate::io::admin::routes::MAX_BODY_BYTES;
     use crate::io::admin::token_auth::TokenAuthenticator;
-    use crate::serving::plan::access::{AdminAccess, AdminRole, AdminToken};
+    use crate::observability::status::{ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.
     struct TestListener {

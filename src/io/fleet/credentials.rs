@@ -98,7 +98,7 @@ pub struct FleetCredentials {
 impl std::fmt::Debug for FleetCredentials {
     /// Omits the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("FleetCredentials").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -13,7 +13,7 @@ use super::notification_log::{
 };
 use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use crate::health::quorum::{ClusterVotes, VotesByCluster};
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 /// The gossip key of [`MemberSummary`].
 pub const SUMMARY_KEY: &str = "facts";

@@ -108,7 +108,7 @@ pub struct FleetMesh {
 
 impl std::fmt::Debug for FleetMesh {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Mesh").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("FleetMesh").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use super::command::{GitCommand, GitError, GitLimits, GitUser};
 use crate::base::private_dir;
-use crate::files::server::git::{CURRENT_LINK, GitConfig as Settings};
+use crate::config::server::git::{CURRENT_LINK, GitConfig};
 
 /// The mirror's ref for the followed branch.
 const BRANCH_REF: &str = "refs/steerdns/branch";
@@ -33,7 +33,7 @@ const CORRUPTION_MARKERS: [&str; 6] =
 /// A local mirror of the configuration repository.
 #[derive(Clone, Debug)]
 pub struct GitMirror {
-    settings: Settings,
+    settings: GitConfig,
     /// The user that git runs as, or `None` for the current user.
     user: Option<GitUser>,
 }
@@ -41,7 +41,7 @@ pub struct GitMirror {
 impl GitMirror {
     /// Creates a handle to the mirror that `settings` describe. If `user` is given, git runs as that user,
     /// who then owns the directories.
-    pub fn new(settings: Settings, user: Option<GitUser>) -> GitMirror {
+    pub fn new(settings: GitConfig, user: Option<GitUser>) -> GitMirror {
         // Git runs in the mirror's directory, where relative paths would resolve differently.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let repository = match settings.repository.split('/').next().is_some_and(|first| first.contains(':'))
@@ -51,11 +51,11 @@ impl GitMirror {
         };
         let allowed_signers = settings.allowed_signers.as_deref().map(absolute);
         let directory = absolute(&settings.directory);
-        GitMirror { settings: Settings { repository, allowed_signers, directory, ..settings }, user }
+        GitMirror { settings: GitConfig { repository, allowed_signers, directory, ..settings }, user }
     }
 
     /// Returns the mirror's settings, with absolute paths.
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &GitConfig {
         &self.settings
     }
 
@@ -114,7 +114,7 @@ impl GitMirror {
     /// Fails if the fetch fails. A corrupt mirror is deleted, so that the next fetch recreates it.
     pub fn fetch(&self, limits: GitLimits<'_>) -> Result<String, GitError> {
         self.create_directories().map_err(GitError::Io)?;
-        let Settings { repository, branch, .. } = &self.settings;
+        let GitConfig { repository, branch, .. } = &self.settings;
         let bare = self.bare_repo_dir();
         if !bare.join("HEAD").exists() {
             GitCommand::new_trusted(&bare, &bare)

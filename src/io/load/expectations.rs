@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::files::diagnostic::Diagnostic;
-use crate::files::expect::RawExpectation;
-use crate::insight::expectation::evaluate::{ExpectationResult, evaluate_expectations};
-use crate::insight::expectation::spec::Expectation;
-use crate::places::geo::location_table::LocationTable;
-use crate::serving::plan::Plan;
+use crate::authority::plan::Plan;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::expect::RawExpectation;
+use crate::observability::expectation::evaluate::{ExpectationResult, evaluate_expectations};
+use crate::observability::expectation::spec::Expectation;
+use crate::topology::geo::location_table::LocationTable;
 
 /// The results of evaluating all expectations.
 #[derive(Debug, Default)]

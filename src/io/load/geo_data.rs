@@ -10,22 +10,22 @@ use super::archive::extract_database;
 use super::disk::read_file;
 use super::map_cache::{self, CachedDatabaseInfo, FileSignature};
 use crate::base::lock::lock_ignore_poison;
-use crate::files;
-use crate::files::diagnostic::{Diagnostic, SourceFile};
-use crate::files::document::SpannedValue;
-use crate::files::read::FileSystem;
-use crate::files::server::GeoipConfig;
-use crate::files::tables::csv;
-use crate::files::text::archives::ArchiveFormat;
-use crate::places::geo::compact_geofeed::CompactGeofeed;
-use crate::places::geo::database::{DatabaseError, GeoDatabase};
-use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::geofeed::Geofeed;
-use crate::places::geo::location::Prefix;
-use crate::places::geo::location_table::LocationTable;
-use crate::places::geo::sources::lookup_in_each_source;
-use crate::places::geo::subnet_locations::SubnetLocations;
+use crate::config;
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::document::SpannedValue;
+use crate::config::read::FileSystem;
+use crate::config::server::GeoipConfig;
+use crate::config::tables::csv;
+use crate::config::text::archives::ArchiveFormat;
 use crate::steering::client::overlaps_unroutable;
+use crate::topology::geo::compact_geofeed::CompactGeofeed;
+use crate::topology::geo::database::{DatabaseError, GeoDatabase};
+use crate::topology::geo::embedded::BuiltinTable;
+use crate::topology::geo::geofeed::Geofeed;
+use crate::topology::geo::location::Prefix;
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::sources::lookup_in_each_source;
+use crate::topology::geo::subnet_locations::SubnetLocations;
 
 /// Databases up to this size are cheap enough to read in full. A country database is smaller, and a city
 /// database is far larger.
@@ -174,7 +174,7 @@ impl LoadedGeofeed {
     /// Parses the contents of a geofeed file, and adds its warnings to `diagnostics`.
     fn parse(file: FileChecksum, bytes: Vec<u8>, diagnostics: &mut Vec<Diagnostic>) -> LoadedGeofeed {
         let source = SourceFile { path: file.path.to_string_lossy().into(), text: csv::decode_text(bytes) };
-        let (feed, warnings) = files::tables::geofeed::parse_geofeed(&Arc::new(source));
+        let (feed, warnings) = config::tables::geofeed::parse_geofeed(&Arc::new(source));
         let prefixes = feed.entries.iter().map(|entry| entry.prefix);
         let special = prefixes.filter(overlaps_unroutable).collect();
         let empty_source = Arc::new(SourceFile { path: Arc::default(), text: String::new() });

@@ -3,14 +3,14 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use crate::files::clusters::location::format_point;
-use crate::files::diagnostic::{Diagnostic, SourceSpan};
-use crate::files::validate::DefinitionSpans;
-use crate::places::cluster::{Cluster, Inventory};
-use crate::places::geo::location::{Country, GeoPoint, Prefix};
-use crate::places::geo::location_table::LocationTable;
-use crate::places::geo::plausibility::{LandPoints, typo_corrections};
+use crate::config::clusters::location::format_point;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::validate::DefinitionSpans;
 use crate::steering::client::overlaps_unroutable;
+use crate::topology::cluster::{Cluster, Inventory};
+use crate::topology::geo::location::{Country, GeoPoint, Prefix};
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::plausibility::{LandPoints, typo_corrections};
 
 /// How far a cluster may be from the country of its addresses. Hosting providers use one block on both sides
 /// of a border.

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::files::diagnostic::Diagnostic;
-use crate::files::text::wording::format_count;
-use crate::files::validate::DefinitionSpans;
-use crate::places::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
-use crate::places::geo::countries::subdivision_point;
-use crate::serving::plan::{ClientMapping, Plan, PoolKind};
-use crate::serving::snapshot::Snapshot;
+use crate::authority::plan::{ClientMapping, Plan, PoolKind};
+use crate::authority::snapshot::Snapshot;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::text::wording::format_count;
+use crate::config::validate::DefinitionSpans;
 use crate::steering::client_classes::RankedList;
 use crate::steering::node_assignment::NodeAssignment;
 use crate::steering::rules::{ClientMatch, Policy};
 use crate::steering::slots::SLOTS;
 use crate::steering::unused_rules::UnusedRuleReason;
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
+use crate::topology::geo::countries::subdivision_point;
 
 /// For how many clusters the minimum effective weight is computed. Warnings for further clusters only suggest
 /// more `answers`.

@@ -25,17 +25,17 @@ use siphasher::sip::SipHasher13;
 use super::disk::{open_regular_file, read_with_limit};
 use super::geo_data::{FileChecksum, GeoData, LoadedGeofeed};
 use super::parse_cache::ClustersParseCache;
+use crate::authority::plan::input::VERSION;
+use crate::authority::plan::{Plan, RoutingMap};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::private_dir;
-use crate::files::document::SpannedValue;
-use crate::insight::alert::evaluate::DatabaseBuildDate;
-use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::location_table::LocationTable;
-use crate::serving::plan::input::VERSION;
-use crate::serving::plan::{Plan, RoutingMap};
+use crate::config::document::SpannedValue;
+use crate::observability::alert::evaluate::DatabaseBuildDate;
 use crate::steering::compile::PolicyMap;
 use crate::steering::map_sharing::to_shareable;
 use crate::steering::node_assignment::AssignmentCache;
+use crate::topology::geo::embedded::BuiltinTable;
+use crate::topology::geo::location_table::LocationTable;
 
 /// The cache directory within the state directory. All its files can be regenerated.
 pub const CACHE_DIR: &str = "maps";

@@ -37,25 +37,25 @@ use self::geo_data::GeoData;
 use self::lint_location::GeolocationBasis;
 use self::lint_no_effect::lint_ineffective_settings;
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate};
-use crate::files;
-use crate::files::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
-use crate::files::read::FileSystem;
-use crate::files::server::ServerConfig;
-use crate::files::server::git::{CURRENT_LINK, GitConfig};
-use crate::files::tables::rtt;
-use crate::files::validate::ValidatedConfig;
-use crate::insight::alert::evaluate::DatabaseBuildDate;
-use crate::insight::alert::file_faults::FileFault;
-use crate::insight::alert::receiver::AlertingConfig;
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::location_table::LocationTable;
-use crate::places::geo::prefix_map::PrefixMap;
-use crate::serving::plan::Plan;
-use crate::serving::plan::router::{build_maps, collect_map_specs};
+use crate::authority::plan::Plan;
+use crate::authority::plan::router::{build_maps, collect_map_specs};
+use crate::config;
+use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
+use crate::config::read::FileSystem;
+use crate::config::server::ServerConfig;
+use crate::config::server::git::{CURRENT_LINK, GitConfig};
+use crate::config::tables::rtt;
+use crate::config::validate::ValidatedConfig;
+use crate::observability::alert::evaluate::DatabaseBuildDate;
+use crate::observability::alert::file_faults::FileFault;
+use crate::observability::alert::receiver::AlertingConfig;
 use crate::steering::compile::PolicyMap;
 use crate::steering::map_sharing::PolicyMapInput;
 use crate::steering::rules::Policy;
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::embedded::BuiltinTable;
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::prefix_map::PrefixMap;
 
 /// A loaded and compiled configuration.
 #[derive(Debug)]
@@ -503,7 +503,7 @@ pub fn read_server_config_lenient(
         String::from_utf8_lossy(error.as_bytes()).into_owned()
     });
     let source = Arc::new(SourceFile { path: config_path.to_string_lossy().into(), text });
-    let server = files::server::parse_server_config(&source, &mut diagnostics);
+    let server = config::server::parse_server_config(&source, &mut diagnostics);
     Ok((server, diagnostics))
 }
 
@@ -515,7 +515,7 @@ pub fn read_server_config_lenient(
 pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerConfig), Vec<Diagnostic>> {
     let server = read_server_config(config_path)?;
     let mut diagnostics = Vec::new();
-    let settings = files::server::alerts::resolve_alerts(&server.alert, &read_file, &mut diagnostics);
+    let settings = config::server::alerts::resolve_alerts(&server.alert, &read_file, &mut diagnostics);
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 

@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex};
 
 use crate::base::lock::lock_ignore_poison;
-use crate::files::clusters::{self, ClustersConfig};
-use crate::files::diagnostic::{Diagnostic, SourceFile};
+use crate::config::clusters::{self, ClustersConfig};
+use crate::config::diagnostic::{Diagnostic, SourceFile};
 
 /// Holds the last parsed clusters.toml, which is parsed again only if its text or path changes. Uses about
 /// five times as much memory as the text.

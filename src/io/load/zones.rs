@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use super::ConfigLoader;
 use super::parse_cache::ClustersParseCache;
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::read::{FileSystem, WorkingCopy, read_config_with_parsers};
+use crate::config::validate::ValidatedConfig;
+use crate::config::zonefile;
+use crate::config::zonefile::encoding;
+use crate::config::zonefile::{ZoneFile, lint_dangling_targets};
 use crate::dns::wire::name::Name;
-use crate::files::diagnostic::{Diagnostic, SourceFile};
-use crate::files::read::{FileSystem, WorkingCopy, read_config_with_parsers};
-use crate::files::validate::ValidatedConfig;
-use crate::files::zonefile;
-use crate::files::zonefile::encoding;
-use crate::files::zonefile::{ZoneFile, lint_dangling_targets};
 
 impl ConfigLoader<'_> {
     /// Reads and links all TOML files, master files and RTT tables. The result is `None` if they cannot be

@@ -6,9 +6,9 @@
 
 use std::net::Ipv4Addr;
 
+use crate::authority::answer::query_tap::ExchangeEndpoints;
 use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::zone::record::rtype;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
 
 /// Returns `endpoints` with the client address replaced by 0.0.0.0 if `query` is privileged or malformed.
 pub(super) fn mask_client_if_privileged(query: &[u8], endpoints: ExchangeEndpoints) -> ExchangeEndpoints {
@@ -38,7 +38,7 @@ fn is_privileged_query(query: &[u8]) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serving::answer::worker::Transport;
+    use crate::authority::answer::worker::Transport;
 
     #[test]
     fn client_address_is_masked_only_for_privileged_queries() {

@@ -5,8 +5,8 @@ use std::fmt;
 
 use tokio::sync::mpsc;
 
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::DeferredQuery;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::DeferredQuery;
 
 /// The sending end of the bounded slow path queue. A full queue rejects queries.
 #[derive(Clone, Debug)]
@@ -56,6 +56,6 @@ impl SlowPathJob {
 impl fmt::Debug for SlowPathJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SlowPathJob { query, endpoints, send_response: _ } = self;
-        f.debug_struct("Errand").field("ask", query).field("ends", endpoints).finish()
+        f.debug_struct("Errand").field("query", query).field("endpoints", endpoints).finish()
     }
 }

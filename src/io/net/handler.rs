@@ -10,11 +10,11 @@ use tokio::time::interval;
 
 use super::deferred::SlowPathSender;
 use super::panics::{HandlerPanicGuard, HandlerPanicLog, SavedPacket};
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::{ExchangeEndpoints, QueryOutcome};
-use crate::serving::answer::transfer::ZoneTransfer;
-use crate::serving::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::{ExchangeEndpoints, QueryOutcome};
+use crate::authority::answer::transfer::ZoneTransfer;
+use crate::authority::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
 
 /// The maximum time until a transport notices a shutdown request.
 pub const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);

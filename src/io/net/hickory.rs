@@ -23,10 +23,10 @@ use tokio::time::timeout;
 use super::deferred::SlowPathJob;
 use super::handler::{CachedClock, HandlerContext, QueryAction, QueryHandler};
 use super::udp_portable::BUFFER_LEN;
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::{Transport, Worker};
 use crate::base::lock::lock_ignore_poison;
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long a query waits for a response from the slow path.
 const SLOW_PATH_TIMEOUT: Duration = Duration::from_secs(5);

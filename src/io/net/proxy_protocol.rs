@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-use crate::places::geo::location::Prefix;
+use crate::topology::geo::location::Prefix;
 
 /// The start of a PROXY protocol v2 header. Neither TLS nor HTTP starts this way.
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";

@@ -19,12 +19,12 @@ use tokio::time::{sleep, timeout};
 
 use super::handler::{HandlerContext, QueryHandler};
 use super::stream::{ConnectionLimits, HANDSHAKE_TIMEOUT, ThreadResponder, answer_single_query, client_key};
+use crate::authority::answer::counters::QueryCounters;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::{Transport, Worker};
 use crate::base::metrics::{Counter, Exposition, MetricKind};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{BUFFER_LEN_MIN, Query, parse_query_into};
-use crate::serving::answer::counters::QueryCounters;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::{Transport, Worker};
 
 /// The ALPN identifier of DNS over QUIC.
 pub const DOQ_ALPN: &[u8] = b"doq";

@@ -99,7 +99,7 @@ impl ResolvesServerCert for CertResolver {
 impl fmt::Debug for CertResolver {
     /// Omits the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity").field("files", &self.paths).finish_non_exhaustive()
+        f.debug_struct("CertResolver").field("files", &self.paths).finish_non_exhaustive()
     }
 }
 

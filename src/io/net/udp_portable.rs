@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use super::deferred::SlowPathJob;
 use super::handler::{CachedClock, HandlerContext, QueryAction, QueryHandler};
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::{Transport, Worker};
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::{Transport, Worker};
 
 /// The buffer length. As in `net::udp`, it fits the largest response that an operator can configure.
 pub(super) const BUFFER_LEN: usize = 4224;

@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use serde_json::json;
 
-use crate::insight::alert::message::{self, MessageContext};
-use crate::insight::alert::notification::Notification;
-use crate::insight::alert::receiver::{ChatBotConfig, ChatPlatform, SecretString};
+use crate::observability::alert::message::{self, MessageContext};
+use crate::observability::alert::notification::Notification;
+use crate::observability::alert::receiver::{ChatBotConfig, ChatPlatform, SecretString};
 
 /// Maximum text length that WeCom accepts.
 const WECOM_MAX_TEXT_BYTES: usize = 2048;
@@ -84,7 +84,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::insight::alert::runbook::RunbookLink;
+    use crate::observability::alert::runbook::RunbookLink;
 
     const NOW: Duration = Duration::from_secs(1_795_000_000);
     const TEXT: &str =

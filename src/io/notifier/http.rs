@@ -20,9 +20,9 @@ use super::redact::SecretRedactor;
 use super::response::{self, MAX_RETRY_AFTER, WebhookResponse};
 use super::{DeliveryError, MAX_RESPONSE_BYTES, tls, with_timeout};
 use crate::base::io_error;
-use crate::insight::alert::condition::sanitize_line;
-use crate::insight::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 use crate::io::clock::unix_now;
+use crate::observability::alert::condition::sanitize_line;
+use crate::observability::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 
 /// Maximum size of the response status line and headers.
 const MAX_HEAD_BYTES: usize = 64 * 1024;

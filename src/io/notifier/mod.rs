@@ -36,13 +36,13 @@ pub use alertmanager::run_alertmanager_sync;
 
 use self::rate_limit::DeliveryRateLimiter;
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::active::{NotificationCount, ReceiverCounters};
-use crate::insight::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
-use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
-use crate::insight::alert::queue::NotificationQueue;
-use crate::insight::alert::receiver::{AlertReceiver, DeliveryMethod};
-use crate::insight::alert::template::BodyEscaping;
 use crate::io::clock::unix_now;
+use crate::observability::alert::active::{NotificationCount, ReceiverCounters};
+use crate::observability::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
+use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
+use crate::observability::alert::queue::NotificationQueue;
+use crate::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
+use crate::observability::alert::template::BodyEscaping;
 
 /// Maximum number of bytes read from a response body or a program's output.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;

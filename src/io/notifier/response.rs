@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::DeliveryError;
 use super::redact::SecretRedactor;
-use crate::insight::alert::receiver::{ChatPlatform, DeliveryCriteria};
+use crate::observability::alert::receiver::{ChatPlatform, DeliveryCriteria};
 
 /// Maximum retry delay that a receiver can request. It matches DingTalk's rate-limit penalty.
 pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
@@ -171,7 +171,7 @@ fn parse_error_code(value: &Value) -> Option<i64> {
 mod tests {
     use super::*;
     use crate::health::check::ExpectedJsonValue;
-    use crate::insight::alert::receiver::WebhookEndpoint;
+    use crate::observability::alert::receiver::WebhookEndpoint;
 
     fn classify_to_string(
         status: u16,

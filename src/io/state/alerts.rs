@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
-use crate::insight::alert::manager;
-use crate::insight::alert::notification::Notification;
+use crate::observability::alert::manager;
+use crate::observability::alert::notification::Notification;
 
 /// The file that stores the alert state.
 pub const FILE: &str = "alerts.json";
@@ -94,11 +94,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::insight::alert::condition::{
+    use crate::observability::alert::condition::{
         AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel,
     };
-    use crate::insight::alert::message::test_notifications;
-    use crate::insight::alert::notification::{AlertGroup, AlertScope};
+    use crate::observability::alert::message::test_notifications;
+    use crate::observability::alert::notification::{AlertGroup, AlertScope};
 
     fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });

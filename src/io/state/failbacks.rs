@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{read_json, time_since, unix_ms_before, write_json};
 use crate::health::failback::{PoolName, StoredFailback};
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 /// The file that stores the failback state.
 pub const FAILBACKS_FILE: &str = "failbacks.json";

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::audit::{open_for_append, read_last_byte};
 use super::read_bytes;
 use crate::base::private_dir;
-use crate::insight::history::entry::{HistoryEntry, HistoryEvent};
-use crate::insight::history::period::ReportPeriod;
+use crate::observability::history::entry::{HistoryEntry, HistoryEvent};
+use crate::observability::history::period::ReportPeriod;
 
 /// The history directory within the state directory. Backups exclude it, because earlier releases would
 /// reject them otherwise.

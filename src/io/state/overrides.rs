@@ -13,7 +13,7 @@ use crate::health::clock_step::WallClock;
 use crate::health::overrides::{
     FleetStamp, NodeSelector, OverrideEntry, OverrideStage, RuntimeOverride, ScheduledStart,
 };
-use crate::places::cluster::OverrideKind as Override;
+use crate::topology::cluster::OverrideKind;
 
 /// The maximum age of an override. Without it, a clock that was set back far would produce absurd ages.
 const MAX_AGE: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -72,9 +72,9 @@ pub fn write_overrides(
         |OverrideEntry { runtime: entry, stage, is_expiry_reported: is_expired, .. }| OverrideRow {
             target: entry.target.to_string(),
             verdict: match entry.kind {
-                Override::Drain => StoredOverrideKind::Drain,
-                Override::Down => StoredOverrideKind::Down,
-                Override::Up => StoredOverrideKind::Up,
+                OverrideKind::Drain => StoredOverrideKind::Drain,
+                OverrideKind::Down => StoredOverrideKind::Down,
+                OverrideKind::Up => StoredOverrideKind::Up,
             },
             why: entry.reason.to_string(),
             who: entry.operator.to_string(),
@@ -131,9 +131,9 @@ fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<Overr
     let entry = RuntimeOverride {
         target: NodeSelector::parse(&row.target)?,
         kind: match row.verdict {
-            StoredOverrideKind::Drain => Override::Drain,
-            StoredOverrideKind::Down => Override::Down,
-            StoredOverrideKind::Up => Override::Up,
+            StoredOverrideKind::Drain => OverrideKind::Drain,
+            StoredOverrideKind::Down => OverrideKind::Down,
+            StoredOverrideKind::Up => OverrideKind::Up,
         },
         reason: row.why.into(),
         operator: row.who.into(),
@@ -168,7 +168,7 @@ mod tests {
 
     fn sample_override(
         target: &str,
-        kind: Override,
+        kind: OverrideKind,
         since: Instant,
         until: Option<Instant>,
         stamp: Option<FleetStamp>,
@@ -202,13 +202,13 @@ mod tests {
         let overrides = [
             sample_override(
                 "sin/*-1",
-                Override::Drain,
+                OverrideKind::Drain,
                 start - Duration::from_secs(5),
                 Some(second(100)),
                 stamp.clone(),
             ),
-            sample_override("region:eu", Override::Down, start, None, stamp.clone()),
-            sample_override("fra", Override::Up, start, Some(start), stamp),
+            sample_override("region:eu", OverrideKind::Down, start, None, stamp.clone()),
+            sample_override("fra", OverrideKind::Up, start, Some(start), stamp),
         ];
         write_overrides(directory.path(), &overrides, time_at(0), start).unwrap();
         assert_eq!(read_overrides(directory.path(), time_at(30), second(30)), (overrides.into(), vec![]));
@@ -240,7 +240,7 @@ mod tests {
     fn setting_the_clock_back_does_not_extend_an_override() {
         let (directory, now) = (tempfile::tempdir().unwrap(), Instant::now());
         let hours = |hours: u64| Duration::from_secs(hours * 3600);
-        let stored = sample_override("sin", Override::Drain, now - hours(1), Some(now + hours(1)), None);
+        let stored = sample_override("sin", OverrideKind::Drain, now - hours(1), Some(now + hours(1)), None);
         write_overrides(directory.path(), &[stored], time_at(0), now).unwrap();
         let (stored, _) = read_overrides(directory.path(), UNIX_EPOCH, now);
         assert_eq!(stored[0].runtime.until, Some(now + hours(2)));

@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
+use crate::authority::snapshot::Snapshot;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
-use crate::insight::explain::{AnswerExplanation, ExplainContext, explain_name};
 use crate::io::clock::unix_now;
-use crate::places::cluster::IpFamily;
-use crate::places::geo::subnet_locations::SubnetLocations;
-use crate::serving::snapshot::Snapshot;
+use crate::observability::explain::{AnswerExplanation, ExplainContext, explain_name};
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::subnet_locations::SubnetLocations;
 
 /// A request to explain the answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -26,10 +26,10 @@ use super::publishing::requests::SHUTTING_DOWN;
 use super::start::StartError;
 use super::traffic::balancer::{SharedQuality, lock_quality};
 use super::traffic::drill_requests::{self, DrillCommand};
-use crate::files::clusters::selectors::resolve_selector;
-use crate::files::server::ServerConfig;
+use crate::authority::plan::Plan;
+use crate::config::clusters::selectors::resolve_selector;
+use crate::config::server::ServerConfig;
 use crate::health::overrides::NodeSelector;
-use crate::insight::status::{ServerStatus, TargetStatus};
 use crate::io::admin::backend::{
     AdminAction, AdminBackend, AuditActor, ChangeRequest, HistoryRequest, LoadReportError, LoadReporter,
     PushedLoad,
@@ -37,11 +37,11 @@ use crate::io::admin::backend::{
 use crate::io::admin::control::{self, ControlBindError, SOCKET_FILE};
 use crate::io::admin::http;
 use crate::io::admin::token_auth::TokenAuthenticator;
-use crate::places::cluster::{Cluster, Inventory, Node};
+use crate::observability::status::{ServerStatus, TargetStatus};
 use crate::server::stats::ServerStats;
 use crate::server::stats::status;
-use crate::serving::plan::Plan;
 use crate::steering::balance::input::UTILIZATION_MAX;
+use crate::topology::cluster::{Cluster, Inventory, Node};
 
 /// Starts the admin listener, if one is configured. Returns its address and a task that finishes after the
 /// last response is sent.
@@ -363,7 +363,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::files::read::FileSystem;
+    use crate::config::read::FileSystem;
     use crate::io::load::ConfigLoader;
 
     #[test]

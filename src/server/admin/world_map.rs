@@ -6,16 +6,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
+use crate::authority::impact::client_locations::{AreaPopulation, ClientLocations};
+use crate::authority::impact::coverage_map::CoverageMap;
+use crate::authority::plan::{Plan, RouteRole, ServiceRoute};
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
 use crate::io::admin::backend::MapRequest;
-use crate::places::cluster::IpFamily;
 use crate::server::alerts::unix_now;
 use crate::server::stats::ServerStats;
-use crate::serving::impact::client_locations::{AreaPopulation, ClientLocations};
-use crate::serving::impact::coverage_map::CoverageMap;
-use crate::serving::plan::{Plan, RouteRole, ServiceRoute};
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
+use crate::topology::cluster::IpFamily;
 
 /// How long client locations stay in memory after the last request. With a City database they take tens of
 /// MB.

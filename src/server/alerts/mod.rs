@@ -27,38 +27,38 @@ use super::context::ServerContext;
 use super::fleet::FleetHandle;
 use super::fleet::dedup::AlertDeduplicator;
 use super::state_writer::StateWriter;
-use crate::files::diagnostic::render;
-use crate::files::diagnostic::{Diagnostic, Severity};
-use crate::insight::alert::clock::clock_skew_condition;
-use crate::insight::alert::condition::AlertCondition;
-use crate::insight::alert::evaluate::{
-    ConfigErrorSummary, DatabaseBuildDate, failed_expectation_condition, health_conditions,
-    probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
-};
-use crate::insight::alert::expiry::expiry_conditions;
-use crate::insight::alert::file_faults::{
-    FileFault, closed_listener_condition, listener_certificate_condition, lost_state_conditions,
-    unusable_source_conditions, unwritable_state_condition,
-};
-use crate::insight::alert::flapping::FlapMonitor;
-use crate::insight::alert::git_sync::repository_conditions;
-use crate::insight::alert::large_removal::{LargeRemoval, removal_conditions};
-use crate::insight::alert::manager::AlertManager;
-use crate::insight::alert::masked::MaskedNameMonitor;
-use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
-use crate::insight::alert::receiver::AlertingConfig;
-use crate::insight::alert::secondaries::{
-    RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
-};
-use crate::insight::alert::signing::signing_conditions;
-use crate::insight::alert::slow_path::SlowPathMonitor;
-use crate::insight::alert::timing::AlertTiming;
-use crate::insight::alert::unlocated::UnlocatedMonitor;
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
+use crate::config::diagnostic::render;
+use crate::config::diagnostic::{Diagnostic, Severity};
 use crate::io::admin::events::EventKind;
 use crate::io::load::LoadedConfig;
 use crate::io::state::{self, ALERTS, StoredAlerts};
+use crate::observability::alert::clock::clock_skew_condition;
+use crate::observability::alert::condition::AlertCondition;
+use crate::observability::alert::evaluate::{
+    ConfigErrorSummary, DatabaseBuildDate, failed_expectation_condition, health_conditions,
+    probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
+};
+use crate::observability::alert::expiry::expiry_conditions;
+use crate::observability::alert::file_faults::{
+    FileFault, closed_listener_condition, listener_certificate_condition, lost_state_conditions,
+    unusable_source_conditions, unwritable_state_condition,
+};
+use crate::observability::alert::flapping::FlapMonitor;
+use crate::observability::alert::git_sync::repository_conditions;
+use crate::observability::alert::large_removal::{LargeRemoval, removal_conditions};
+use crate::observability::alert::manager::AlertManager;
+use crate::observability::alert::masked::MaskedNameMonitor;
+use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
+use crate::observability::alert::receiver::AlertingConfig;
+use crate::observability::alert::secondaries::{
+    RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
+};
+use crate::observability::alert::signing::signing_conditions;
+use crate::observability::alert::slow_path::SlowPathMonitor;
+use crate::observability::alert::timing::AlertTiming;
+use crate::observability::alert::unlocated::UnlocatedMonitor;
 use crate::server::stats::ServerStats;
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
 const EVAL_INTERVAL: Duration = Duration::from_millis(500);

@@ -8,10 +8,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::AlertInputs;
-use crate::insight::alert::active::{ActiveAlerts, NotificationCount};
-use crate::insight::alert::notification::{Alert, Notification};
-use crate::insight::alert::receiver::DeliveryMethod;
 use crate::io::notifier::{self, DeliveryQueue, NotifyDestination};
+use crate::observability::alert::active::{ActiveAlerts, NotificationCount};
+use crate::observability::alert::notification::{Alert, Notification};
+use crate::observability::alert::receiver::DeliveryMethod;
 use crate::server::history::{HistoryWriter, deliveries};
 
 /// The notifiers of all configured receivers.

@@ -21,16 +21,16 @@ use super::archive_fs::ArchiveFs;
 use super::entry_path::PACKAGED_STATE_DIR;
 use super::save::{FileCollector, write_backup};
 use super::server_dirs::ServerDirs;
-use crate::files::diagnostic::{Diagnostic, Severity, SourceFile};
-use crate::files::document::normalize_path;
-use crate::files::read::FileSystem;
-use crate::files::read::empty_file::has_content;
-use crate::files::server::{self, ServerConfig};
-use crate::insight::alert::file_faults::FileFault;
+use crate::authority::plan::input::GitCommit;
+use crate::config::diagnostic::{Diagnostic, Severity, SourceFile};
+use crate::config::document::normalize_path;
+use crate::config::read::FileSystem;
+use crate::config::read::empty_file::has_content;
+use crate::config::server::{self, ServerConfig};
 use crate::io::load::disk::{list_files, read_file};
 use crate::io::load::file_stamps::FileStamps;
 use crate::io::load::{ConfigLoader, LoadedConfig};
-use crate::serving::plan::input::GitCommit;
+use crate::observability::alert::file_faults::FileFault;
 
 /// The name of the last known good archive in the state directory.
 pub const LAST_GOOD_FILE: &str = "last-good.tar";

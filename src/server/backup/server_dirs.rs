@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::entry_path::EntryPath;
-use crate::files::document::normalize_path;
-use crate::files::read::parent_directory;
-use crate::files::server::ServerConfig;
+use crate::config::document::normalize_path;
+use crate::config::read::parent_directory;
+use crate::config::server::ServerConfig;
 
 /// The absolute paths that a server's files are relative to.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::sync::mpsc as std_mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::load::find_config_commit;
-use crate::files::server::{ReloadConfig, ServerConfig};
+use crate::config::server::{ReloadConfig, ServerConfig};
 use crate::io::load::file_stamps::FileStamps;
 use crate::server::admin::audit_log::AuditLog;
 use crate::server::process::threads::spawn_background;

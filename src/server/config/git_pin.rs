@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::git_sync::INTERACTIVE_GIT_TIMEOUT;
-use crate::insight::alert::git_sync::{CommitPin, short_commit_id};
 use crate::io::fleet::commands::{FleetCommand, SignedCommand};
 use crate::io::git::command::GitLimits;
 use crate::io::git::mirror::GitMirror;
 use crate::io::state::{self, COMMITS, StoredCommits};
+use crate::observability::alert::git_sync::{CommitPin, short_commit_id};
 use crate::server::alerts::unix_now;
 use crate::server::fleet::read_credentials;
 

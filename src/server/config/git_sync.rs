@@ -20,14 +20,14 @@ use serde_json::json;
 
 use super::git_pin::restore_commits;
 use super::rollback::RollbackRequest;
-use crate::files::server::ServerConfig;
-use crate::insight::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
-use crate::insight::alert::large_removal::ROLLBACK_HINT;
+use crate::config::server::ServerConfig;
 use crate::io::admin::backend::AuditActor;
 use crate::io::admin::events::EventKind;
 use crate::io::git::command::{GitError, GitLimits};
 use crate::io::git::mirror::GitMirror;
 use crate::io::state::{self, COMMITS, StoredCommits};
+use crate::observability::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
+use crate::observability::alert::large_removal::ROLLBACK_HINT;
 use crate::server::admin::audit_log::AuditLog;
 use crate::server::alerts::unix_now;
 use crate::server::process::privileges;

@@ -12,16 +12,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::files::diagnostic::Diagnostic;
-use crate::files::server::{RemovalPolicy, ServerConfig};
-use crate::insight::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
+use crate::authority::dynamic::DynamicZones;
+use crate::authority::impact::removals::{RemovalBaseline, RemovalReport};
+use crate::authority::plan::Plan;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::server::{RemovalPolicy, ServerConfig};
 use crate::io::load::LoadedConfig;
 use crate::io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
+use crate::observability::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
 use crate::server::publishing::requests::OperatorConfirmation;
 use crate::server::state_writer::StateWriter;
-use crate::serving::dynamic::DynamicZones;
-use crate::serving::impact::removals::{RemovalBaseline, RemovalReport};
-use crate::serving::plan::Plan;
 
 /// What a new configuration serves, and what it removes.
 #[derive(Debug, Default)]

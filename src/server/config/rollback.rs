@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT};
-use crate::insight::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use crate::io::admin::events::EventKind;
+use crate::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use crate::server::alerts::unix_now;
 use crate::server::publishing::requests::ExpectationMode;
 use crate::server::traffic::overrides::sanitize_line;

@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use super::UpdateService;
 use super::audit::format_rejection;
+use crate::authority::snapshot::Snapshot;
+use crate::authority::update::{acme_journal, validate_challenge_changes};
+use crate::config::text::duration;
 use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::rrset_write::ChangeAuthor;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
-use crate::files::text::duration;
 use crate::io::admin::backend::AuditActor;
-use crate::serving::snapshot::Snapshot;
-use crate::serving::update::{acme_journal, validate_challenge_changes};
 
 /// A request to publish or remove an ACME challenge.
 #[derive(Debug, Deserialize)]

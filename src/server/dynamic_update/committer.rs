@@ -10,6 +10,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::audit::UpdateAuditor;
 use super::store::{JournalStore, ReplicationPolicy};
+use crate::authority::answer::worker::UpdateResponse;
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
+use crate::authority::update::acme_journal;
+use crate::authority::update::limits::UpdateRejection;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::delta::JournalDelta;
 use crate::dns::dynamic::draft::{JournalDraft, RrSetEdit};
@@ -21,10 +25,6 @@ use crate::io::admin::backend::AuditActor;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::server::admin::audit_log::AuditLog;
 use crate::server::publishing::requests::{self, PublisherRequest, PublisherSender};
-use crate::serving::answer::worker::UpdateResponse;
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
-use crate::serving::update::acme_journal;
-use crate::serving::update::limits::UpdateRejection;
 
 /// The maximum number of queued changes, and of changes that share one disk write.
 const MAX_BATCH_SIZE: usize = 256;

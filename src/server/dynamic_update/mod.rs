@@ -31,22 +31,22 @@ use serde_json::Value;
 use self::committer::CommittedChange;
 use super::context::ServerContext;
 use super::fleet::FleetHandle;
+use crate::authority::answer::worker::UpdateResponse;
+use crate::authority::snapshot::Snapshot;
+use crate::authority::update::dynamic::{self, SignedUpdate};
+use crate::authority::update::limits::UpdateRejection;
+use crate::authority::update::{self, acme_journal};
+use crate::config::text::wording::format_list;
+use crate::config::zonefile::rdata::is_valid_rdata;
 use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::rrset_write::ChangeAuthor;
 use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::UpdateMessage;
-use crate::files::text::wording::format_list;
-use crate::files::zonefile::rdata::is_valid_rdata;
 use crate::io::admin::backend::AuditActor;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::server::stats::updates::UpdateAttempt;
-use crate::serving::answer::worker::UpdateResponse;
-use crate::serving::snapshot::Snapshot;
-use crate::serving::update::dynamic::{self, SignedUpdate};
-use crate::serving::update::limits::UpdateRejection;
-use crate::serving::update::{self, acme_journal};
 
 /// The response when a peer does not confirm the change in time. A resolver might query that peer.
 const REPLICATION_FAILED: UpdateResponse = UpdateResponse {

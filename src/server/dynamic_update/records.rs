@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use super::UpdateService;
 use super::audit::format_rejection;
+use crate::authority::dynamic::DynamicZones;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::Snapshot;
 use crate::base::lock::lock_ignore_poison;
+use crate::config::text::wording::{format_count, format_list};
+use crate::config::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
 use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
-use crate::files::text::wording::{format_count, format_list};
-use crate::files::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
-use crate::insight::alert::message::format_rfc3339;
 use crate::io::admin::backend::AuditActor;
 use crate::io::clock::{duration_to_millis, unix_now};
-use crate::serving::dynamic::DynamicZones;
-use crate::serving::plan::Plan;
-use crate::serving::snapshot::Snapshot;
+use crate::observability::alert::message::format_rfc3339;
 
 /// A dynamic record, as `/records` lists it.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -8,19 +8,21 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{Fleet, FleetView, outbound, votes};
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{self, Exposition};
+use crate::config::text::wording::format_list;
 use crate::dns::wire::digest::stable_digest;
-use crate::files::text::wording::format_list;
 use crate::health::verdict::Verdict;
-use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::insight::alert::message::format_date;
 use crate::io::fleet::credentials::RENEWAL_WINDOW;
 use crate::io::fleet::gossip::GossipPriority;
 use crate::io::fleet::member_state::{MemberSummary, SUMMARY_KEY};
 use crate::io::fleet::members::FleetMember;
-use crate::serving::plan::Plan;
-use crate::serving::snapshot::{Snapshot, TargetState};
+use crate::observability::alert::condition::{
+    AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
+};
+use crate::observability::alert::message::format_date;
 
 /// The maximum number of zones whose serials are published.
 const MAX_PUBLISHED_SERIALS: usize = 50;

@@ -12,13 +12,13 @@ use super::Fleet;
 use super::legacy_notifications::LegacyDeliveries;
 use super::notification_log::{NOTICE_RETENTION, NotificationLog};
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::notification::{AlertEvent, Notification};
 use crate::io::fleet::gossip::GossipPriority;
 use crate::io::fleet::members::FleetMember;
 use crate::io::fleet::notification_log::{
     self, PeerDeliveryStatus, PeerNotificationIndex, PeerNotificationLog,
 };
 use crate::io::state::PeerIncidents;
+use crate::observability::alert::notification::{AlertEvent, Notification};
 use crate::server::alerts::notifiers::NotifierSet;
 
 /// The delay between two servers' turns. Their alert managers may detect a problem seconds apart, and gossip

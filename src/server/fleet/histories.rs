@@ -9,8 +9,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Fleet;
-use crate::insight::history::period::ReportPeriod;
 use crate::io::state::{self, HISTORY_DIR, HistoryPage};
+use crate::observability::history::period::ReportPeriod;
 
 /// The maximum page size. A page and its header fit in one mesh frame.
 const MAX_PAGE_BYTES: usize = 64 << 10;

@@ -14,17 +14,17 @@ use crate::dns::wire::name::Name;
 use crate::health::overrides::{
     ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
-use crate::insight::alert::message::{format_rfc3339, humanize_rfc3339};
 use crate::io::admin::backend::AuditActor;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::command_store::MergeOutcome;
 use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
 use crate::io::fleet::credentials::Base64Bytes;
 use crate::io::state;
-use crate::places::cluster::OverrideKind;
+use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
 use crate::server::config::git_sync::GitSyncCommand;
 use crate::server::config::rollback::RollbackRequest;
 use crate::server::publishing::requests::{PublisherRequest, SHUTTING_DOWN};
+use crate::topology::cluster::OverrideKind;
 
 impl Fleet {
     /// Loads the operator commands ([`SignedCommand`]) persisted by the previous run, republishes them, and

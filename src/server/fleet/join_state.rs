@@ -11,9 +11,11 @@ use serde_json::{Value, json};
 
 use super::Fleet;
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::insight::alert::message::format_rfc3339;
 use crate::io::clock::unix_now;
+use crate::observability::alert::condition::{
+    AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
+};
+use crate::observability::alert::message::format_rfc3339;
 
 /// A handle to the fleet, set once this server has credentials. It stays empty without `[fleet]`.
 #[derive(Clone, Debug, Default)]

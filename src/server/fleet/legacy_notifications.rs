@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use super::notification_log::SentNotification;
 use crate::dns::wire::digest::stable_digest;
-use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
 use crate::io::fleet::members::FleetMember;
+use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
 
 /// The gossip key under which a server publishes the alerts that it has delivered.
 const DELIVERED_KEY: &str = "told";

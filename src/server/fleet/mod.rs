@@ -47,7 +47,7 @@ use self::join_state::{FleetFault, FleetFaults};
 use super::context::ServerContext;
 use super::publishing::requests::PublisherRequest;
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::fleet as files;
+use crate::config::server::fleet as files;
 use crate::health::quorum::Quorum;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::command_store::CommandStore;

@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use super::{Fleet, POLL_INTERVAL, records};
 use crate::base::lock::lock_ignore_poison;
+use crate::config::text::wording::format_list;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::ChallengeToken;
-use crate::files::text::wording::format_list;
 use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
-use crate::insight::alert::git_sync::CommitPin;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
 use crate::io::fleet::credentials::Base64Bytes;
 use crate::io::fleet::gossip::GossipPriority;
 use crate::io::fleet::members::FleetMember;
 use crate::io::state::{self, FLEET_COMMANDS_FILE};
+use crate::observability::alert::git_sync::CommitPin;
 
 /// The gossip key prefix for operator commands.
 pub(super) const COMMAND_PREFIX: &str = "word/";

@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 
 use super::legacy_records::LegacyStream;
 use super::{Fleet, POLL_INTERVAL};
+use crate::authority::update::acme_journal::is_acme_challenge;
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::dynamic::catch_up::PeerProgress;
 use crate::dns::dynamic::draft::MergeRules;
@@ -31,7 +32,6 @@ use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::members::FleetMember;
 use crate::server::dynamic_update::committer::CommittedChange;
 use crate::server::dynamic_update::store::ReplicationPolicy;
-use crate::serving::update::acme_journal::is_acme_challenge;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "sync";

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Fleet;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::base::lock::lock_ignore_poison;
 use crate::health::failback::FailbackRecords;
 use crate::health::quality::{PathQuality, PathQualityByFamily};
@@ -14,9 +16,7 @@ use crate::io::fleet::member_state::{
     FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
 };
 use crate::io::fleet::members::FleetMember;
-use crate::places::cluster::Cluster;
-use crate::serving::plan::Plan;
-use crate::serving::snapshot::{ClusterPools, Snapshot};
+use crate::topology::cluster::Cluster;
 
 /// The gossip key for a server's region.
 pub(super) const REGION_KEY: &str = "region";

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak, mpsc};
 
 use super::HistoryWriter;
-use crate::insight::history::entry::{HistoryEvent, TrafficShiftCountries, TrafficShiftState};
-use crate::insight::history::traffic_shifts::ShiftedClients;
-use crate::places::geo::location::Country;
+use crate::authority::impact::client_locations::ClientLocations;
+use crate::authority::plan::RoutingMap;
+use crate::observability::history::entry::{HistoryEvent, TrafficShiftCountries, TrafficShiftState};
+use crate::observability::history::traffic_shifts::ShiftedClients;
 use crate::server::process::threads::spawn_background;
 use crate::server::stats::ServerStats;
-use crate::serving::impact::client_locations::ClientLocations;
-use crate::serving::plan::RoutingMap;
+use crate::topology::geo::location::Country;
 
 /// The maximum number of queued moves. Further moves are recorded without countries.
 const MAX_QUEUED_MOVES: usize = 1024;

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use super::HistoryWriter;
 use crate::base::lock::lock_ignore_poison;
-use crate::insight::alert::condition::{AlertKey, sanitize_line};
-use crate::insight::alert::notification::{Alert, AlertEvent, Notification};
-use crate::insight::history::entry::{AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent};
 use crate::io::clock::duration_to_millis;
 use crate::io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
+use crate::observability::alert::condition::{AlertKey, sanitize_line};
+use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
+use crate::observability::history::entry::{AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent};
 
 /// Returns the callback that `notifier` calls after each delivery attempt.
 ///

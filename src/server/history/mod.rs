@@ -22,14 +22,14 @@ use serde_json::Value;
 use super::process::threads::{lower_thread_priority, spawn_named};
 use super::state_writer::StateWriter;
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::ServerConfig;
-use crate::insight::alert::condition::sanitize_line;
-use crate::insight::alert::message::parse_rfc3339;
-use crate::insight::alert::notification::AlertEvent;
-use crate::insight::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
+use crate::config::server::ServerConfig;
 use crate::io::admin::events::EventKind;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::state::{self, HISTORY_DIR};
+use crate::observability::alert::condition::sanitize_line;
+use crate::observability::alert::message::parse_rfc3339;
+use crate::observability::alert::notification::AlertEvent;
+use crate::observability::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
 use crate::server::stats::ServerStats;
 
 /// The maximum number of queued bytes, in addition to as many being written. This holds the outages of about
@@ -242,7 +242,7 @@ fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<His
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::history::server_log::ServerLog;
+    use crate::observability::history::server_log::ServerLog;
 
     #[test]
     fn queue_is_bounded_and_dropped_entries_are_counted() {
@@ -257,7 +257,8 @@ mod tests {
             buffer: Mutex::default(),
         };
         files.write_queued(&history.queue).unwrap();
-        let all_time = crate::insight::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
+        let all_time =
+            crate::observability::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
         let lines = state::read_history_page(directory.path(), all_time, 0, usize::MAX).unwrap().lines;
         let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
         assert!(matches!(entries[15..], [HistoryEntry { what: HistoryEvent::Dropped { count: 6, .. }, .. }]));

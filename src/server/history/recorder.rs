@@ -9,20 +9,20 @@ use std::time::Instant;
 
 use super::countries::MoveLocator;
 use super::{HistoryCounters, HistoryWriter};
+use crate::authority::publisher::changes::StateChanges;
+use crate::authority::snapshot::Snapshot;
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::ServerConfig;
+use crate::config::server::ServerConfig;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::FailureTimeline;
-use crate::insight::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent};
-use crate::insight::history::outages::OutageTracker;
-use crate::insight::history::period::ClockReading;
-use crate::insight::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::state::MAX_HISTORY_BYTES;
+use crate::observability::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent};
+use crate::observability::history::outages::OutageTracker;
+use crate::observability::history::period::ClockReading;
+use crate::observability::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
 use crate::server::context::ServerContext;
 use crate::server::process::threads::{lower_thread_priority, spawn_named};
-use crate::serving::publisher::changes::StateChanges;
-use crate::serving::snapshot::Snapshot;
 
 /// The maximum number of queued snapshots, each of which keeps its changed pools in memory. Beyond that, a
 /// new snapshot replaces the last one queued.

@@ -1,7 +1,7 @@
 //! The server's own DNS cookie secret, used when no secret file is configured. It persists across restarts.
 
+use crate::config::server::ServerConfig;
 use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
-use crate::files::server::ServerConfig;
 use crate::io::load::LoadedConfig;
 use crate::io::state::{self, COOKIE_SECRET_FILE};
 use crate::server::state_writer::StateWriter;

@@ -19,8 +19,12 @@ use tokio::sync::mpsc;
 use super::query_log::QueryTapSet;
 use super::slow_path;
 use super::{BoundListeners, random_u64};
+use crate::authority::answer::respond::respond;
+use crate::authority::answer::worker::Worker;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
 use crate::base::lock::lock_ignore_poison;
-use crate::files::server::ServerConfig;
+use crate::config::server::ServerConfig;
 use crate::io::admin::control;
 use crate::io::load::load_without_geo_data;
 use crate::io::net::deferred::{SlowPathJob, slow_path_channel};
@@ -30,10 +34,6 @@ use crate::server::alerts::unix_now;
 use crate::server::process::threads::spawn_named;
 use crate::server::start::StartError;
 use crate::server::stats::ServerStats;
-use crate::serving::answer::respond::respond;
-use crate::serving::answer::worker::Worker;
-use crate::serving::plan::Plan;
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster and do not
 /// need to be read twice.

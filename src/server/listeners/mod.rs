@@ -19,14 +19,14 @@ use self::tls::EncryptedListeners;
 use self::xdp::XdpEngine;
 use super::process::threads::spawn_named;
 use super::start::StartError;
-use crate::files::server::ServerConfig;
-use crate::files::server::udp::UdpEngine;
+use crate::authority::answer::worker::{Transport, Worker};
+use crate::config::server::ServerConfig;
+use crate::config::server::udp::UdpEngine;
 use crate::io::net::handler::{HandlerContext, QueryHandler};
 use crate::io::net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
 use crate::io::net::{hickory, listen, stream, udp_portable};
-use crate::places::cluster::IpFamily;
 use crate::server::stats::ServerStats;
-use crate::serving::answer::worker::{Transport, Worker};
+use crate::topology::cluster::IpFamily;
 
 /// Largest UPDATE, in bytes, that a server with TSIG keys accepts over UDP. `knsupdate` does not switch to
 /// TCP for large messages.

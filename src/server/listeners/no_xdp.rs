@@ -4,21 +4,21 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crate::files::server::ServerConfig;
-use crate::files::server::udp::XdpConfig;
-use crate::io::net::answering::Answering;
-use crate::server::showing::QueryTapSet;
+use super::query_log::QueryTapSet;
+use crate::authority::plan::Plan;
+use crate::config::server::ServerConfig;
+use crate::config::server::udp::XdpConfig;
+use crate::io::net::handler::HandlerContext;
 use crate::server::start::StartError;
 use crate::server::stats::ServerStats;
-use crate::serving::plan::Plan;
 
 const UNSUPPORTED: &str = "only Linux has XDP";
 
 /// An attached XDP filter, which cannot exist on this platform.
 pub(crate) enum XdpEngine {}
 
-impl Xdp {
-    pub(crate) fn attach(_: &XdpConfig, _: &[SocketAddr]) -> Result<Xdp, String> {
+impl XdpEngine {
+    pub(crate) fn attach(_: &XdpConfig, _: &[SocketAddr]) -> Result<XdpEngine, String> {
         Err(UNSUPPORTED.into())
     }
 
@@ -26,7 +26,7 @@ impl Xdp {
         self,
         _: &[(SocketAddr, Arc<UdpSocket>)],
         _: usize,
-        _: &Answering<R>,
+        _: &HandlerContext<R>,
         _: &ServerStats,
         _: &mut QueryTapSet,
     ) -> Result<JoinHandle<()>, StartError> {

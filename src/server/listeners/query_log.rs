@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle as Task;
+use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
 use super::random_u64;
-use crate::files::server::ServerConfig;
-use crate::files::server::logs::{DnstapConfig, QueryLogConfig};
+use crate::authority::answer::auth_failures::AuthFailureTracker;
+use crate::authority::answer::log_line::QueryLogEntry;
+use crate::authority::answer::query_tap::{QueryTap, TapObserver, TapReceiver, TapSampling, TappedExchange};
+use crate::authority::answer::worker::Worker;
+use crate::authority::plan::input::VERSION;
+use crate::config::server::ServerConfig;
+use crate::config::server::logs::{DnstapConfig, QueryLogConfig};
 use crate::io::dnstap::{self, DnstapSender, FrameQueue};
 use crate::io::logs::QUERY_LOG_TARGET;
 use crate::server::alerts::unix_now;
 use crate::server::process::threads::spawn_named;
 use crate::server::start::StartError;
 use crate::server::stats::ServerStats;
-use crate::serving::answer::auth_failures::AuthFailureTracker;
-use crate::serving::answer::log_line::QueryLogEntry;
-use crate::serving::answer::query_tap::{QueryTap, TapObserver, TapReceiver, TapSampling, TappedExchange};
-use crate::serving::answer::worker::Worker;
-use crate::serving::plan::input::VERSION;
 
 /// How often the thread drains the queues.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
@@ -116,7 +116,7 @@ struct DnstapConnection {
     settings: DnstapConfig,
     server_name: Arc<str>,
     sender: DnstapSender,
-    task: Task<()>,
+    task: TaskHandle<()>,
 }
 
 /// The rate limit for the query log.

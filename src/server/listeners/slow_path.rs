@@ -14,21 +14,21 @@ use super::tsig_log::log_auth_failures;
 use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
-use crate::insight::why_txt::answer_why_query;
+use crate::observability::why_txt::answer_why_query;
 use crate::server::dynamic_update::UpdateService;
 
-use crate::io::net::deferred::SlowPathJob;
-use crate::io::net::handler::CachedClock;
-use crate::places::cluster::IpFamily;
-use crate::server::stats::ServerStats;
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::QueryOutcome;
-use crate::serving::answer::respond::respond;
-use crate::serving::answer::worker::{
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::QueryOutcome;
+use crate::authority::answer::respond::respond;
+use crate::authority::answer::worker::{
     QueryTime, ReplyAction, Transport, UpdateResponse, WhyExplanation, Worker,
 };
-use crate::serving::publisher::WARMUP_MAX;
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
+use crate::authority::publisher::WARMUP_MAX;
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
+use crate::io::net::deferred::SlowPathJob;
+use crate::io::net::handler::CachedClock;
+use crate::server::stats::ServerStats;
+use crate::topology::cluster::IpFamily;
 
 /// Maximum number of queued queries. The DNS threads count any excess and drop it, or answer SERVFAIL over
 /// TCP.

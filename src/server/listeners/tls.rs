@@ -11,19 +11,19 @@ use tokio::time::interval;
 
 use super::query_log::QueryTapSet;
 use super::{format_bind_error, log_thread_error};
-use crate::files::server::https::HttpsConfig;
+use crate::authority::answer::worker::{Transport, Worker};
+use crate::config::server::https::HttpsConfig;
 use crate::io::net::handler::{HandlerContext, QueryHandler};
 use crate::io::net::http::HttpListenerConfig;
 use crate::io::net::stream::{ConnectionLimits, StreamProtocol};
 use crate::io::net::tls_cert::CertResolver;
 use crate::io::net::{listen, quic, stream};
-use crate::places::cluster::IpFamily;
 use crate::server::alerts::unix_now;
 use crate::server::process::threads::{lower_thread_priority, spawn_dedicated_task, spawn_named};
 use crate::server::start::StartError;
 use crate::server::stats::ServerStats;
-use crate::server::stats::encrypted::EncryptedStats as Counted;
-use crate::serving::answer::worker::{Transport, Worker};
+use crate::server::stats::encrypted::EncryptedStats;
+use crate::topology::cluster::IpFamily;
 
 /// How often the certificate files are reread.
 const CERT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,12 +109,12 @@ impl EncryptedListeners {
             drain_period: drain,
             ..HttpListenerConfig::default()
         };
-        let mut listener_stats = Counted {
+        let mut listener_stats = EncryptedStats {
             https_addresses: https.iter().map(|(address, _)| *address).collect(),
             listener_errors: (bind_errors, unix_now()),
             identity: identity.clone(),
             players: Arc::clone(&site.player_stats),
-            ..Counted::default()
+            ..EncryptedStats::default()
         };
         let mut protocols = Vec::new();
         log_listen_addresses("HTTPS", &https);

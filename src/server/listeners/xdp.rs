@@ -9,22 +9,22 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::query_log::QueryTapSet;
 use super::random_u64;
-use crate::files::server::ServerConfig;
-use crate::files::server::udp::XdpConfig;
-use crate::files::text::wording::format_count;
+use crate::authority::answer::worker::{Transport, Worker};
+use crate::authority::plan::Plan;
+use crate::config::server::ServerConfig;
+use crate::config::server::udp::XdpConfig;
+use crate::config::text::wording::format_count;
 use crate::health::check::CheckKind;
 use crate::io::net::handler::{HandlerContext, QueryHandler, STOP_POLL_INTERVAL};
 use crate::io::net::xdp::attach::{XdpAttachment, XdpError, lookup_usable_interface};
 use crate::io::net::xdp::interface::is_xdp_eligible;
 use crate::io::net::xdp::kernel::capabilities::{self, NET_RAW, XDP_ONLY};
 use crate::io::net::xdp::queue::{XdpListener, XdpQueue};
-use crate::places::cluster::IpFamily;
 use crate::server::process::threads::spawn_named;
 use crate::server::start::StartError;
 use crate::server::stats::ServerStats;
 use crate::server::stats::udp::UdpStats;
-use crate::serving::answer::worker::{Transport, Worker};
-use crate::serving::plan::Plan;
+use crate::topology::cluster::IpFamily;
 
 /// Interval between checks of the interface and its addresses, in multiples of [`STOP_POLL_INTERVAL`] (half a
 /// second in total).

@@ -8,7 +8,7 @@ pub mod threads;
 
 use super::traffic::prober::MAX_CONCURRENT_PROBES;
 use crate::base::metrics::Exposition;
-use crate::files::server::ServerConfig;
+use crate::config::server::ServerConfig;
 
 /// File descriptors needed in addition to those of probes and connections: sockets, logs and the state file.
 const RESERVED_FDS: u64 = 64;

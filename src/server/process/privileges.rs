@@ -11,10 +11,10 @@ use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
 use crate::base::private_dir;
-use crate::files::diagnostic::Diagnostic;
-use crate::files::diagnostic::render;
-use crate::files::document::SpannedValue;
-use crate::files::server;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::diagnostic::render;
+use crate::config::document::SpannedValue;
+use crate::config::server;
 use crate::io::git::command;
 use crate::io::load::file_stamps::FileStamps;
 use crate::io::load::lint_permissions::lint_secret_permissions;

@@ -3,10 +3,10 @@
 
 use std::time::Instant;
 
-use crate::files::text::wording::format_count;
+use crate::authority::snapshot::Snapshot;
+use crate::config::text::wording::format_count;
 use crate::health::verdict::Verdict;
 use crate::server::stats::ServerStats;
-use crate::serving::snapshot::Snapshot;
 
 /// Formats the server's state as one line, such as `answers for 2 zones; 35 of 36 targets up; Viewers are
 /// served. sin/sin-1 is down`.

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::files::text::duration;
+use crate::authority::publisher::changes::StateChanges;
+use crate::config::text::duration;
 use crate::health::scheduler::{IsolationEvent, TargetResult};
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::ProbeResult;
@@ -14,7 +15,6 @@ use crate::io::admin::events::EventKind;
 use crate::server::alerts::unix_now;
 use crate::server::stats::ServerStats;
 use crate::server::{traffic::failback, traffic::overrides};
-use crate::serving::publisher::changes::StateChanges;
 
 /// Minimum interval, per check, between log messages about probes that cannot run on this machine.
 const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -14,8 +14,8 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::alerts::unix_now;
 use super::traffic::balancer::lock_quality;
+use crate::authority::update::acme_journal;
 use crate::io::clock::duration_to_millis;
-use crate::serving::update::acme_journal;
 
 use self::event_log::{LocalFailureLogger, report_state_changes};
 use self::requests::{OperatorConfirmation, PublisherRequest, ReplySender};
@@ -29,15 +29,15 @@ use super::traffic::failback;
 use super::traffic::overrides::{self, OverrideEffect};
 use super::traffic::prober::ProberHandle;
 use super::transfers::zone_export::NotifySender;
-use crate::files::server::RemovalPolicy;
+use crate::authority::publisher::changes::StateChanges;
+use crate::authority::publisher::{Publisher, PublisherEvent};
+use crate::authority::snapshot::Snapshot;
+use crate::config::server::RemovalPolicy;
 use crate::health::clock_step::WallClock;
 use crate::health::probe_details::ProbeDetail;
 use crate::health::scheduler::TargetResult;
 use crate::io::probe::runner::ProberMessage;
 use crate::io::state;
-use crate::serving::publisher::changes::StateChanges;
-use crate::serving::publisher::{Publisher, PublisherEvent};
-use crate::serving::snapshot::Snapshot;
 
 /// Interval between the ticks that advance the publisher's time.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::authority::plan::Plan;
+use crate::authority::plan::input::GitCommit;
+use crate::config::server::ServerConfig;
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::zone::version::ZoneVersion;
-use crate::files::server::ServerConfig;
 use crate::health::overrides::OverrideChange;
 use crate::health::quorum::Quorum;
 use crate::io::load::TrackedLoad;
 use crate::server::config::removal_guard::RemovalCheck;
 use crate::server::traffic::drill_requests::DrillCommand;
 use crate::server::traffic::overrides::OverrideEffect;
-use crate::serving::plan::Plan;
-use crate::serving::plan::input::GitCommit;
 
 use crate::steering::rerank::RankAdjustments;
 

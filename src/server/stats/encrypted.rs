@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::metrics::{Exposition, MetricKind};
-use crate::insight::status;
 use crate::io::net::http::player_stats::PlayerStats;
 use crate::io::net::tls_cert::CertResolver;
 use crate::io::net::{quic, stream};
+use crate::observability::status;
 
 /// The counters and state of the encrypted listeners.
 #[derive(Debug, Default)]

@@ -4,17 +4,17 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::{BalanceStats, ReloadStats, ServerStats, all_down_services};
+use crate::authority::answer::metrics::QueryTotals;
+use crate::authority::plan::zones::ZoneCounterId;
+use crate::authority::snapshot::Snapshot;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
-use crate::insight::alert::evaluate::DatabaseBuildDate;
 use crate::io::net::stream::ConnectionCounters;
-use crate::places::cluster::IpFamily;
-use crate::places::geo::embedded::BuiltinTable;
-use crate::serving::answer::metrics::QueryTotals;
-use crate::serving::plan::zones::ZoneCounterId;
-use crate::serving::snapshot::Snapshot;
+use crate::observability::alert::evaluate::DatabaseBuildDate;
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::embedded::BuiltinTable;
 
 impl ServerStats {
     /// Renders all metrics.

@@ -4,27 +4,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{ServerStats, all_down_services};
+use crate::authority::answer::metrics::QueryTotals;
+use crate::authority::plan::Plan;
+use crate::authority::plan::input::GitCommit;
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::base::lock::lock_ignore_poison;
 use crate::health::certificate::CertificateExpiry;
 use crate::health::overrides::{NodeSelector, RuntimeOverride};
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::verdict::Verdict;
-use crate::insight::alert::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
-use crate::insight::alert::file_faults::FileFault;
-use crate::insight::alert::git_sync::GitSyncState;
-use crate::insight::alert::manager::AlertStage;
-use crate::insight::alert::message::format_rfc3339;
-use crate::insight::alert::notification::Alert;
-use crate::insight::alert::summary::ActiveProblem;
-use crate::insight::alert::viewer_impact::ViewerImpactAnalyzer;
-use crate::insight::status::{self, ServerStatus};
 use crate::io::state::OVERRIDES_FILE;
-use crate::places::cluster::{Cluster, IpFamily, Node};
-use crate::serving::answer::metrics::QueryTotals;
-use crate::serving::plan::Plan;
-use crate::serving::plan::input::GitCommit;
-use crate::serving::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::observability::alert::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
+use crate::observability::alert::file_faults::FileFault;
+use crate::observability::alert::git_sync::GitSyncState;
+use crate::observability::alert::manager::AlertStage;
+use crate::observability::alert::message::format_rfc3339;
+use crate::observability::alert::notification::Alert;
+use crate::observability::alert::summary::ActiveProblem;
+use crate::observability::alert::viewer_impact::ViewerImpactAnalyzer;
+use crate::observability::status::{self, ServerStatus};
 use crate::steering::service::ServiceId;
+use crate::topology::cluster::{Cluster, IpFamily, Node};
 
 impl ServerStats {
     /// Builds the `/status` response, except for its fleet section.

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
-use crate::insight::status::UdpEngineStatus;
 use crate::io::net::xdp::XdpQueueCounters;
+use crate::observability::status::UdpEngineStatus;
 
 /// Which engine serves UDP, and the XDP counters.
 #[derive(Debug, Default)]

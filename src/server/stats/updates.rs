@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::authority::plan::Plan;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
 use crate::dns::dynamic::rrset_write::RrsetWriter;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::UpdateMessage;
-use crate::insight::alert::condition::AlertCondition;
-use crate::insight::alert::rejected::{RejectionMonitor, UpdateSource};
-use crate::serving::plan::Plan;
+use crate::observability::alert::condition::AlertCondition;
+use crate::observability::alert::rejected::{RejectionMonitor, UpdateSource};
 
 /// The values of the `result` label, in the order of [`UpdateResult`].
 const RESULT_LABELS: [&str; 4] = ["accepted", "rejected", "prerequisite_failed", "failed"];

@@ -6,6 +6,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::authority::plan::Plan;
+use crate::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
+use crate::authority::snapshot::Snapshot;
 use crate::base::lock::lock_ignore_poison;
 use crate::health::quality::{QualityMonitor, compute_path_quality};
 use crate::health::target::TargetKey;
@@ -15,9 +18,6 @@ use crate::server::context::ServerContext;
 use crate::server::fleet::FleetHandle;
 use crate::server::publishing::requests::PublisherRequest;
 use crate::server::state_writer::StateWriter;
-use crate::serving::plan::Plan;
-use crate::serving::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
-use crate::serving::snapshot::Snapshot;
 use crate::steering::balance::balancer::LearnedDemand;
 
 /// Interval between balancing steps.
@@ -165,13 +165,13 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
+    use crate::authority::plan::ServiceGroup;
+    use crate::authority::snapshot::SnapshotCell;
     use crate::server::admin::audit_log::AuditLog;
     use crate::server::dynamic_update::committer::UpdateCommitter;
     use crate::server::process::threads::spawn_named;
     use crate::server::publishing::requests::PublisherSender;
     use crate::server::stats::ServerStats;
-    use crate::serving::plan::ServiceGroup;
-    use crate::serving::snapshot::SnapshotCell;
     use crate::steering::rerank::RankAdjustments;
 
     #[tokio::test]

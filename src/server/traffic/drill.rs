@@ -11,23 +11,23 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::drill_requests::{DrillCommand, DrillRequest, matching_addresses, resolve_selectors};
-use crate::files::text::duration;
+use crate::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
+use crate::authority::plan::ServiceRoute;
+use crate::authority::publisher::Publisher;
+use crate::authority::publisher::changes::StateChanges;
+use crate::authority::snapshot::{PoolSnapshot, Snapshot};
+use crate::config::text::duration;
 use crate::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION};
 use crate::health::overrides::MAX_TEXT_CHARS;
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::io::admin::events::EventKind;
 use crate::io::probe::runner::DrillReceiver;
-use crate::places::cluster::{IpFamily, format_address};
 use crate::server::alerts::unix_now;
 use crate::server::listeners::random_u64;
 use crate::server::stats::ServerStats;
-use crate::serving::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
-use crate::serving::plan::ServiceRoute;
-use crate::serving::publisher::Publisher;
-use crate::serving::publisher::changes::StateChanges;
-use crate::serving::snapshot::{PoolSnapshot, Snapshot};
 use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{IpFamily, format_address};
 
 /// Maximum number of targets, and of addresses, listed in a report.
 const MAX_REPORT_ENTRIES: usize = 1000;

@@ -8,15 +8,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::files::clusters::selectors::resolve_selector;
+use crate::authority::impact::clients::select_monitored_queries;
+use crate::authority::plan::{Plan, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
+use crate::config::clusters::selectors::resolve_selector;
 use crate::health::overrides::NodeSelector;
 use crate::io::admin::backend::AuditActor;
-use crate::places::cluster::Inventory;
-use crate::places::cluster::IpFamily;
 use crate::server::publishing::handle::ServerHandle;
-use crate::serving::impact::clients::select_monitored_queries;
-use crate::serving::plan::{Plan, ServiceRoute};
-use crate::serving::snapshot::Snapshot;
+use crate::topology::cluster::Inventory;
+use crate::topology::cluster::IpFamily;
 
 /// How often the drill command polls for a report. Much shorter than
 /// [`DRILL_POLL_TIMEOUT`](crate::health::drill::DRILL_POLL_TIMEOUT).

@@ -6,15 +6,15 @@ use std::time::{Instant, SystemTime};
 
 use serde_json::json;
 
-use crate::files::text::duration;
+use crate::authority::publisher::Publisher;
+use crate::authority::publisher::changes::FailbackEvent;
+use crate::config::text::duration;
 use crate::health::overrides::{ClearScope, NodeSelector};
 use crate::io::admin::events::EventKind;
 use crate::io::state::{self, FAILBACKS_FILE};
 use crate::server::alerts::unix_now;
 use crate::server::state_writer::StateWriter;
 use crate::server::stats::ServerStats;
-use crate::serving::publisher::Publisher;
-use crate::serving::publisher::changes::FailbackEvent;
 
 /// Returns one line for each cluster that gets its clients back if `target` is cleared.
 pub(crate) fn describe_failbacks(

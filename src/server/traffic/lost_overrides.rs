@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::overrides::OverrideRequest;
-use crate::files::text::duration;
+use crate::config::text::duration;
 use crate::health::overrides::OverrideEntry;
 use crate::io::state::{self, OVERRIDES_FILE};
 use crate::server::alerts::unix_now;
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn restore_commands_are_reconstructed_from_the_audit_log() {
         let entry = |time: u64, target: &str, verdict: &str, length: &str, outcome: &str| {
-            let time = crate::insight::alert::message::format_rfc3339(Duration::from_secs(time));
+            let time = crate::observability::alert::message::format_rfc3339(Duration::from_secs(time));
             let request = json!({ "target": target, "verdict": verdict, "why": "ana's disk", "who": "ana", "for": length });
             json!({ "at": time, "what": "override", "asked": request, "done": true, "outcome": outcome })
         };

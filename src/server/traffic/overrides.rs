@@ -13,25 +13,25 @@ use serde_json::json;
 
 pub use self::start_time::format_time_remaining;
 use super::failback;
-use crate::files::clusters::selectors::resolve_selector;
-use crate::files::text::duration;
-use crate::files::text::wording;
+use crate::authority::impact::clients::describe_names_losing_answers;
+use crate::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
+use crate::authority::plan::ServiceGroup;
+use crate::authority::publisher::Publisher;
+use crate::authority::snapshot::Snapshot;
+use crate::config::clusters::selectors::resolve_selector;
+use crate::config::text::duration;
+use crate::config::text::wording;
 use crate::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
 };
 use crate::io::admin::events::EventKind;
 use crate::io::state::{self, OVERRIDES_FILE};
-use crate::places::cluster::OverrideKind;
 use crate::server::alerts::unix_now;
 use crate::server::publishing::requests::ReplySender;
 use crate::server::state_writer::StateWriter;
 use crate::server::stats::ServerStats;
-use crate::serving::impact::clients::describe_names_losing_answers;
-use crate::serving::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
-use crate::serving::plan::ServiceGroup;
-use crate::serving::publisher::Publisher;
-use crate::serving::snapshot::Snapshot;
+use crate::topology::cluster::OverrideKind;
 
 /// Maximum duration of an override. A longer one must be open-ended or set in the configuration.
 const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);

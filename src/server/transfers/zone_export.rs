@@ -22,6 +22,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use crate::authority::export::dynamic::build_incremental_version;
+use crate::authority::export::notify::SecondaryRequest;
+use crate::authority::export::{
+    attach_zone_versions, build_first_version, build_next_version, initial_serial,
+};
+use crate::authority::plan::Plan;
+use crate::authority::plan::zones::NotifyTarget;
+use crate::authority::snapshot::{Snapshot, SnapshotCell};
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial};
@@ -32,12 +40,6 @@ use crate::io::state::{self, SERIALS_FILE};
 use crate::server::publishing::requests::{PublisherRequest, PublisherSender};
 use crate::server::state_writer::StateWriter;
 use crate::server::stats::ServerStats;
-use crate::serving::export::dynamic::build_incremental_version;
-use crate::serving::export::notify::SecondaryRequest;
-use crate::serving::export::{attach_zone_versions, build_first_version, build_next_version, initial_serial};
-use crate::serving::plan::Plan;
-use crate::serving::plan::zones::NotifyTarget;
-use crate::serving::snapshot::{Snapshot, SnapshotCell};
 
 /// Minimum interval between versions of a zone with generated serials. Secondaries may transfer the entire
 /// zone each time.

@@ -316,9 +316,9 @@ impl Eq for MoveBid {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::cluster::ClusterId;
     use crate::steering::balance::demand::DemandEstimator;
     use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
+    use crate::topology::cluster::ClusterId;
 
     #[test]
     fn neighbor_sheds_an_eighth_immediately_for_failed_over_clients_that_would_lose_more() {

@@ -11,7 +11,7 @@ use super::output::{BalanceRole, BalanceSummary, BalanceTable, ClusterBalance};
 use super::settings::{BalanceConfig, MAX_SHED_FRACTION};
 use super::slot_state::{SlotPlacement, to_millis};
 use super::working_state::{MoveConstraint, SlotGroup, StepState};
-use crate::places::cluster::ClusterId;
+use crate::topology::cluster::ClusterId;
 
 /// Distributes clients among clusters, one step at a time.
 ///

@@ -277,8 +277,8 @@ fn for_each_client_fraction(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places::cluster::ClusterId;
     use crate::steering::balance::input::UtilizationReport;
+    use crate::topology::cluster::ClusterId;
 
     const IDS: [ClusterId; 2] = [ClusterId(0), ClusterId(1)];
 

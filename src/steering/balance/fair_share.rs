@@ -120,10 +120,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::places::cluster::ClusterId;
     use crate::steering::balance::demand::DemandEstimator;
     use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
     use crate::steering::balance::settings::BalanceConfig;
+    use crate::topology::cluster::ClusterId;
 
     #[test]
     fn utilization_is_equal_across_reachable_clusters() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::places::cluster::ClusterId;
+use crate::topology::cluster::ClusterId;
 
 /// The maximum number of clusters considered per list, since the table stores a rank in one byte.
 pub const RANKS_MAX: usize = 256;

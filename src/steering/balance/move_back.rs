@@ -84,9 +84,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::places::cluster::ClusterId;
     use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
     use crate::steering::balance::slot_state::SlotPlacement;
+    use crate::topology::cluster::ClusterId;
 
     const IDS: [ClusterId; 2] = [ClusterId(0), ClusterId(1)];
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::medians::{carrier_weighted_median, median};
 use super::regions::{NetworkGroup, NetworkRegion, RttCorrection, RttCorrections};
 use super::residuals::{RttResidual, RttResiduals};
-use crate::places::geo::location::Country;
+use crate::topology::geo::location::Country;
 
 /// A carrier gets its own row if its route to a cluster differs from its neighbors' by at least this much.
 /// Smaller differences rarely change a choice.

@@ -24,9 +24,9 @@ mod table_rows;
 use self::regions::ClientGrid;
 use self::residuals::RttResiduals;
 use self::samples::SampleCollector;
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::location_table::LocationTable;
 use crate::steering::rules::RttRow;
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::location_table::LocationTable;
 
 /// The result of learning: the table and statistics about its input.
 #[derive(Debug, Default, PartialEq)]

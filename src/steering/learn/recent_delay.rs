@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::medians::{WeightedMs, carrier_weighted_median, lower_quantile, weighted_quantile};
 use super::regions::{NetworkGroup, NetworkRegion, RttCorrection, RttCorrections};
 use super::residuals::{ExcessDelay, ExcessDelays, RttResiduals};
-use crate::places::cluster::ClusterId;
+use crate::topology::cluster::ClusterId;
 
 /// The extra delay at which a route counts as changed. Queues in home networks add less.
 const ROUTE_CHANGE_MS: f32 = 20.0;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use crate::places::cluster::{ClusterId, IpFamily};
-use crate::places::geo::location::{Country, GeoLocation, GeoPoint};
-use crate::places::geo::location_table::LocationTable;
 use crate::steering::address_weights::{count_clients, location_starts};
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location::{Country, GeoLocation, GeoPoint};
+use crate::topology::geo::location_table::LocationTable;
 
 /// The side length of a grid cell, in degrees.
 const CELL_DEGREES: f64 = 5.0;

@@ -6,10 +6,10 @@ use super::LearnStats;
 use super::medians::median;
 use super::regions::{NetworkGroup, NetworkRegion};
 use super::samples::{CollectedSamples, MinRtt, SampleNetwork, TimedSample};
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::location_table::LocationTable;
-use crate::places::geo::vector::UnitVector;
 use crate::steering::ranker::{estimate_rtt_ms, speed_of_light_rtt_ms};
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::vector::UnitVector;
 
 /// The number of networks that must have measured a route, so that one false value cannot set the median. A
 /// carrier with fewer networks needs all of them.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::sampled_set::{SampledItem, SampledSet, splitmix64};
-use crate::places::cluster::{CLUSTERS_MAX, ClusterId};
 use crate::steering::client::unwrap_embedded_ipv4;
+use crate::topology::cluster::{CLUSTERS_MAX, ClusterId};
 
 /// The number of bits for the cluster in a [`RouteKey`].
 const CLUSTER_BITS: u32 = CLUSTERS_MAX.next_power_of_two().ilog2();

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use super::baseline::RttBaseline;
 use super::regions::{ClientGrid, NetworkRegion, RttCorrection, RttCorrections};
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::places::geo::vector::UnitVector;
 use crate::steering::ranker::{estimate_rtt_ms, speed_of_light_rtt_ms};
 use crate::steering::rules::{RttRow, RttSource};
+use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::geo::vector::UnitVector;
 
 /// Builds a row for each cluster and each grid cell of every country with usable samples. Carrier rows
 /// follow, those based on the most networks first.

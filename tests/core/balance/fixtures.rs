@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use steerdns::places::cluster::ClusterId;
 use steerdns::steering::balance::balancer::LoadBalancer;
 use steerdns::steering::balance::input::{BalanceInput, ClusterCapacity, UtilizationReport, WeightedList};
 use steerdns::steering::balance::output::{BalanceSummary, BalanceTable};
+use steerdns::topology::cluster::ClusterId;
 
 use crate::support::seeded_rng::SeededRng;
 

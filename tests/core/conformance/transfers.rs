@@ -5,11 +5,11 @@ use crate::support::packet_server::{
     NOW_SECS, PacketServer, RawResponse, default_config, default_opt, encode_edns_query, encode_header,
     encode_name, encode_query, encode_question,
 };
-use steerdns::serving::answer::transfer::ZoneTransfer;
-use steerdns::serving::answer::worker::ReplyAction;
-use steerdns::serving::export::{attach_zone_versions, build_next_version};
-use steerdns::serving::publisher::PublisherEvent;
-use steerdns::serving::snapshot::Snapshot;
+use steerdns::authority::answer::transfer::ZoneTransfer;
+use steerdns::authority::answer::worker::ReplyAction;
+use steerdns::authority::export::{attach_zone_versions, build_next_version};
+use steerdns::authority::publisher::PublisherEvent;
+use steerdns::authority::snapshot::Snapshot;
 
 const ZONE: &str = "live.example.com.";
 const SOA: u16 = 6;

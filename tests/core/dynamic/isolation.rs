@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use steerdns::config::diagnostic::Severity;
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns::dns::wire::name::Name;
-use steerdns::files::diagnostic::Severity;
-use steerdns::insight::alert::condition::AlertLabel;
-use steerdns::insight::alert::masked::MaskedNameMonitor;
+use steerdns::observability::alert::condition::AlertLabel;
+use steerdns::observability::alert::masked::MaskedNameMonitor;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::type_number;

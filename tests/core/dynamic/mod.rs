@@ -9,12 +9,12 @@ mod updates;
 
 use std::sync::Arc;
 
+use steerdns::authority::answer::worker::{ReplyAction, UpdateResponse};
+use steerdns::authority::publisher::PublisherEvent;
+use steerdns::authority::update::dynamic::{SignedUpdate, evaluate_update};
+use steerdns::config::zonefile::rdata::{format_wire_rdata, is_valid_rdata, type_mnemonic};
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 use steerdns::dns::wire::update::UpdateMessage;
-use steerdns::files::zonefile::rdata::{format_wire_rdata, is_valid_rdata, type_mnemonic};
-use steerdns::serving::answer::worker::{ReplyAction, UpdateResponse};
-use steerdns::serving::publisher::PublisherEvent;
-use steerdns::serving::update::dynamic::{SignedUpdate, evaluate_update};
 
 use crate::support::dns_client::{TestQuery, TestResponse, rcode_name};
 use crate::support::message::ParsedRecord;

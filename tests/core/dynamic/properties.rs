@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use proptest::prelude::*;
+use steerdns::authority::answer::worker::Worker;
+use steerdns::authority::export::{self, dynamic::build_incremental_version};
+use steerdns::authority::plan::Plan;
+use steerdns::authority::snapshot::Snapshot;
 use steerdns::dns::dnssec::key::{DnssecKey, KSK};
 use steerdns::dns::dnssec::key_file::KeyTiming;
 use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
@@ -12,10 +16,6 @@ use steerdns::dns::dynamic::draft::JournalDraft;
 use steerdns::dns::dynamic::journal::RecordJournal;
 use steerdns::dns::dynamic::replica::DotIssuer;
 use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
-use steerdns::serving::answer::worker::Worker;
-use steerdns::serving::export::{self, dynamic::build_incremental_version};
-use steerdns::serving::plan::Plan;
-use steerdns::serving::snapshot::Snapshot;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::TestQuery;

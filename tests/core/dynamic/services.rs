@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use steerdns::authority::export;
+use steerdns::authority::impact::displaced::DisplacementReason;
+use steerdns::authority::impact::estimate::estimate_failover;
+use steerdns::authority::impact::removals::RemovalBaseline;
+use steerdns::authority::snapshot::name_groups::collect_name_groups;
 use steerdns::health::check::CheckKind;
 use steerdns::health::target::ProbeTarget;
-use steerdns::insight::alert::evaluate::health_conditions;
-use steerdns::insight::alert::summary::{ActiveProblem, ProblemSummary};
-use steerdns::insight::alert::viewer_impact::ViewerImpact;
-use steerdns::insight::history::period::ClockReading;
-use steerdns::insight::history::traffic_shifts::TrafficShiftTracker;
+use steerdns::observability::alert::evaluate::health_conditions;
+use steerdns::observability::alert::summary::{ActiveProblem, ProblemSummary};
+use steerdns::observability::alert::viewer_impact::ViewerImpact;
+use steerdns::observability::history::period::ClockReading;
+use steerdns::observability::history::traffic_shifts::TrafficShiftTracker;
 use steerdns::server::admin::explain_request::ExplainRequest;
-use steerdns::serving::export;
-use steerdns::serving::impact::displaced::DisplacementReason;
-use steerdns::serving::impact::estimate::estimate_failover;
-use steerdns::serving::impact::removals::RemovalBaseline;
-use steerdns::serving::snapshot::name_groups::collect_name_groups;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::packet_server::NOW_SECS;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use steerdns::authority::answer::worker::Transport;
 use steerdns::dns::wire::edns::EMPTY_OPT_LEN;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::rtype;
-use steerdns::serving::answer::worker::Transport;
 
 use super::chain::{chain_end, complete_chains};
 use super::compare::ComparisonCase;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use steerdns::authority::answer::worker::Transport;
+use steerdns::authority::plan::input::ZoneInput;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::rtype;
-use steerdns::serving::answer::worker::Transport;
-use steerdns::serving::plan::input::ZoneInput;
 
 use super::zone_generator::{ZoneLayout, random_nearby_name, randomize_case};
 use crate::support::dns_client::{TestQuery, type_number};

@@ -1,8 +1,8 @@
 //! Deliberate bugs (mutants) that are applied one at a time. The comparison must detect each.
 
+use steerdns::authority::plan::input::ZoneInput;
 use steerdns::dns::wire::name::Name;
 use steerdns::dns::zone::record::{Record, rtype};
-use steerdns::serving::plan::input::ZoneInput;
 
 use super::zone_model::{ZoneModel, ancestors};
 use crate::support::dns_client::TestQuery;

@@ -59,7 +59,7 @@ fn is_answered_by_xdp(veth: &VethPair, server: &ServerProcess) -> bool {
 
 #[test]
 fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
-    run_with_veth("xdp::rights::all_threads_drop_capabilities_and_xdp_keeps_answering", 1, |veth| {
+    run_with_veth("xdp::capabilities::all_threads_drop_capabilities_and_xdp_keeps_answering", 1, |veth| {
         let fixture = readable_fixture();
         edit_config(&fixture, SERVER_V4, "0.0.0.0:53");
         let server = serve_as_service(&fixture, DOCUMENTED_CAPABILITIES, 8);
@@ -102,7 +102,7 @@ fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
 #[test]
 fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
     run_with_veth(
-        "xdp::rights::server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable",
+        "xdp::capabilities::server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable",
         1,
         |veth| {
             let assert_fallback = |server: ServerProcess, reason: &str| {
@@ -141,7 +141,7 @@ fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
 
 #[test]
 fn check_reports_which_engine_would_answer() {
-    run_with_veth("xdp::rights::check_reports_which_engine_would_answer", 2, |_| {
+    run_with_veth("xdp::capabilities::check_reports_which_engine_would_answer", 2, |_| {
         for (old, new, passes, expected) in [
             ("", "", true, "XDP answers UDP on `near`: 2 queues, 16 MiB of locked memory"),
             (

@@ -86,7 +86,7 @@ fn raw_format_zone_is_imported_and_a_truncated_one_is_reported() {
     assert!(query_records(&sim, "www.example.com", "TXT")[0].contains("a; "));
     let truncated = import_bind(&[("named.conf", ONE_ZONE_CONF), ("db", &file[..file.len() - 1])], None);
     assert_contains_all(
-        &shown(&truncated.unwrap_err(), DiagnosticFormat::Short),
+        &render_diagnostics(&truncated.unwrap_err(), DiagnosticFormat::Short),
         &["raw format", "named-compilezone"],
     );
 }
@@ -157,7 +157,7 @@ fn zone_in_two_views_is_imported_without_the_internal_view() {
         &[("www.example.com", "A", CLIENT_DE, "10.0.0.80")],
     );
     assert_contains_all(
-        &shown(&import_bind(&files, Some("in")).unwrap_err(), DiagnosticFormat::Short),
+        &render_diagnostics(&import_bind(&files, Some("in")).unwrap_err(), DiagnosticFormat::Short),
         &["no view is called `in`"],
     );
 }

@@ -1,8 +1,8 @@
 //! Tests imports from Route 53: single and nested routing policies, and health checks.
 
 use serde_json::{Value, json};
-use steerdns::files::diagnostic::render::{DiagnosticFormat, render_diagnostics as shown};
-use steerdns::files::import::ImportFormat;
+use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns::config::import::ImportFormat;
 
 use super::{
     CLIENT_DE, CLIENT_GB, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares, assert_answers, generated_file,
@@ -125,7 +125,7 @@ fn duplicate_zone_is_rejected_and_both_files_are_named() {
     let errors =
         import_in_memory(ImportFormat::Route53, &[("public.json", &public), ("private.json", &private)])
             .unwrap_err();
-    let text = shown(&errors, DiagnosticFormat::Short);
+    let text = render_diagnostics(&errors, DiagnosticFormat::Short);
     assert!(
         text.starts_with("private.json:1:") && text.contains("`example.com.` is in `public.json`, too"),
         "{text}"
@@ -139,7 +139,7 @@ fn truncated_record_list_is_rejected() {
     records["IsTruncated"] = json!(true);
     records["NextRecordName"] = json!("x.example.com.");
     let errors = import_in_memory(ImportFormat::Route53, &[("z.json", &records.to_string())]).unwrap_err();
-    let text = shown(&errors, DiagnosticFormat::Short);
+    let text = render_diagnostics(&errors, DiagnosticFormat::Short);
     assert!(text.contains("this list is cut off: it goes on at `x.example.com.`"), "{text}");
 }
 

@@ -71,7 +71,7 @@ fn traffic_policy_invalid_ttl_and_unknown_key_are_reported() {
     let twice =
         import_in_memory(ImportFormat::Route53, &[("records.json", &format!("{records}\n{records}"))]);
     assert_contains_all(
-        &shown(&twice.unwrap_err(), DiagnosticFormat::Short),
+        &render_diagnostics(&twice.unwrap_err(), DiagnosticFormat::Short),
         &["records.json:2:1: error: a second value"],
     );
 }

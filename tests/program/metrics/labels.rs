@@ -5,11 +5,11 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::places::cluster::AnswerCounterId;
+use steerdns::authority::answer::counter_ids::CounterRegistry;
+use steerdns::authority::plan::Plan;
+use steerdns::authority::plan::zones::ZoneCounterId;
 use steerdns::server::stats::ServerStats;
-use steerdns::serving::answer::counter_ids::CounterRegistry;
-use steerdns::serving::plan::Plan;
-use steerdns::serving::plan::zones::ZoneCounterId;
+use steerdns::topology::cluster::AnswerCounterId;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

@@ -10,7 +10,7 @@ use steerdns::health::check::CheckKind;
 use steerdns::health::target::{NamedHost, ProbeSpec};
 use steerdns::io::probe::TargetProbeState;
 use steerdns::io::probe::check_state::SharedCheckState;
-use steerdns::places::geo::location::Prefix;
+use steerdns::topology::geo::location::Prefix;
 use tokio::net::TcpListener;
 
 use super::mock_udp::spawn_udp_server;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tar::{Archive, Builder, EntryType, Header};
 
-use super::git_sync::{commit_marker, git_fixture as world_of_repository, query_marker};
+use super::git_sync::{commit_marker, git_fixture, query_marker};
 use crate::support::fixture::{
     GERMANY, SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, fetch_verdicts, resolve_play,
     wait_for_verdict,
@@ -192,7 +192,7 @@ fn the_certificate_and_key_are_restored_but_do_not_overwrite_existing_ones() {
 
 #[test]
 fn zones_from_git_are_restored_without_the_repository() {
-    let (fixture, repository) = world_of_repository();
+    let (fixture, repository) = git_fixture();
     let one = commit_marker(&fixture, &repository, "one");
     let server = fixture.start_warm_server();
     let backup_dir = tempfile::tempdir().unwrap();

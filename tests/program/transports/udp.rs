@@ -8,8 +8,8 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, UdpEngine, build_query, wait_until};
 use crate::support::skip_without_ipv6;
+use steerdns::authority::answer::counters::QueryEvent;
 use steerdns::io::net::stream::ConnectionLimits;
-use steerdns::serving::answer::counters::QueryEvent;
 
 /// Returns a socket that accepts datagrams only from `server`.
 fn connect(server: SocketAddr) -> UdpSocket {

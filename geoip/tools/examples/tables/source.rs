@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns::places::geo::database::GeoDatabase;
-use steerdns::places::geo::embedded::BuiltinTable;
-use steerdns::places::geo::geofeed::{Geofeed, GeofeedEntry};
-use steerdns::places::geo::location::Prefix;
-use steerdns::places::geo::location_table::{LocationRange, LocationTable};
-use steerdns::places::geo::region_table::{UNIT_BITS_V4, UNIT_BITS_V6};
+use steerdns::topology::geo::database::GeoDatabase;
+use steerdns::topology::geo::embedded::BuiltinTable;
+use steerdns::topology::geo::geofeed::{Geofeed, GeofeedEntry};
+use steerdns::topology::geo::location::Prefix;
+use steerdns::topology::geo::location_table::{LocationRange, LocationTable};
+use steerdns::topology::geo::region_table::{UNIT_BITS_V4, UNIT_BITS_V6};
 
 /// Special-purpose blocks (RFC 6890), which sources may assign to countries although they have no clients.
 const NEVER_ROUTED: [&str; 21] = [

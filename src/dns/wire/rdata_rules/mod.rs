@@ -1,8 +1,8 @@
 //! RDATA rules that secondaries enforce when they parse a transfer. BIND aborts the entire transfer at the
 //! first violation, so dynamic zones neither accept nor serve such records.
 //!
-//! `files::zonefile::rdata` checks the field layout of the types that master files can spell out. This module
-//! has the constraints on the values of those fields, and the layouts of the remaining assigned types.
+//! `config::zonefile::rdata` checks the field layout of the types that master files can spell out. This
+//! module has the constraints on the values of those fields, and the layouts of the remaining assigned types.
 //! `tests/peers/dynamic/record_types.py` compares both with BIND.
 
 mod naptr;

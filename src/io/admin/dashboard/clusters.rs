@@ -4,10 +4,10 @@ use maud::{Markup, html};
 
 use super::format::{format_count, format_duration, format_percent};
 use super::{render_heading, render_state};
+use crate::authority::impact::coverage_map::CoverageMap;
 use crate::health::verdict::PARTIAL_LAYER;
-use crate::insight::alert::display_state::DisplayState;
-use crate::insight::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
-use crate::serving::impact::coverage_map::CoverageMap;
+use crate::observability::alert::display_state::DisplayState;
+use crate::observability::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
 
 /// The utilization above which a cluster is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;

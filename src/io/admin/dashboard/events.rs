@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::format::{date_part, format_duration, json_items, json_str, render_command, time_part};
 use super::render_heading;
-use crate::insight::alert::message::humanize_rfc3339;
-use crate::insight::status::OverrideStatus;
+use crate::observability::alert::message::humanize_rfc3339;
+use crate::observability::status::OverrideStatus;
 
 /// How many recent events the dashboard reads.
 pub const MAX_DASHBOARD_EVENTS: usize = 2000;

@@ -6,10 +6,10 @@ use maud::{Markup, html};
 use super::clusters::{ClusterUtilization, state_icon};
 use super::format::{format_number, format_percent, strip_trailing_dot};
 use super::{DashboardData, render_heading};
-use crate::insight::status::{ClusterStatus, ServerStatus};
-use crate::places::geo::grid::grid_position;
-use crate::places::geo::location::GeoPoint;
-use crate::serving::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
+use crate::authority::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
+use crate::observability::status::{ClusterStatus, ServerStatus};
+use crate::topology::geo::grid::grid_position;
+use crate::topology::geo::location::GeoPoint;
 
 /// The width of a grid cell in SVG units.
 const CELL_SIZE: f64 = 10.0;

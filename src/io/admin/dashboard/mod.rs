@@ -33,11 +33,11 @@ pub use self::players::format_throughput;
 pub use self::report::render_report_html;
 
 use self::format::{format_count, format_duration, time_part};
-use crate::insight::alert::git_sync::short_commit_id;
-use crate::insight::status::ServerStatus;
+use crate::authority::impact::coverage_map::CoverageMap;
 use crate::io::admin::backend::MapRequest;
-use crate::places::geo::embedded::BuiltinTable;
-use crate::serving::impact::coverage_map::CoverageMap;
+use crate::observability::alert::git_sync::short_commit_id;
+use crate::observability::status::ServerStatus;
+use crate::topology::geo::embedded::BuiltinTable;
 
 /// The style sheet.
 pub const STYLESHEET: &str = include_str!("page.css");

@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use super::format::{date_part, format_percent, time_part};
 use super::{render_heading, render_state};
-use crate::insight::alert::condition::{AlertLabel, AlertSeverity};
-use crate::insight::alert::manager::AlertStage;
-use crate::insight::alert::summary::{ActiveProblem, ProblemSummary};
-use crate::insight::status::ServerStatus;
-use crate::serving::impact::coverage_map::CoverageMap;
+use crate::authority::impact::coverage_map::CoverageMap;
+use crate::observability::alert::condition::{AlertLabel, AlertSeverity};
+use crate::observability::alert::manager::AlertStage;
+use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
+use crate::observability::status::ServerStatus;
 
 /// Returns the browser tab's title. It includes the server's name because several dashboards may be open.
 pub(super) fn tab_title(status: &ServerStatus) -> String {

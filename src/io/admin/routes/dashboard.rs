@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::query_param;
 use super::read::run_with_permit;
-use crate::insight::alert::message::format_rfc3339;
+use crate::authority::impact::coverage_map::CoverageMap;
 use crate::io::admin::authorization::ReadAccess;
 use crate::io::admin::backend::{AdminBackend, MapRequest};
 use crate::io::admin::dashboard::{
@@ -19,7 +19,7 @@ use crate::io::admin::dashboard::{
 };
 use crate::io::admin::problem::ApiError;
 use crate::io::clock::unix_now;
-use crate::serving::impact::coverage_map::CoverageMap;
+use crate::observability::alert::message::format_rfc3339;
 
 /// Returns the dashboard routes. `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<AdminBackend> {

@@ -9,10 +9,10 @@ use axum::routing::{post, put};
 use serde_json::{Value, json};
 
 use super::{TextBody, query_param};
+use crate::authority::plan::access::AdminRole;
 use crate::io::admin::authorization::{AdminPeer, bearer_token};
 use crate::io::admin::backend::{AdminBackend, LoadReportError, LoadReporter, PushedLoad};
 use crate::io::admin::problem::ApiError;
-use crate::serving::plan::access::AdminRole;
 
 /// Returns the routes for load reports.
 pub(super) fn routes() -> Router<AdminBackend> {

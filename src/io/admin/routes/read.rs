@@ -15,12 +15,12 @@ use tokio::sync::Semaphore;
 
 use super::{query_param, query_param_u64};
 use crate::base::metrics::Exposition;
-use crate::insight::alert::message::parse_rfc3339;
-use crate::insight::history::period::{ReportPeriod, saturating_millis};
 use crate::io::admin::authorization::ReadAccess;
 use crate::io::admin::backend::{AdminBackend, HistoryRequest};
 use crate::io::admin::background::{ResponseCoalescer, run_in_background};
 use crate::io::admin::problem::ApiError;
+use crate::observability::alert::message::parse_rfc3339;
+use crate::observability::history::period::{ReportPeriod, saturating_millis};
 
 /// How many audit log entries are returned by default.
 const DEFAULT_AUDIT_ENTRIES: u64 = 100;

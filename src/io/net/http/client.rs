@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::{HttpConnectionContext, HttpListenerConfig};
-use crate::files::server::https::ClientHeader;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::config::server::https::ClientHeader;
 use crate::io::net::proxy_protocol::{client_from_forwarded, client_from_x_forwarded_for, is_in_networks};
-use crate::serving::answer::query_tap::ExchangeEndpoints;
 
 /// The header that many proxies use instead of `Forwarded` to report the client.
 pub(super) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

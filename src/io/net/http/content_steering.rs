@@ -31,10 +31,10 @@ use super::resolve::select_client_subnet;
 use super::{
     HttpConnectionContext, HttpRequestInfo, HttpResponse, privately_cacheable_response, text_response,
 };
+use crate::authority::content_steering::{PathwayError, PathwayRanking, SteeredPlayer, rank_pathways};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::io::net::handler::{CachedClock, QueryHandler};
-use crate::places::cluster::{ClusterId, Inventory};
-use crate::serving::content_steering::{PathwayError, PathwayRanking, SteeredPlayer, rank_pathways};
+use crate::topology::cluster::{ClusterId, Inventory};
 
 /// The media type of the manifest.
 const MANIFEST_TYPE: &str = "application/vnd.apple.steering-list";

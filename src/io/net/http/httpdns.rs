@@ -14,7 +14,7 @@ use super::{
 };
 use crate::dns::zone::record::rtype;
 use crate::io::net::handler::QueryHandler;
-use crate::places::cluster::IpFamily;
+use crate::topology::cluster::IpFamily;
 
 const JSON_TYPE: &str = "application/json";
 

@@ -12,10 +12,10 @@ use super::resolve::{HttpDnsQuestion, resolve_question, select_client_subnet};
 use super::{
     HttpConnectionContext, HttpRequestInfo, HttpResponse, privately_cacheable_response, text_response,
 };
+use crate::config::text::idn;
+use crate::config::zonefile::rdata::format_wire_rdata;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::files::text::idn;
-use crate::files::zonefile::rdata::format_wire_rdata;
 use crate::io::net::handler::QueryHandler;
 
 /// The maximum length of a name as text: 255 bytes, each as a four-character escape.

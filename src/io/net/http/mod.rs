@@ -47,10 +47,10 @@ use super::acl::mask_client_if_privileged;
 use super::handler::QueryHandler;
 use super::proxy_protocol::is_in_networks;
 use super::stream::{CloseReason, ConnectionLimits, ThreadResponder, answer_single_query, monotonic_now};
-use crate::files::server::https::ClientHeader;
-use crate::places::geo::location::Prefix;
-use crate::serving::answer::counters::QueryCounters;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::counters::QueryCounters;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::config::server::https::ClientHeader;
+use crate::topology::geo::location::Prefix;
 
 type HttpResponse = hyper::Response<Full<Bytes>>;
 

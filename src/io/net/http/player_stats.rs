@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{Exposition, MetricKind};
-use crate::places::geo::embedded::BuiltinTable;
-use crate::places::geo::location::Country;
-use crate::places::geo::location_table::LocationTable;
+use crate::topology::geo::embedded::BuiltinTable;
+use crate::topology::geo::location::Country;
+use crate::topology::geo::location_table::LocationTable;
 
 /// The length of one window of [`PlayerStats::recent_totals`].
 const WINDOW_SECS: u64 = 300;

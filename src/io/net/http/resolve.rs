@@ -13,7 +13,7 @@ use crate::dns::wire::name::{Name, decompress_name};
 use crate::dns::wire::query::HEADER_LEN;
 use crate::dns::zone::record::{CLASS_IN, rtype};
 use crate::io::net::handler::QueryHandler;
-use crate::places::geo::location::Prefix;
+use crate::topology::geo::location::Prefix;
 
 /// The maximum number of CNAMEs to follow.
 const MAX_CNAME_CHAIN: usize = 8;

@@ -14,13 +14,13 @@ use tokio_rustls::TlsAcceptor;
 use super::AcceptorState;
 use super::connection::{CloseReason, DnsConnection};
 use super::connection_table::ConnectionSlot;
+use crate::authority::answer::counters::QueryCounters;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::Transport;
 use crate::io::net::handler::QueryHandler;
 use crate::io::net::http::{self, HttpConnectionContext, HttpListenerConfig};
 use crate::io::net::proxy_protocol;
-use crate::places::geo::location::Prefix;
-use crate::serving::answer::counters::QueryCounters;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::Transport;
+use crate::topology::geo::location::Prefix;
 
 /// How long connection setup may take before the first query can arrive.
 pub(in crate::io::net) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

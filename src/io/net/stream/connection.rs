@@ -17,6 +17,10 @@ use tokio::time::{sleep_until, timeout};
 use super::connection_table::ConnectionSlot;
 use super::responder::ThreadResponder;
 use super::{ConnectionLimits, monotonic_now};
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::transfer::ZoneTransfer;
+use crate::authority::answer::worker::{DeferredQuery, Transport};
 use crate::dns::zone::record::rtype;
 use crate::io::net::acl::mask_client_if_privileged;
 use crate::io::net::deferred::SlowPathJob;
@@ -24,10 +28,6 @@ use crate::io::net::handler::{
     HEADER_LEN, HandlerContext, QueryAction, QueryHandler, build_servfail, read_header,
 };
 use crate::io::net::panics::{HandlerPanicGuard, SavedPacket};
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::transfer::ZoneTransfer;
-use crate::serving::answer::worker::{DeferredQuery, Transport};
 
 /// The size of each message's length prefix (RFC 1035 §4.2.2).
 pub(super) const PREFIX_LEN: usize = 2;

@@ -30,10 +30,10 @@ pub(super) use self::connection_table::client_key;
 pub(super) use self::responder::{ThreadResponder, answer_single_query};
 use super::handler::{HandlerContext, QueryHandler};
 use super::proxy_protocol::is_in_networks;
+use crate::authority::answer::counters::QueryCounters;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::{Transport, Worker};
 use crate::base::metrics::{Counter, Exposition, MetricKind, counters, sum_counters};
-use crate::serving::answer::counters::QueryCounters;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long to pause after `accept` failed (out of file descriptors or memory) and a connection was evicted
 /// to free resources.

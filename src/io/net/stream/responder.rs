@@ -6,13 +6,13 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 
 use super::connection::{FLUSH_THRESHOLD, MAX_MESSAGE_LEN, PREFIX_LEN, READ_CHUNK_LEN};
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::Worker;
 use crate::io::net::deferred::SlowPathJob;
 use crate::io::net::handler::{
     CachedClock, HEADER_LEN, HandlerContext, QueryAction, QueryHandler, build_servfail,
 };
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::Worker;
 
 /// The query-handling state and buffers that the connections of one thread take turns using.
 pub(in crate::io::net) struct ThreadResponder<R> {

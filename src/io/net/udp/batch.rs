@@ -10,9 +10,9 @@ use std::ptr;
 use libc::{c_int, c_uint, mmsghdr, sockaddr_in, sockaddr_in6, socklen_t};
 
 use super::DatagramBatch;
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::Transport;
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::Transport;
 
 /// The number of datagrams per batch: enough to amortize a system call, and few enough to stay in the L1
 /// cache between receiving and sending.
@@ -368,10 +368,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::authority::answer::metrics::QueryTotals;
+    use crate::authority::answer::worker::Transport;
     use crate::io::net::listen;
-    use crate::places::cluster::IpFamily;
-    use crate::serving::answer::metrics::QueryTotals;
-    use crate::serving::answer::worker::Transport;
+    use crate::topology::cluster::IpFamily;
 
     const READ_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -27,10 +27,10 @@ use self::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN, MmsgBatch};
 use super::deferred::SlowPathJob;
 use super::handler::{CachedClock, HandlerContext, QueryAction, QueryHandler, build_servfail};
 use super::panics::{HandlerPanicGuard, SavedPacket};
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::prefetch::BatchPrefetcher;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::prefetch::BatchPrefetcher;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
 
 /// The delay after a receive error, to avoid a busy loop.
 const RECV_ERROR_DELAY: Duration = Duration::from_millis(10);

@@ -13,13 +13,13 @@ use super::frame::{
     ETHERNET_HEADER_LEN, IPV6_HEADER_LEN, MAX_VLAN_TAGS, UDP_HEADER_LEN, UdpFrame, VLAN_TAG_LEN,
 };
 use super::kernel::socket::{FRAME_CAPACITY, XdpFrame, XdpSocket};
+use crate::authority::answer::counters::{QueryCounters, QueryEvent};
+use crate::authority::answer::prefetch::BatchPrefetcher;
+use crate::authority::answer::query_tap::ExchangeEndpoints;
+use crate::authority::answer::worker::{Transport, Worker};
 use crate::io::net::handler::{CachedClock, HandlerContext, QueryHandler, STOP_POLL_INTERVAL};
 use crate::io::net::udp::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN};
 use crate::io::net::udp::{DatagramBatch, answer_batch, send_datagram};
-use crate::serving::answer::counters::{QueryCounters, QueryEvent};
-use crate::serving::answer::prefetch::BatchPrefetcher;
-use crate::serving::answer::query_tap::ExchangeEndpoints;
-use crate::serving::answer::worker::{Transport, Worker};
 
 /// How long a thread under load lets queries accumulate once its ring is empty. A wakeup costs more than a
 /// response, and without this delay nearly every query would cause one. A thread is under load if its last

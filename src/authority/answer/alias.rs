@@ -1,0 +1,104 @@
+//! Answers with the CNAME of a service that may have external targets, such as a CDN. Every query type gets
+//! the CNAME, so that what exists never depends on the client.
+
+use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
+use super::context::QueryContext;
+use super::multi_cluster;
+use super::outage::all_down_response;
+use super::respond::has_trusted_subnet;
+use super::steered::extended_error_for;
+use super::worker::SteeringDecision;
+use crate::authority::plan::services::{MultiClusterAnswer, ServiceAlias};
+use crate::authority::snapshot::view::ServiceView;
+use crate::dns::wire::compression::POINTER_OFFSET_MAX;
+use crate::dns::wire::query::rcode;
+use crate::dns::wire::response::ResponseHeader;
+use crate::dns::zone::record::rtype;
+
+/// Writes the CNAME of a configured service, followed by the addresses if the chosen cluster has its own
+/// nodes. With a client subnet, the addresses are left to the next query because they have their own scope
+/// (RFC 7871 §7.2.1).
+#[cold]
+pub(super) fn answer_alias(
+    ctx: &QueryContext<'_>,
+    buf: &mut [u8],
+    alias: &ServiceAlias,
+    cursor: AnswerCursor,
+    rotations: &mut [u32; 3],
+) -> ResponseBody {
+    let service = ctx.snapshot.service_view(ctx.snapshot.plan.route(alias.route));
+    answer_service_cname(ctx, buf, service, Some(alias), cursor, rotations)
+}
+
+/// Writes the CNAME of any service. `alias` holds the targets of a configured service; for a dynamic name it
+/// is `None`, and the targets are the name's nodes.
+#[inline]
+pub(super) fn answer_service_cname(
+    ctx: &QueryContext<'_>,
+    buf: &mut [u8],
+    service: ServiceView<'_>,
+    alias: Option<&ServiceAlias>,
+    cursor: AnswerCursor,
+    rotations: &mut [u32; 3],
+) -> ResponseBody {
+    let QueryContext { snapshot, query, peer, now, size_limit, .. } = *ctx;
+    let (plan, route) = (&*snapshot.plan, service.route);
+    let (client, mapping) = ctx.map_client(route);
+    let pools = snapshot.pools_for_client(route, &mapping);
+    let choice = service.choose_cluster_in_pools(pools, &mapping).ok();
+    let target = choice.and_then(|choice| match alias {
+        Some(alias) => alias.cname_target(choice.cluster),
+        None => service.cname_target(pools, &choice, mapping.slot),
+    });
+    let Some((choice, target)) = choice.zip(target) else {
+        return ResponseBody { scope_len: mapping.scope_len, zone: route.zone, ..all_down_response(query) };
+    };
+    let mut buffer = None;
+    let address_set = service.select_addresses(pools, &choice, (mapping.slot, client.source, 0), &mut buffer);
+    let (ttl_secs, rdata) = (address_set.effective_ttl_secs(route.ttl_secs, now.instant), target.as_wire());
+    let rr_header =
+        RecordHeader { owner: cursor.owner, rtype: rtype::CNAME, ttl_secs, rdata_len: rdata.len() as u16 };
+    let (rdata_start, end) =
+        (cursor.offset + RECORD_HEADER_LEN, cursor.offset + RECORD_HEADER_LEN + rdata.len());
+    let decision = SteeringDecision::new(plan, route, &mapping, choice);
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
+    let error = extended_error_for(choice.reason);
+    let make_body = |end, header| ResponseBody {
+        end,
+        header,
+        extended_rcode: 0,
+        scope_len: mapping.scope_len,
+        decision: Some(decision),
+        zone: route.zone,
+        error,
+    };
+    if end > size_limit.records_end {
+        return make_body(query.question_end, header.with_truncated());
+    }
+    buf[cursor.offset..rdata_start].copy_from_slice(&rr_header.to_bytes());
+    buf[rdata_start..end].copy_from_slice(rdata);
+    let cname_only = make_body(end, header.with_counts(cursor.answer_count + 1, 0, 0));
+    let address_route = match query.qtype {
+        rtype::A => alias.map(|alias| alias.route),
+        rtype::AAAA => alias.and_then(|alias| alias.aaaa),
+        _ => None,
+    };
+    let has_own_nodes = plan.inventory.cluster(choice.cluster).target.is_none();
+    match address_route.filter(|_| {
+        has_own_nodes && !has_trusted_subnet(plan, query, peer) && rdata_start <= POINTER_OFFSET_MAX
+    }) {
+        None => cname_only,
+        Some(route) => {
+            let owner = (0xc000 | rdata_start as u16).to_be_bytes();
+            let cursor = AnswerCursor { offset: end, answer_count: cursor.answer_count + 1, owner };
+            let multi_cluster = MultiClusterAnswer { route, home_cluster: Some(choice.cluster) };
+            let with_addresses =
+                multi_cluster::answer_multi_cluster(ctx, buf, multi_cluster, cursor, rotations);
+            ResponseBody {
+                decision: Some(decision),
+                error: if with_addresses.is_family_down() { with_addresses.error } else { error },
+                ..with_addresses
+            }
+        }
+    }
+}

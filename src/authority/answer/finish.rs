@@ -1,0 +1,180 @@
+//! Finishes a response: applies the rate limit, signs it, and writes its OPT record and header.
+
+use std::ops::Range;
+
+use super::body::ResponseBody;
+use super::context::{QueryContext, QueryOptions, SizeLimit};
+use super::dnssec::sign_response;
+use super::rrl::{ResponseRateLimiter, RrlAction, RrlCategory};
+use super::worker::{DeferredQuery, EcsScope, ReplyAction, ResponseInfo, Transport};
+use crate::authority::snapshot::Snapshot;
+use crate::dns::dnssec::signer::MissingSignatureError;
+use crate::dns::wire::edns::{self, ExtendedError, ResponseOptions};
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
+use crate::dns::zone::record::CLASS_IN;
+
+/// Applies the rate limit and finishes the response to an uncommon kind of query.
+#[cold]
+#[inline(never)]
+pub(super) fn rate_limit_and_finish(
+    ctx: &QueryContext<'_>,
+    limiter: &mut ResponseRateLimiter,
+    buf: &mut [u8],
+    body: ResponseBody,
+) -> ReplyAction {
+    let QueryContext { snapshot, query, name, now, peer, transport, options, .. } = *ctx;
+    if options.is_rate_limited(transport) {
+        match limiter.check_response(
+            &snapshot.plan.settings.rrl,
+            peer,
+            RrlCategory::from_header(&body.header),
+            now.unix_secs,
+        ) {
+            RrlAction::Send => {}
+            RrlAction::Slip => return slip_response(ctx, buf, body.zone),
+            RrlAction::Drop => return ReplyAction::RateLimited,
+        }
+    }
+    finish_response::<true>(snapshot, query, name, buf, body, transport, &options)
+}
+
+/// Sends an empty TC or BADCOOKIE response in place of one that exceeds the rate limit, so that real clients
+/// retry over TCP or with the cookie.
+#[cold]
+#[inline(never)]
+pub(super) fn slip_response(ctx: &QueryContext<'_>, buf: &mut [u8], zone: u32) -> ReplyAction {
+    let QueryContext { snapshot, query, name, transport, options, .. } = *ctx;
+    let body = match options.cookie {
+        Some(_) => ResponseBody::from_rcode(query, rcode::BADCOOKIE),
+        None => {
+            let empty = ResponseBody::from_rcode(query, rcode::NOERROR);
+            ResponseBody { header: empty.header.with_truncated(), ..empty }
+        }
+    };
+    match finish_response::<true>(
+        snapshot,
+        query,
+        name,
+        buf,
+        ResponseBody { zone, ..body },
+        transport,
+        &options,
+    ) {
+        ReplyAction::Send(len, info) => ReplyAction::Send(len, ResponseInfo { slipped: true, ..info }),
+        reply => reply,
+    }
+}
+
+/// Completes the response in `buf`: adds signatures (if `DNSSEC` is set), the OPT record and the header.
+#[inline(always)]
+pub(super) fn finish_response<const DNSSEC: bool>(
+    snapshot: &Snapshot,
+    query: &Query,
+    name: &QueryName,
+    buf: &mut [u8],
+    body: ResponseBody,
+    transport: Transport,
+    options: &QueryOptions<'_>,
+) -> ReplyAction {
+    let mut body = body;
+    if DNSSEC && let Some(params) = options.dnssec {
+        let limit = SizeLimit::for_query(&snapshot.plan, query, buf.len(), transport, options).records_end;
+        if let Err(MissingSignatureError) =
+            sign_response(snapshot, query, name, buf, limit, &mut body, params)
+        {
+            return ReplyAction::Defer(DeferredQuery::default()); // `respond` adds the query
+        }
+    }
+    let ResponseBody { mut end, mut header, scope_len, decision, zone, error, .. } = body;
+    let mut ecs = None;
+    if let Some(edns) = &query.edns {
+        ecs =
+            edns.subnet.as_ref().map(|subnet| EcsScope { ipv6: subnet.is_ipv6(), prefix_length: scope_len });
+        let subnet = edns.subnet.as_ref().map(|subnet| (subnet, scope_len));
+        let (start, payload) = (end, snapshot.plan.settings.payload_max);
+        end += edns::write_opt(&mut buf[start..], payload, body.rcode(), edns.dnssec_ok, subnet);
+        if !options.requested.is_empty() || error.is_some() {
+            end = append_edns_options(
+                snapshot,
+                query,
+                name,
+                buf,
+                start..end,
+                (body.rcode(), error),
+                transport,
+                options,
+            );
+        }
+        if transport.is_encrypted() && options.tsig.is_none() {
+            end = edns::pad_message(buf, start..end);
+        }
+        header.add_additional();
+    }
+    header.write_to(buf);
+    let (rcode, truncated, cookie_status) = (body.rcode(), header.is_truncated(), options.cookie_status());
+    let zone = snapshot.plan.zone_counter_ids.get(zone as usize).copied().unwrap_or_default();
+    ReplyAction::Send(
+        end,
+        ResponseInfo {
+            rcode,
+            qtype: query.qtype,
+            zone,
+            truncated,
+            slipped: false,
+            ecs,
+            cookie_status,
+            decision,
+        },
+    )
+}
+
+/// Appends the uncommon EDNS options to the OPT record at `opt`. Returns the record's new end offset.
+#[cold]
+#[inline(never)]
+#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+fn append_edns_options(
+    snapshot: &Snapshot,
+    query: &Query,
+    name: &QueryName,
+    buf: &mut [u8],
+    opt: Range<usize>,
+    (rcode, error): (u16, Option<&'static ExtendedError>),
+    transport: Transport,
+    options: &QueryOptions<'_>,
+) -> usize {
+    let settings = &snapshot.plan.settings;
+    let requested = options.requested;
+    let extra_options = ResponseOptions {
+        nsid: if requested.has_nsid() { &settings.nsid } else { &[] },
+        cookie: options.cookie.map(|(_, cookie)| cookie),
+        // RFC 7828 §3.2.1: the option has no meaning over UDP. Encrypted connections have a different
+        // timeout.
+        keepalive: (requested.has_keepalive() && transport == Transport::Tcp)
+            .then_some(settings.keepalive_100ms),
+        zone_version: requested
+            .has_zone_version()
+            .then(|| zone_version_option(snapshot, query, name, rcode))
+            .flatten(),
+        error,
+    };
+    let opt_limit = SizeLimit::for_query(&snapshot.plan, query, buf.len(), transport, options).opt_end;
+    opt.start + extra_options.append_to_opt(&mut buf[opt.start..opt_limit.max(opt.end)], opt.len())
+}
+
+/// Returns the label count and serial of the zone that contains the name, even for a referral, a negative
+/// response or SERVFAIL (RFC 9660 §3.2).
+fn zone_version_option(
+    snapshot: &Snapshot,
+    query: &Query,
+    name: &QueryName,
+    rcode: u16,
+) -> Option<(u8, u32)> {
+    let is_zone_rcode = [rcode::NOERROR, rcode::NXDOMAIN, rcode::YXDOMAIN, rcode::SERVFAIL].contains(&rcode);
+    if query.qclass != CLASS_IN || query.question_end == HEADER_LEN || !is_zone_rcode {
+        return None;
+    }
+    let zone = snapshot.plan.find_enclosing_zone(name, query.qtype)?;
+    let labels = snapshot.plan.served_zones[zone as usize].origin.label_count();
+    Some((labels as u8, snapshot.serial(zone)))
+}

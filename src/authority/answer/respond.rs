@@ -1,0 +1,500 @@
+//! The entry point for all transports: turns a query packet into a [`ReplyAction`].
+//!
+//! ```text
+//! respond   parses the query, looks up the name, and builds the body from what it finds:
+//!             (here)      static records: copies a precompiled template
+//!             steered     a service's addresses; multi_cluster: those of several clusters
+//!             svcb_srv    HTTPS, SVCB, SRV; ACME challenges; DNSSEC keys; alias: a service's CNAME
+//!             dynamic     records written by UPDATE
+//!             dname       a DNAME above the name
+//!             meta_query  a class other than IN, or a meta-type; transfer: AXFR, IXFR
+//!             why_txt     `_why` below a service
+//!   rrl     applies the rate limit of the client's network
+//!   dnssec  adds signatures and proofs, if the zone is signed
+//!   finish  writes the OPT record and the header
+//! tsig      for a query with TSIG: verifies it first, and signs the response
+//! ```
+
+use std::net::IpAddr;
+
+use super::auth_failures::AuthFailure;
+use super::body::{AnswerCursor, ResponseBody};
+use super::context::{QueryContext, QueryOptions, SizeLimit};
+use super::dname::substitute_dname;
+use super::dnssec::SigningParams;
+use super::finish::{self, finish_response};
+use super::meta_query::{answer_meta, is_meta_query};
+use super::rrl::{RrlAction, RrlCategory};
+use super::steered::answer_steered;
+use super::why_txt::answer_why;
+use super::worker::{DeferredQuery, ParsedQuery, QueryTime, ReplyAction, Transport, UpdateResponse, Worker};
+use super::{dynamic, ede, svcb_srv, tsig};
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::Snapshot;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::{Query, QueryRejection, UNSUPPORTED_OPCODE_ERROR, rcode};
+use crate::dns::wire::response::ResponseHeader;
+use crate::dns::wire::tsig::TsigSigner;
+use crate::dns::zone::lookup::{AliasEnd, AliasId, DnameId, LookupResult, NO_ZONE, PartialChain};
+use crate::dns::zone::precompiled::{OwnerPointer, ResponseTemplate, TemplateId};
+use crate::dns::zone::record::rtype;
+use crate::dns::zone::tree::{RouteId, SteeredKind};
+
+/// Answers the query in the first `len` bytes of `buf`, in place: the question stays, and the response
+/// records follow it.
+///
+/// `buf` must hold at least [`BUFFER_LEN_MIN`](crate::dns::wire::query::BUFFER_LEN_MIN) bytes, and the
+/// longest response that the transport allows.
+#[inline(always)]
+pub fn respond(
+    snapshot: &Snapshot,
+    worker: &mut Worker,
+    now: QueryTime,
+    buf: &mut [u8],
+    len: usize,
+    peer: IpAddr,
+    transport: Transport,
+) -> ReplyAction {
+    match snapshot.signing.is_enabled() {
+        true => respond_with_dnssec(snapshot, worker, now, buf, len, peer, transport),
+        false => parse_and_respond::<false>(snapshot, worker, now, buf, len, peer, transport),
+    }
+}
+
+/// Implements [`respond`] for a server with signed zones.
+#[inline(never)]
+fn respond_with_dnssec(
+    snapshot: &Snapshot,
+    worker: &mut Worker,
+    now: QueryTime,
+    buf: &mut [u8],
+    len: usize,
+    peer: IpAddr,
+    transport: Transport,
+) -> ReplyAction {
+    // The response overwrites the query, which the slow path needs if a signature is missing.
+    worker.current.raw_query.clear();
+    worker.current.raw_query.extend_from_slice(buf.get(..len).unwrap_or_default());
+    let mut reply = parse_and_respond::<true>(snapshot, worker, now, buf, len, peer, transport);
+    if let ReplyAction::Defer(deferred) = &mut reply
+        && deferred.query.is_empty()
+    {
+        deferred.query = worker.current.raw_query.as_slice().into();
+    }
+    reply
+}
+
+/// Parses and answers a query. `DNSSEC` says whether any zone is signed, so that servers without signed zones
+/// pay nothing for it.
+#[inline(always)]
+fn parse_and_respond<const DNSSEC: bool>(
+    snapshot: &Snapshot,
+    worker: &mut Worker,
+    now: QueryTime,
+    buf: &mut [u8],
+    len: usize,
+    peer: IpAddr,
+    transport: Transport,
+) -> ReplyAction {
+    let parse_result = worker.current.parse(buf, len);
+    let query = &worker.current.query;
+    // Fast path for plain queries; the rest go to `respond_uncommon`.
+    if parse_result.is_ok() && query.is_plain() && !is_meta_query(query) {
+        if DNSSEC {
+            let dnssec = SigningParams::for_query(query, now, worker.may_sign);
+            let options = QueryOptions { dnssec, ..QueryOptions::default() };
+            return answer_data_query::<DNSSEC>(snapshot, worker, now, buf, len, peer, transport, &options);
+        }
+        return answer_data_query::<DNSSEC>(
+            snapshot,
+            worker,
+            now,
+            buf,
+            len,
+            peer,
+            transport,
+            &QueryOptions::default(),
+        );
+    }
+    if query.tsig_offset != 0 {
+        return tsig::respond_with_tsig(snapshot, worker, now, buf, len, peer, transport, parse_result);
+    }
+    respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, None)
+}
+
+/// Answers uncommon queries, and packets that are not valid queries. `signer` is set if the query's TSIG was
+/// verified.
+#[cold]
+#[inline(never)]
+#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+pub(super) fn respond_uncommon(
+    snapshot: &Snapshot,
+    worker: &mut Worker,
+    now: QueryTime,
+    buf: &mut [u8],
+    len: usize,
+    peer: IpAddr,
+    transport: Transport,
+    parse_result: Result<(), QueryRejection>,
+    signer: Option<&TsigSigner>,
+) -> ReplyAction {
+    let plan = &*snapshot.plan;
+    let parse_result = match parse_result {
+        Err(QueryRejection::Update { question_end, is_well_formed }) => {
+            match triage_update(plan, worker, peer, signer, is_well_formed) {
+                Ok(UpdateResponse { rcode, error }) => {
+                    Err(QueryRejection::Respond { rcode, question_end, error })
+                }
+                Err(key) => {
+                    return ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: Some(key) });
+                }
+            }
+        }
+        parse_result => parse_result,
+    };
+    let dnssec = SigningParams::for_query(&worker.current.query, now, worker.may_sign);
+    // Transfers are not signed here: their records include the RRSIGs.
+    let dnssec = dnssec.filter(|_| snapshot.signing.is_enabled() && !is_meta_query(&worker.current.query));
+    // Neither are a writer's own records: a signature would let anyone pass them off as the zone's.
+    let is_writer = || {
+        plan.find_enclosing_zone(&worker.current.name, 0)
+            .is_some_and(|zone| dynamic::writer_for_key(plan, zone, signer).is_some())
+    };
+    let dnssec = dnssec.filter(|_| signer.is_none() || parse_result.is_err() || !is_writer());
+    let options = QueryOptions::from_query(plan, &worker.current.query, now, peer, signer, dnssec);
+    let rejection = parse_result.err().map(|reject| rejection_response(&mut worker.current.query, reject));
+    if rejection.is_none() && !is_meta_query(&worker.current.query) {
+        return answer_data_query::<true>(snapshot, worker, now, buf, len, peer, transport, &options);
+    }
+    let Worker { current, limiter, .. } = worker;
+    let ParsedQuery { query, name, .. } = &**current;
+    let size_limit = SizeLimit::for_query(plan, query, buf.len(), transport, &options);
+    let ctx = QueryContext { snapshot, query, name, now, peer, transport, size_limit, options };
+    let body = match rejection {
+        Some(Some(body)) => Ok(body),
+        Some(None) => Err(ReplyAction::Drop),
+        None => answer_meta(&ctx, buf, len),
+    };
+    body.map_or_else(|reply| reply, |body| finish::rate_limit_and_finish(&ctx, limiter, buf, body))
+}
+
+/// Answers a class IN query for a data type, with any options.
+#[inline(always)]
+#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+fn answer_data_query<const DNSSEC: bool>(
+    snapshot: &Snapshot,
+    worker: &mut Worker,
+    now: QueryTime,
+    buf: &mut [u8],
+    len: usize,
+    peer: IpAddr,
+    transport: Transport,
+    options: &QueryOptions<'_>,
+) -> ReplyAction {
+    let plan = &*snapshot.plan;
+    let Worker { current, scratch, rotations, limiter, explanation, .. } = worker;
+    let ParsedQuery { query, name, .. } = &**current;
+    let size_limit = SizeLimit::for_query(plan, query, buf.len(), transport, options);
+    macro_rules! context {
+        () => {
+            &QueryContext { snapshot, query, name, now, peer, transport, size_limit, options: *options }
+        };
+    }
+    let found = plan.zones.lookup(name, scratch, query.qtype);
+    if query.qtype == rtype::TXT && name.has_why_label() && is_allowed_why_query(snapshot, name, found, peer)
+    {
+        let Some(explanation) = explanation.take() else { return defer_query(buf, len) };
+        let zone = find_why_route(snapshot, name).map_or(NO_ZONE, |route| plan.route(route).zone);
+        let body = ResponseBody { zone, ..answer_why(context!(), buf, &explanation) };
+        // Every explanation is different, so signing it would serve no purpose.
+        let options = QueryOptions { dnssec: None, ..*options };
+        return finish::rate_limit_and_finish(&QueryContext { options, ..*context!() }, limiter, buf, body);
+    }
+    let limit = size_limit.records_end;
+    let route_or_template = match found {
+        LookupResult::Template(template) => Err(template),
+        // RFC 7871 §7.2.1: the records after the first CNAME have their own scope.
+        LookupResult::Alias(alias)
+            if is_alias_steered(plan, alias) && has_trusted_subnet(plan, query, peer) =>
+        {
+            Err(plan.zones.alias(alias).first)
+        }
+        LookupResult::Steered(_)
+        | LookupResult::Binding(_)
+        | LookupResult::Alias(_)
+        | LookupResult::Dname(_)
+            if snapshot.is_warming_up =>
+        {
+            return defer_query(buf, len);
+        }
+        LookupResult::Steered(route) => Ok((
+            route,
+            AnswerCursor { offset: query.question_end, answer_count: 0, owner: OwnerPointer::QUESTION.bytes },
+        )),
+        LookupResult::Alias(alias) => match write_cname_chain(plan, name, query, buf, limit, alias) {
+            Ok((AliasEnd::Steered(SteeredKind::Addresses(route)), cursor)) => Ok((route, cursor)),
+            Ok((end, cursor)) => {
+                let body = answer_cname_target(context!(), scratch, rotations, buf, cursor, end);
+                return finish::rate_limit_and_finish(context!(), limiter, buf, body);
+            }
+            Err(template) => Err(template),
+        },
+        LookupResult::Binding(_) | LookupResult::Dname(_) | LookupResult::OutOfZone => {
+            let body = answer_special(context!(), scratch, rotations, buf, found);
+            return finish::rate_limit_and_finish(context!(), limiter, buf, body);
+        }
+    };
+    let body = match route_or_template {
+        Ok((route, cursor)) => {
+            answer_steered(snapshot, query, buf, limit, plan.route(route), peer, rotations, now, cursor)
+        }
+        Err(template) => copy_precompiled(snapshot, name, query, buf, limit, template),
+    };
+    if options.is_rate_limited(transport) {
+        match limiter.check_response(
+            &plan.settings.rrl,
+            peer,
+            RrlCategory::from_header(&body.header),
+            now.unix_secs,
+        ) {
+            RrlAction::Send => {}
+            RrlAction::Slip => return finish::slip_response(context!(), buf, body.zone),
+            RrlAction::Drop => return ReplyAction::RateLimited,
+        }
+    }
+    finish_response::<DNSSEC>(snapshot, query, name, buf, body, transport, options)
+}
+
+/// Answers the end of a CNAME chain that does not lead to a service's plain addresses.
+#[cold]
+fn answer_cname_target(
+    ctx: &QueryContext<'_>,
+    scratch: &mut QueryName,
+    rotations: &mut [u32; 3],
+    buf: &mut [u8],
+    cursor: AnswerCursor,
+    end: AliasEnd,
+) -> ResponseBody {
+    match end {
+        AliasEnd::Steered(SteeredKind::Binding(binding)) => {
+            svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations)
+        }
+        AliasEnd::Steered(SteeredKind::Addresses(route)) => {
+            let QueryContext { snapshot, query, peer, now, size_limit, .. } = *ctx;
+            let route = snapshot.plan.route(route);
+            answer_steered(snapshot, query, buf, size_limit.records_end, route, peer, rotations, now, cursor)
+        }
+        AliasEnd::Dname(dname) => answer_below_dname(ctx, scratch, rotations, buf, cursor, dname),
+    }
+}
+
+/// Answers lookups off the fast path: query-time answers other than one cluster's addresses
+/// ([`ComputedAnswer`](crate::authority::plan::ComputedAnswer)), names below a DNAME, and names outside our
+/// zones.
+#[cold]
+fn answer_special(
+    ctx: &QueryContext<'_>,
+    scratch: &mut QueryName,
+    rotations: &mut [u32; 3],
+    buf: &mut [u8],
+    found: LookupResult,
+) -> ResponseBody {
+    let cursor =
+        AnswerCursor { offset: ctx.query.question_end, answer_count: 0, owner: OwnerPointer::QUESTION.bytes };
+    match found {
+        LookupResult::Binding(binding) => svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations),
+        LookupResult::Dname(dname) => answer_below_dname(ctx, scratch, rotations, buf, cursor, dname),
+        _ => ResponseBody::from_rcode(ctx.query, rcode::REFUSED).with_error(&ede::NOT_SERVED),
+    }
+}
+
+/// Answers a name below a DNAME, and attributes the response to the DNAME's zone.
+fn answer_below_dname(
+    ctx: &QueryContext<'_>,
+    scratch: &mut QueryName,
+    rotations: &mut [u32; 3],
+    buf: &mut [u8],
+    cursor: AnswerCursor,
+    dname: DnameId,
+) -> ResponseBody {
+    let zone = ctx.snapshot.plan.zones.dname(dname).zone;
+    ResponseBody { zone, ..substitute_dname(ctx, scratch, rotations, buf, cursor, dname) }
+}
+
+/// Returns whether a CNAME chain ends at a service.
+#[inline]
+fn is_alias_steered(plan: &Plan, alias: AliasId) -> bool {
+    matches!(plan.zones.alias(alias).end, AliasEnd::Steered(_))
+}
+
+/// Returns whether the query has a client subnet and its resolver is trusted to send one.
+#[inline]
+pub(super) fn has_trusted_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bool {
+    query.edns.as_ref().is_some_and(|edns| edns.subnet.is_some()) && !plan.is_ecs_ignored_from(peer)
+}
+
+/// Copies a precompiled response after the question, and truncates it if it would end beyond offset `limit`.
+#[inline]
+pub(super) fn copy_precompiled(
+    snapshot: &Snapshot,
+    name: &QueryName,
+    query: &Query,
+    buf: &mut [u8],
+    limit: usize,
+    id: TemplateId,
+) -> ResponseBody {
+    let plan = &*snapshot.plan;
+    let template = plan.zones.template(id);
+    let (mut len, mut header) = (usize::from(template.body_len), template.header());
+    let offset = query.question_end;
+    if offset + len > limit {
+        (len, header) = truncate_template(template, limit.saturating_sub(offset));
+    }
+    let delta = (name.wire_len() as u16).wrapping_sub(u16::from(template.name_len));
+    let end = copy_template(plan, buf, offset, template, len, delta);
+    if template.serial_offset != 0 {
+        patch_serial(snapshot, &mut buf[offset..end], template);
+    }
+    ResponseBody { zone: template.zone, ..ResponseBody::new_unsteered(end, header) }
+}
+
+/// Overwrites the SOA serial in a copied template with the zone's current serial.
+#[cold]
+pub(super) fn patch_serial(snapshot: &Snapshot, body: &mut [u8], template: &ResponseTemplate) {
+    // The SOA may be missing because it did not fit.
+    if let Some(serial_bytes) =
+        body.get_mut(usize::from(template.serial_offset)..).and_then(<[u8]>::first_chunk_mut)
+    {
+        *serial_bytes = snapshot.serial(template.zone).to_be_bytes();
+    }
+}
+
+/// Truncates a template that exceeds `available` bytes. Returns how many of its bytes to keep, and the
+/// matching header.
+#[cold]
+pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -> (usize, ResponseHeader) {
+    let (header, authority_end) = (template.header(), usize::from(template.authority_end));
+    if authority_end <= available {
+        // RFC 9471 §3: only missing glue that a referral requires sets TC; other additional records are
+        // optional.
+        let header = header.with_counts(header.answer_count(), header.authority_count(), 0);
+        (authority_end, if template.has_required_glue { header.with_truncated() } else { header })
+    } else {
+        (0, header.with_counts(0, 0, 0).with_truncated())
+    }
+}
+
+/// Copies the first `len` bytes of a template to `offset`, and shifts its compression pointers by `delta`.
+/// Returns the end offset.
+#[inline(always)]
+fn copy_template(
+    plan: &Plan,
+    buf: &mut [u8],
+    offset: usize,
+    template: &ResponseTemplate,
+    len: usize,
+    delta: u16,
+) -> usize {
+    let templates = plan.zones.templates();
+    let body = &mut buf[offset..offset + len];
+    body.copy_from_slice(&templates.body(template)[..len]);
+    if delta != 0 {
+        for &fixup in templates.fixups(template) {
+            let Some(pointer) = body[usize::from(fixup).min(len)..].first_chunk_mut() else { break };
+            *pointer = u16::from_be_bytes(*pointer).wrapping_add(delta).to_be_bytes();
+        }
+    }
+    offset + len
+}
+
+/// Writes the CNAMEs of a chain whose end is resolved at query time. Returns that end and where its records
+/// go. If the CNAMEs exceed `limit`, returns their template as `Err`, for [`copy_precompiled`] to truncate.
+#[inline]
+fn write_cname_chain(
+    plan: &Plan,
+    name: &QueryName,
+    query: &Query,
+    buf: &mut [u8],
+    limit: usize,
+    alias: AliasId,
+) -> Result<(AliasEnd, AnswerCursor), TemplateId> {
+    let &PartialChain { chain: id, target_pointer: owner, end, .. } = plan.zones.alias(alias);
+    let chain = plan.zones.template(id);
+    let delta = (name.wire_len() - usize::from(chain.name_len)) as u16;
+    let offset = query.question_end;
+    if offset + usize::from(chain.body_len) > limit {
+        return Err(id);
+    }
+    let offset = copy_template(plan, buf, offset, chain, usize::from(chain.body_len), delta);
+    Ok((
+        end,
+        AnswerCursor { offset, answer_count: chain.header().answer_count(), owner: owner.shift_by(delta) },
+    ))
+}
+
+/// Returns the response to an UPDATE that the slow path has processed, or that is rejected immediately. `Err`
+/// holds the TSIG key name of an UPDATE that must go to the slow path.
+#[cold]
+fn triage_update(
+    plan: &Plan,
+    worker: &mut Worker,
+    peer: IpAddr,
+    signer: Option<&TsigSigner>,
+    is_well_formed: bool,
+) -> Result<UpdateResponse, Name> {
+    if let Some(failures) =
+        worker.auth_failures.as_ref().filter(|_| signer.is_none() && plan.accepts_updates())
+    {
+        failures.record(match is_well_formed {
+            true => AuthFailure::unsigned_update(peer),
+            false => AuthFailure::malformed_update(peer),
+        });
+    }
+    match (worker.update_response.take(), signer) {
+        (Some(response), _) => Ok(response),
+        _ if !plan.accepts_updates() => {
+            Ok(UpdateResponse { rcode: rcode::NOTIMP, error: Some(&UNSUPPORTED_OPCODE_ERROR) })
+        }
+        _ if !is_well_formed => Ok(UpdateResponse { rcode: rcode::FORMERR, error: None }),
+        (None, None) => Ok(UpdateResponse { rcode: rcode::REFUSED, error: Some(&ede::UNSIGNED_UPDATE) }),
+        (None, Some(signer)) => Err(signer.key_name().clone()),
+    }
+}
+
+/// Builds the error response for a rejected packet. Returns `None` if the packet is to be dropped.
+#[cold]
+fn rejection_response(query: &mut Query, reject: QueryRejection) -> Option<ResponseBody> {
+    let QueryRejection::Respond { rcode, question_end, error } = reject else { return None };
+    (query.qtype, query.question_end) = (0, question_end);
+    if let Some(edns) = &mut query.edns {
+        edns.subnet = None; // RFC 7871 §7.2.2: a malformed subnet is not echoed
+    }
+    Some(ResponseBody { error, ..ResponseBody::from_rcode(query, rcode) })
+}
+
+/// Returns whether to answer a `_why.<service>` TXT query with an explanation: the service exists, the zone
+/// has no record with that name, and the client is allowed to ask.
+#[cold]
+fn is_allowed_why_query(snapshot: &Snapshot, name: &QueryName, found: LookupResult, peer: IpAddr) -> bool {
+    let plan = &*snapshot.plan;
+    let is_unused_name =
+        matches!(found, LookupResult::Template(_) | LookupResult::Steered(_) | LookupResult::Binding(_))
+            && !plan.zones.has_exact_name(name);
+    let is_allowed = plan.settings.why_networks.iter().any(|network| network.contains(peer.to_canonical()));
+    is_unused_name && is_allowed && find_why_route(snapshot, name).is_some()
+}
+
+/// Returns the route that a `_why` query refers to: the service's A route, or AAAA if it has no A. For a
+/// service with external targets, this is the route of its CNAME.
+pub fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
+    let plan = &*snapshot.plan;
+    let route_for = |qtype| plan.route_for_lookup(plan.zones.lookup_without_first_label(name, qtype));
+    route_for(rtype::A).or_else(|| route_for(rtype::AAAA)).or_else(|| dynamic::find_why_route(snapshot, name))
+}
+
+/// Defers the query in the first `len` bytes of `buf` to the slow path.
+#[cold]
+pub(super) fn defer_query(buf: &[u8], len: usize) -> ReplyAction {
+    ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: None })
+}

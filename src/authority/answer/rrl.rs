@@ -1,0 +1,295 @@
+//! Response rate limiting (RRL): limits the responses of one kind that a network gets per second, so that
+//! spoofed queries cannot flood a victim.
+
+use std::net::IpAddr;
+
+use crate::authority::plan::input::RrlConfig;
+use crate::dns::wire::query::rcode;
+use crate::dns::wire::response::ResponseHeader;
+
+/// Number of two-bucket sets per worker thread: 256 KiB, for 32,768 combinations of network and response kind
+/// at a time.
+const BUCKET_PAIRS: usize = 1 << 14;
+/// The bits of a bucket that hold the count.
+const COUNT_MASK: u64 = (1 << 20) - 1;
+/// The bits of a bucket that hold the second. They wrap after about an hour.
+const SECOND_MASK: u64 = 0xfff << 20;
+
+/// Kinds of responses that are counted separately, so that a network whose address is spoofed for one kind
+/// still gets the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RrlCategory {
+    /// Records in the answer section.
+    Data,
+    /// No records in the answer section: NODATA and referrals.
+    NoData,
+    /// NXDOMAIN.
+    NxDomain,
+    /// Every other RCODE.
+    Error,
+}
+
+impl RrlCategory {
+    /// Classifies a response by its header.
+    #[inline]
+    pub fn from_header(header: &ResponseHeader) -> RrlCategory {
+        match header.rcode() {
+            rcode::NOERROR if header.answer_count() == 0 => RrlCategory::NoData,
+            rcode::NOERROR => RrlCategory::Data,
+            rcode::NXDOMAIN => RrlCategory::NxDomain,
+            _ => RrlCategory::Error,
+        }
+    }
+}
+
+/// What the rate limiter does with a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RrlAction {
+    /// Send the response.
+    Send,
+    /// Send a response without records instead: with TC, or with BADCOOKIE if the query has a cookie.
+    Slip,
+    /// Send nothing.
+    Drop,
+}
+
+/// The response rate limiter of one worker thread. The default value never limits.
+#[derive(Debug, Default)]
+pub struct ResponseRateLimiter {
+    /// Each (network, kind) hashes to a pair of buckets. A bucket holds a tag (32 bits), a second (12) and a
+    /// count (20).
+    buckets: Option<Box<[[u64; 2]; BUCKET_PAIRS]>>,
+    /// A random seed, so that an attacker cannot predict which networks share buckets.
+    seed: u64,
+    /// The number of threads that share the rate.
+    threads: u32,
+    /// The configured rate, and this thread's share of it.
+    cached_share: (u32, u64),
+}
+
+/// Returns how many responses per second one of `threads` threads allows a network. Hashing spreads flows
+/// over threads unevenly, so a thread allows an even share plus three times its square root, but at most the
+/// full rate.
+fn per_thread_rate(per_secs: u32, threads: u32) -> u64 {
+    let mean = f64::from(per_secs) / f64::from(threads);
+    let share = if threads == 1 { mean } else { (mean + 3.0 * mean.sqrt()).ceil() };
+    (share as u64).clamp(1, u64::from(per_secs).max(1))
+}
+
+impl ResponseRateLimiter {
+    /// Creates the limiter for one of `threads` worker threads. `seed` must be random.
+    pub fn new(threads: usize, seed: u64) -> ResponseRateLimiter {
+        let buckets = vec![[0; 2]; BUCKET_PAIRS].into_boxed_slice().try_into().ok();
+        ResponseRateLimiter { buckets, seed: seed | 1, threads: threads.max(1) as u32, cached_share: (0, 0) }
+    }
+
+    /// Counts a response to `peer` in the second `unix_secs`, and returns whether to send, slip or drop it.
+    #[inline]
+    pub fn check_response(
+        &mut self,
+        config: &Option<RrlConfig>,
+        peer: IpAddr,
+        kind: RrlCategory,
+        unix_secs: u64,
+    ) -> RrlAction {
+        let (Some(config), Some(buckets)) = (config, &mut self.buckets) else { return RrlAction::Send };
+        let network = match peer {
+            IpAddr::V4(v4) => u64::from(v4.to_bits().wrapping_shr(config.ipv4_shift)) << 1,
+            IpAddr::V6(v6) => ((v6.to_bits() >> 64) as u64).wrapping_shr(config.ipv6_shift) << 1 | 1,
+        };
+        let hash = (network ^ self.seed).wrapping_mul(0xd6e8_feb8_6659_fd93);
+        let hash = (hash ^ hash >> 32).wrapping_mul(self.seed);
+        // The response kinds of one network never share a pair, so they cannot evict each other's counts.
+        let pair = &mut buckets[((hash >> 16) as usize + kind as usize) % BUCKET_PAIRS];
+        let tag = hash >> 32 << 32 | (unix_secs << 20) & SECOND_MASK;
+        let matches_tag = |bucket: u64| bucket & !COUNT_MASK == tag;
+        let bucket = if matches_tag(pair[0]) {
+            &mut pair[0]
+        } else if matches_tag(pair[1]) {
+            &mut pair[1]
+        } else {
+            // Evict the bucket with the smaller count in this second. Counts from other seconds are stale.
+            let count = |bucket: u64| if (bucket ^ tag) & SECOND_MASK == 0 { bucket & COUNT_MASK } else { 0 };
+            let victim = usize::from(count(pair[1]) < count(pair[0]));
+            pair[victim] = tag;
+            &mut pair[victim]
+        };
+        // The count cannot overflow into the other bits: no thread sends that many responses in a second.
+        *bucket += 1;
+        let response_count = *bucket & COUNT_MASK;
+        if self.cached_share.0 != config.responses_per_s {
+            self.cached_share =
+                (config.responses_per_s, per_thread_rate(config.responses_per_s, self.threads));
+        }
+        if response_count <= self.cached_share.1 {
+            RrlAction::Send
+        } else {
+            action_over_limit(config, peer, response_count - self.cached_share.1)
+        }
+    }
+}
+
+/// Returns the action for a response that is `excess` over the limit. Exempt networks always get `Send`.
+#[cold]
+fn action_over_limit(config: &RrlConfig, peer: IpAddr, excess: u64) -> RrlAction {
+    if config.exempt.iter().any(|network| network.contains(peer)) {
+        return RrlAction::Send;
+    }
+    // The first excess response slips, so that a client barely over the limit soon switches to TCP.
+    match (excess - 1).checked_rem(config.slip.into()) {
+        Some(0) => RrlAction::Slip,
+        _ => RrlAction::Drop,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topology::geo::location::Prefix;
+    use proptest::prelude::*;
+
+    fn rrl_config(per_secs: u32, slip: u32) -> Option<RrlConfig> {
+        Some(RrlConfig::new(per_secs, slip, 24, 56, vec![Prefix::parse("198.51.100.0/24").unwrap()]))
+    }
+
+    fn parse_ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    /// Returns how many of `attempts` responses are sent, slipped and dropped.
+    fn count_actions(
+        limiter: &mut ResponseRateLimiter,
+        config: &Option<RrlConfig>,
+        peer: &str,
+        kind: RrlCategory,
+        attempts: usize,
+        unix_secs: u64,
+    ) -> [usize; 3] {
+        let mut counts = [0; 3];
+        for _ in 0..attempts {
+            counts[limiter.check_response(config, parse_ip(peer), kind, unix_secs) as usize] += 1;
+        }
+        counts
+    }
+
+    #[test]
+    fn network_gets_its_rate_each_second_then_every_other_response_slips() {
+        let (mut limiter, config) = (ResponseRateLimiter::new(1, 7), rrl_config(10, 2));
+        for second in [100, 101, 357] {
+            assert_eq!(
+                count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 30, second),
+                [10, 10, 10]
+            );
+            assert_eq!(
+                count_actions(&mut limiter, &config, "192.0.2.250", RrlCategory::Data, 4, second),
+                [0, 2, 2],
+                "the same /24"
+            );
+            assert_eq!(
+                count_actions(&mut limiter, &config, "192.0.3.1", RrlCategory::Data, 10, second),
+                [10, 0, 0]
+            );
+            assert_eq!(
+                count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Error, 10, second),
+                [10, 0, 0]
+            );
+        }
+    }
+
+    #[test]
+    fn each_response_kind_is_limited_separately() {
+        let kinds = [RrlCategory::Data, RrlCategory::NoData, RrlCategory::NxDomain, RrlCategory::Error];
+        for seed in 0..100 {
+            let (mut limiter, config) = (ResponseRateLimiter::new(1, seed), rrl_config(10, 0));
+            for peer in ["192.0.2.1", "2001:db8::1"] {
+                let actions = (0..400)
+                    .map(|index| limiter.check_response(&config, parse_ip(peer), kinds[index % 4], 100));
+                assert_eq!(actions.filter(|action| *action == RrlAction::Send).count(), 40, "{seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn ipv6_networks_are_grouped_by_56_bit_prefix() {
+        let (mut limiter, config) = (ResponseRateLimiter::new(1, 7), rrl_config(5, 1));
+        assert_eq!(
+            count_actions(&mut limiter, &config, "2001:db8:0:1::1", RrlCategory::Data, 7, 1),
+            [5, 2, 0]
+        );
+        assert_eq!(
+            count_actions(&mut limiter, &config, "2001:db8:0:ff::1", RrlCategory::Data, 2, 1),
+            [0, 2, 0]
+        );
+        assert_eq!(
+            count_actions(&mut limiter, &config, "2001:db8:0:100::1", RrlCategory::Data, 5, 1),
+            [5, 0, 0]
+        );
+    }
+
+    #[test]
+    fn threads_share_the_rate_and_slip_0_drops_all_excess() {
+        let (mut limiter, config) = (ResponseRateLimiter::new(4, 7), rrl_config(20, 0));
+        assert_eq!(count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 20, 1), [12, 0, 8]);
+    }
+
+    /// A rate below the number of threads must still allow responses.
+    #[test]
+    fn per_thread_rate_is_between_one_and_the_full_rate() {
+        let shares = [(1, 16), (10, 16), (500, 2), (500, 64), (500, 1), (3, 2)]
+            .map(|(per_secs, threads)| per_thread_rate(per_secs, threads));
+        assert_eq!(shares, [1, 3, 298, 17, 500, 3]);
+    }
+
+    #[test]
+    fn exempt_networks_and_disabled_limits_never_drop() {
+        let mut limiter = ResponseRateLimiter::new(1, 7);
+        assert_eq!(
+            count_actions(&mut limiter, &rrl_config(1, 2), "198.51.100.9", RrlCategory::Data, 99, 1),
+            [99, 0, 0]
+        );
+        assert_eq!(count_actions(&mut limiter, &None, "192.0.2.1", RrlCategory::Data, 99, 1), [99, 0, 0]);
+        assert_eq!(
+            count_actions(
+                &mut ResponseRateLimiter::default(),
+                &rrl_config(1, 2),
+                "192.0.2.1",
+                RrlCategory::Data,
+                99,
+                1
+            ),
+            [99, 0, 0]
+        );
+    }
+
+    /// The widest and the narrowest networks are counted without a panic.
+    #[test]
+    fn any_prefix_length_is_supported() {
+        for (ipv4_bits, ipv6_bits) in [(1, 1), (32, 64)] {
+            let (mut limiter, config) =
+                (ResponseRateLimiter::new(1, 7), Some(RrlConfig::new(1, 1, ipv4_bits, ipv6_bits, vec![])));
+            for peer in ["0.0.0.0", "255.255.255.255", "::", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"] {
+                assert_eq!(
+                    count_actions(&mut limiter, &config, peer, RrlCategory::Data, 2, 1),
+                    [1, 1, 0],
+                    "{peer}"
+                );
+            }
+        }
+    }
+
+    proptest! {
+        /// A network below the rate loses no response, even while others flood.
+        #[test]
+        fn network_within_the_rate_is_never_limited(seed: u64, flood in prop::collection::vec(any::<u32>(), 0..64)) {
+            let (mut limiter, config) = (ResponseRateLimiter::new(1, seed), rrl_config(10, 0));
+            for _ in 0..10 {
+                for peer in flood.iter().filter(|peer| **peer >> 8 != 0x00c0_0002) {
+                    for _ in 0..20 {
+                        limiter.check_response(&config, IpAddr::V4((*peer).into()), RrlCategory::Data, 5);
+                    }
+                }
+                prop_assert_eq!(limiter.check_response(&config, parse_ip("192.0.2.1"), RrlCategory::Data, 5), RrlAction::Send);
+            }
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Content Steering: ranks the clusters that a video player should use for a service during playback.
+//!
+//! The order matches DNS: first the cluster that DNS returns for the client, then the others in its ranked
+//! list that have healthy nodes. Players know clusters as *pathways*, identified by their keys, and reach
+//! them by the names that `expose` creates.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use crate::authority::answer::worker::QueryTime;
+use crate::authority::plan::{Plan, ServiceRoute};
+use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::dns::wire::edns::ClientSubnet;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::lookup::LookupResult;
+use crate::dns::zone::record::rtype;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{ClusterId, OverrideKind};
+
+/// Maximum number of pathways per player. A player moves to the next one on failure, and polls again within a
+/// TTL.
+const PATHWAYS_MAX: usize = 8;
+
+/// The ranked clusters for one player. If there are none, the player keeps the pathway of its playlist.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PathwayRanking {
+    /// The clusters, best first, each with the host name that its viewers use.
+    pub clusters: Vec<(ClusterId, Name)>,
+    /// The other clusters in the client's ranked list, which currently get no clients.
+    pub unavailable: Vec<(ClusterId, Name)>,
+    /// How long the order is valid, in seconds: as long as the client's DNS answer.
+    pub ttl_secs: u32,
+    /// Whether all clusters are down, so that the service returns unhealthy nodes or nothing.
+    pub is_last_resort: bool,
+}
+
+/// A video player that requests its pathways.
+#[derive(Clone, Copy, Debug)]
+pub struct SteeredPlayer {
+    /// The player's address.
+    pub address: IpAddr,
+    /// The network to use as the client subnet. If `None`, the player's address is used like a resolver's.
+    pub network: Option<ClientSubnet>,
+    /// The cluster that the player currently uses, and the Unix time in seconds of its last request. `None`
+    /// if it is starting or uses none of the clusters.
+    pub current_cluster: Option<(ClusterId, u64)>,
+}
+
+/// Why a player gets no pathways.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PathwayError {
+    /// No service has this name.
+    UnknownService,
+    /// The service's clusters have no names that players could reach them by (`expose`).
+    NotExposed,
+}
+
+/// Ranks the clusters for a player of `service`. Players leave a drained cluster gradually over `drain_time`,
+/// and return to a better one at the same pace. All other players go where DNS sends them.
+///
+/// # Errors
+/// See [`PathwayError`].
+pub fn rank_pathways(
+    snapshot: &Snapshot,
+    service: &Name,
+    player: SteeredPlayer,
+    drain_time: Duration,
+    now: QueryTime,
+) -> Result<PathwayRanking, PathwayError> {
+    let plan = &*snapshot.plan;
+    let name = QueryName::from_wire(service.as_wire());
+    let types = if player.address.is_ipv4() { [rtype::A, rtype::AAAA] } else { [rtype::AAAA, rtype::A] };
+    let routes =
+        types.map(|rtype| plan.route_for_lookup(plan.zones.lookup(&name, &mut QueryName::default(), rtype)));
+    let mut results = routes
+        .into_iter()
+        .flatten()
+        .map(|route| rank_for_route(snapshot, plan.route(route), player, drain_time, now));
+    let first = results.next().unwrap_or(Err(PathwayError::UnknownService));
+    // If no cluster is up in one address family, players may still reach them over the other.
+    match (&first, results.next()) {
+        (Ok(preferred), Some(Ok(other))) if preferred.is_last_resort && !other.is_last_resort => Ok(other),
+        _ => first,
+    }
+}
+
+/// Ranks the clusters for a player in the order of one address family's route.
+fn rank_for_route(
+    snapshot: &Snapshot,
+    route: &ServiceRoute,
+    player: SteeredPlayer,
+    drain_time: Duration,
+    now: QueryTime,
+) -> Result<PathwayRanking, PathwayError> {
+    let plan = &*snapshot.plan;
+    let client = plan.identify_client(route, player.network.as_ref(), player.address);
+    let mapping = plan.map_client(route, &client);
+    let pools = snapshot.pools_for_client(route, &mapping);
+    let chosen = snapshot.choose_cluster_in_pools(pools, route, &mapping).ok();
+    let (list, first) = snapshot.current_ranking(route, &mapping);
+    // Load or path quality currently determines this client's order.
+    let is_reranked = first > 0 || !std::ptr::eq(list, &*mapping.list.clusters);
+    let schedule = SwitchSchedule { slot: mapping.slot & (SLOTS - 1), drain_time };
+    let retained = player.current_cluster.filter(|&(cluster, since)| {
+        let pools = &pools[usize::from(cluster.0)];
+        let pool = pools.pools[usize::from(route.kind)].pool;
+        let keeps_player = match pool.status {
+            PoolStatus::Drained => !schedule.is_drain_due(pools, now.instant),
+            // DNS sends this client to a better cluster that was out of rotation. Moving all players at once
+            // would hit its cold caches.
+            PoolStatus::Up => {
+                pool.accepts_slot(mapping.slot)
+                    && !is_reranked
+                    && !schedule.is_switch_due_between(since, now.unix_secs)
+            }
+            _ => false,
+        };
+        list.contains(&cluster) && keeps_player
+    });
+    let retained = retained.map(|(cluster, _)| cluster);
+    // The order is valid as long as the DNS answers for both the player's current cluster and the chosen one.
+    let current_choice = retained.map(|cluster| ClusterChoice { cluster, reason: ChoiceReason::Next });
+    let ttl_secs = chosen.into_iter().chain(current_choice).fold(route.ttl_secs, |min_ttl_secs, choice| {
+        let addresses = snapshot.addresses_for_client(route, &choice, &mapping, client.source, 0);
+        min_ttl_secs.min(addresses.effective_ttl_secs(route.ttl_secs, now.instant))
+    });
+    let mut order: Vec<ClusterId> = retained.into_iter().chain(chosen.map(|choice| choice.cluster)).collect();
+    let pool_for = |id: ClusterId| pools[usize::from(id.0)].pools[usize::from(route.kind)].pool;
+    let mut others: Vec<ClusterId> =
+        list.iter().copied().filter(|&id| pool_for(id).status == PoolStatus::Up).collect();
+    // Open clusters first; the sort is stable, so it otherwise keeps the ranked order.
+    others.sort_by_key(|&id| !pool_for(id).accepts_slot(mapping.slot));
+    order.extend(others);
+    let available_count = order.len();
+    order.extend(list);
+    let (mut clusters, mut unavailable): (Vec<(ClusterId, Name)>, _) = (Vec::new(), Vec::new());
+    for (index, id) in order.into_iter().enumerate() {
+        if clusters.len() + unavailable.len() < PATHWAYS_MAX
+            && clusters.iter().chain(&unavailable).all(|(listed, _)| *listed != id)
+            && let Some(host) = exposed_hostname(plan, route, id)
+        {
+            if index < available_count { &mut clusters } else { &mut unavailable }.push((id, host));
+        }
+    }
+    if clusters.is_empty() && unavailable.is_empty() {
+        return Err(PathwayError::NotExposed);
+    }
+    let is_last_resort =
+        clusters.is_empty() || chosen.is_some_and(|choice| choice.reason == ChoiceReason::ServeAll);
+    Ok(PathwayRanking { clusters, unavailable, ttl_secs, is_last_resort })
+}
+
+/// Returns the name that `expose` creates for a cluster, `<cluster>.<zone>`. For a CDN this name is a CNAME,
+/// because a CDN identifies customers by their own names, not by the one that it assigned. Returns `None` if
+/// the zone lacks the name; a wildcard match does not count.
+fn exposed_hostname(plan: &Plan, route: &ServiceRoute, id: ClusterId) -> Option<Name> {
+    let name = plan.served_zones[route.zone as usize]
+        .origin
+        .prepend_label(plan.inventory.cluster(id).key.as_bytes())?;
+    let query_name = QueryName::from_wire(name.as_wire());
+    if !plan.zones.has_exact_name(&query_name) {
+        return None;
+    }
+    let exists = |rtype| match plan.zones.lookup(&query_name, &mut QueryName::default(), rtype) {
+        LookupResult::Template(template) => plan.zones.template(template).header().answer_count() > 0,
+        LookupResult::Dname(_) | LookupResult::OutOfZone => false,
+        LookupResult::Steered(_) | LookupResult::Binding(_) | LookupResult::Alias(_) => true,
+    };
+    [rtype::A, rtype::AAAA].into_iter().any(exists).then_some(name)
+}
+
+/// When the players of one slot switch clusters, given that all players switch over `drain_time`.
+struct SwitchSchedule {
+    slot: u8,
+    drain_time: Duration,
+}
+
+impl SwitchSchedule {
+    /// Returns how many seconds after the first slot this slot's players switch.
+    fn delay_secs(&self) -> f64 {
+        self.drain_time.as_secs_f64() * f64::from(self.slot) / f64::from(SLOTS)
+    }
+
+    /// Returns whether this slot's players are due to have left a drained cluster.
+    fn is_drain_due(&self, pools: &ClusterPools, now: Instant) -> bool {
+        let drained =
+            pools.overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
+        // An override from the configuration has no known start time.
+        let since = drained
+            .filter_map(|effective| effective.runtime.as_ref())
+            .map(|runtime| runtime.start_time())
+            .max();
+        since.is_none_or(|since| now.saturating_duration_since(since).as_secs_f64() > self.delay_secs())
+    }
+
+    /// Returns whether this slot's switch time falls between two Unix times. It recurs once per `drain_time`,
+    /// because the time at which a cluster recovered is not stored.
+    fn is_switch_due_between(&self, from_secs: u64, to_secs: u64) -> bool {
+        let period =
+            |time_secs: u64| ((time_secs as f64 - self.delay_secs()) / self.drain_time.as_secs_f64()).floor();
+        self.drain_time.is_zero() || period(from_secs) < period(to_secs)
+    }
+}

@@ -1,0 +1,240 @@
+//! Determines which cluster serves each list and slot, and each node's share of clients.
+
+use std::net::IpAddr;
+
+use super::client_weights::{ClientShare, ClientWeights};
+use crate::authority::plan::{ClientMapping, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::view::ServiceView;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
+use crate::steering::client::AddressSource;
+use crate::steering::client_classes::RankedList;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{Cluster, ClusterId};
+
+/// The outcome label of [`ClientAssignment::FailOpen`].
+pub(super) const FAIL_OPEN_LABEL: &str = "dead nodes";
+
+/// What a client is assigned: a cluster, or no address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) enum ClientAssignment<C = ClusterId> {
+    /// Nodes of this cluster that are not known to be down.
+    Healthy(C),
+    /// Nodes of this cluster, although all are down. The client cannot connect.
+    FailOpen(C),
+    /// NODATA: the client can connect only over the other address family.
+    OtherFamily,
+    /// SERVFAIL.
+    ServFail,
+}
+
+impl<C> ClientAssignment<C> {
+    /// Converts the cluster identifier with `convert`.
+    pub(super) fn map_cluster<D>(self, convert: impl FnOnce(C) -> D) -> ClientAssignment<D> {
+        match self {
+            ClientAssignment::Healthy(cluster) => ClientAssignment::Healthy(convert(cluster)),
+            ClientAssignment::FailOpen(cluster) => ClientAssignment::FailOpen(convert(cluster)),
+            ClientAssignment::OtherFamily => ClientAssignment::OtherFamily,
+            ClientAssignment::ServFail => ClientAssignment::ServFail,
+        }
+    }
+
+    /// Returns the cluster, if there is one.
+    pub(super) fn cluster(self) -> Option<C> {
+        match self {
+            ClientAssignment::Healthy(cluster) | ClientAssignment::FailOpen(cluster) => Some(cluster),
+            ClientAssignment::OtherFamily | ClientAssignment::ServFail => None,
+        }
+    }
+
+    /// Returns the label that reports use for this outcome.
+    pub(super) fn outcome_label(&self) -> &'static str {
+        match self {
+            ClientAssignment::Healthy(_) => "answered",
+            ClientAssignment::FailOpen(_) => FAIL_OPEN_LABEL,
+            ClientAssignment::OtherFamily => NoClusterReason::FamilyDown.name(),
+            ClientAssignment::ServFail => NoClusterReason::AllDown.name(),
+        }
+    }
+}
+
+/// Chooses the cluster for one slot of a ranked list. All simulations go through this function, which uses
+/// the same code as the query path.
+pub(super) fn assign_slot(
+    service: ServiceView<'_>,
+    (list, list_index): (&RankedList, u32),
+    slot: u8,
+) -> (ClientAssignment, Option<ClusterChoice>) {
+    let placement = ClientMapping { list, list_index, slot, scope_len: 0, prefix_len: 0 };
+    let choice = service.choose_cluster(&placement);
+    let assignment = match choice {
+        Err(NoClusterReason::FamilyDown) => ClientAssignment::OtherFamily,
+        Err(NoClusterReason::AllDown) => ClientAssignment::ServFail,
+        Ok(ClusterChoice { cluster, reason: ChoiceReason::ServeAll }) => ClientAssignment::FailOpen(cluster),
+        Ok(ClusterChoice { cluster, .. }) => ClientAssignment::Healthy(cluster),
+    };
+    (assignment, choice.ok())
+}
+
+/// Assigns the slots of ranked lists to clusters. Chooses only once per list if all slots must agree.
+pub(super) struct SlotAssigner<'s> {
+    service: ServiceView<'s>,
+    /// Whether every pool is open to either all slots or none.
+    is_uniform: bool,
+}
+
+impl<'s> SlotAssigner<'s> {
+    pub(super) fn new(snapshot: &'s Snapshot, route: &'s ServiceRoute) -> SlotAssigner<'s> {
+        SlotAssigner::from_service(snapshot.service_view(route))
+    }
+
+    pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
+        let ServiceView { snapshot, route, .. } = service;
+        let candidates = snapshot.plan.maps[usize::from(route.map)].candidates.iter();
+        let mut open = candidates.map(|id| service.cluster_state(&snapshot.pools, *id).pool.open_slots);
+        SlotAssigner { service, is_uniform: open.all(|open| matches!(open, 0 | u64::MAX)) }
+    }
+
+    /// Calls `visit` with the assignment of each slot of a list that is set in the `slots` mask (bit n is
+    /// slot n).
+    pub(super) fn for_each_slot(
+        &self,
+        (list, list_index): (&RankedList, u32),
+        slots: u64,
+        mut visit: impl FnMut(u8, ClientAssignment, Option<ClusterChoice>),
+    ) {
+        let ServiceView { snapshot, route, .. } = self.service;
+        let is_uniform =
+            self.is_uniform && snapshot.rank_adjustments.reranked_list(route.group, list_index).is_none();
+        let mut cached = None;
+        for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
+            let choose = || assign_slot(self.service, (list, list_index), slot);
+            let (assignment, choice) = if is_uniform { *cached.get_or_insert_with(choose) } else { choose() };
+            visit(slot, assignment, choice);
+        }
+    }
+}
+
+/// The slots of one list that a cluster serves.
+#[derive(Clone, Copy)]
+pub(super) struct AssignedSlots {
+    pub(super) list: u32,
+    /// Bit n is set for slot n.
+    pub(super) slots: u64,
+    pub(super) assignment: ClientAssignment,
+}
+
+/// The distribution of a route's clients over clusters and slots.
+pub(super) struct RouteAssignments {
+    /// For each cluster, the choice that selected it and its client shares by slot. `None` if it has no
+    /// clients.
+    clusters: Vec<Option<(ClusterChoice, [ClientShare; SLOTS as usize])>>,
+    /// For each cluster, the slots that it serves, including those served with down nodes.
+    served: Vec<Vec<AssignedSlots>>,
+}
+
+impl RouteAssignments {
+    /// Assigns every list and slot of `route` that has clients.
+    pub(super) fn new(
+        snapshot: &Snapshot,
+        route: &ServiceRoute,
+        weights: &ClientWeights,
+    ) -> RouteAssignments {
+        let plan = &*snapshot.plan;
+        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+        let mut clusters = vec![None; plan.inventory.clusters.len()];
+        let mut served: Vec<Vec<AssignedSlots>> = vec![Vec::new(); clusters.len()];
+        let chooser = SlotAssigner::new(snapshot, route);
+        for ((list, list_index), shares) in lists.iter().zip(0..).zip(&weights.lists) {
+            let populated = (0..SLOTS).filter(|slot| shares[usize::from(*slot)] != ClientShare::default());
+            let populated = populated.fold(0, |slots, slot| slots | 1 << slot);
+            chooser.for_each_slot((list, list_index), populated, |slot, assignment, choice| {
+                let Some(cluster) = assignment.cluster() else { return };
+                let served = &mut served[usize::from(cluster.0)];
+                match served
+                    .last_mut()
+                    .filter(|last| last.list == list_index && last.assignment == assignment)
+                {
+                    Some(last) => last.slots |= 1 << slot,
+                    None => served.push(AssignedSlots { list: list_index, slots: 1 << slot, assignment }),
+                }
+                if let (ClientAssignment::Healthy(_), Some(choice)) = (assignment, choice) {
+                    let entry = &mut clusters[usize::from(cluster.0)];
+                    let (_, slot_shares) =
+                        entry.get_or_insert((choice, [ClientShare::default(); SLOTS as usize]));
+                    slot_shares[usize::from(slot)].add(shares[usize::from(slot)]);
+                }
+            });
+        }
+        RouteAssignments { clusters, served }
+    }
+
+    /// Returns the slots that a cluster serves, including those served with down nodes.
+    pub(super) fn assigned_slots(&self, cluster: ClusterId) -> &[AssignedSlots] {
+        &self.served[usize::from(cluster.0)]
+    }
+
+    /// Returns a cluster's share of all clients.
+    pub(super) fn cluster_share(&self, cluster: ClusterId) -> ClientShare {
+        let mut total = ClientShare::default();
+        if let Some((_, slots)) = &self.clusters[usize::from(cluster.0)] {
+            slots.iter().for_each(|share| total.add(*share));
+        }
+        total
+    }
+
+    /// Calls `visit` for each slot of a cluster that has clients, with the slot, its answer's addresses as
+    /// concatenated bytes, and its share of all clients.
+    pub(super) fn for_each_answer(
+        &self,
+        snapshot: &Snapshot,
+        route: &ServiceRoute,
+        cluster: ClusterId,
+        has_clients: [bool; 2],
+        mut visit: impl FnMut(u8, &[u8], f64),
+    ) {
+        let Some((choice, slots)) = &self.clusters[usize::from(cluster.0)] else { return };
+        // Without ECS, the addresses rotate with each answer, so all slots count equally.
+        let rotates = !route.ecs && !route.sticky;
+        let even_share = self.cluster_share(cluster).combined_share(has_clients) / f64::from(SLOTS);
+        for (slot, share) in (0..SLOTS).zip(slots) {
+            let share = if rotates { even_share } else { share.combined_share(has_clients) };
+            if share > 0.0 {
+                let source = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
+                visit(slot, snapshot.addresses_for_slot(route, choice, slot, source, 0).as_bytes(), share);
+            }
+        }
+    }
+}
+
+/// Returns each node's share of all clients, for one cluster. The nodes in an answer get equal shares because
+/// their order rotates.
+pub(super) fn compute_node_shares(
+    assignments: &RouteAssignments,
+    snapshot: &Snapshot,
+    route: &ServiceRoute,
+    id: ClusterId,
+    has_clients: [bool; 2],
+) -> Vec<f64> {
+    let cluster = snapshot.plan.inventory.cluster(id);
+    let mut nodes = vec![0.0; cluster.nodes.len()];
+    assignments.for_each_answer(snapshot, route, id, has_clients, |_, bytes, share| {
+        let address_len = if route.family == crate::topology::cluster::IpFamily::V4 { 4 } else { 16 };
+        let count = bytes.len() / address_len;
+        for address in bytes.chunks_exact(address_len) {
+            if let Some(node) = find_node_by_address(cluster, address) {
+                nodes[node] += share / count as f64;
+            }
+        }
+    });
+    nodes
+}
+
+/// Returns the index of the node that has the address in `bytes`.
+fn find_node_by_address(cluster: &Cluster, bytes: &[u8]) -> Option<usize> {
+    let is_match = |ip: IpAddr| match ip {
+        IpAddr::V4(v4) => bytes == v4.octets(),
+        IpAddr::V6(v6) => bytes == v6.octets(),
+    };
+    cluster.nodes.iter().position(|node| node.addresses.iter().any(|address| is_match(address.ip)))
+}

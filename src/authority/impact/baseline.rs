@@ -1,0 +1,590 @@
+//! Simulates failures against a baseline: a snapshot with all of its clients assigned to clusters.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::assignment::{
+    AssignedSlots, ClientAssignment, RouteAssignments, SlotAssigner, compute_node_shares,
+};
+use super::client_weights::{ClientShare, ClientWeights, SlotSource};
+use super::flow::{ClientFlow, added_cost_ms};
+use super::report::{
+    ClusterLoadImpact, DegradedCluster, ImpactReport, ImpactScore, NodeShare, QueryImpact, ServiceImpact,
+    ShareBreakdown, causes_overload,
+};
+use crate::authority::plan::{ChoiceKey, RoutingMap, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
+use crate::steering::choose::PoolStatus;
+use crate::steering::service::AllDownAction;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location_table::LocationTable;
+
+/// How clients are weighted.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DemandModel {
+    /// By address space: each service is weighted by its `demand`, and all client addresses count equally.
+    AddressSpace,
+    /// By a server's answer counts per cluster key. A cluster's count is divided among its clients.
+    AnswerCounts(BTreeMap<Arc<str>, u64>),
+}
+
+/// Tolerance for rounding errors in sums of many shares.
+const ROUNDING_TOLERANCE: f64 = 1e-9;
+
+/// The baseline for simulated failures: a snapshot with all of its clients assigned to clusters.
+pub struct ImpactBaseline<'s> {
+    before: &'s Snapshot,
+    groups: Vec<BaselineGroup<'s>>,
+    /// The number of services, with each family counted separately.
+    service_count: usize,
+    /// For each cluster, the query rate of its clients relative to the average client. 1 without counters
+    /// from a server.
+    query_rates: Vec<f64>,
+    /// The demand at each cluster.
+    cluster_demand: Vec<f64>,
+    /// The load, in units of `capacity`, per unit of demand. `None` if no cluster with a capacity has demand.
+    load_per_demand: Option<f64>,
+    /// A description of the source of the demand figures.
+    demand_source: String,
+    /// Whether the demand comes from a server's counters.
+    has_query_counts: bool,
+}
+
+/// Services that have the same answers.
+struct BaselineGroup<'s> {
+    route: &'s ServiceRoute,
+    names: Vec<String>,
+    /// The total `demand` of these services.
+    demand: f64,
+    /// The demand of the group's clients by list and slot. Computed on first use.
+    slot_demand: OnceCell<Vec<(u32, [f64; SLOTS as usize])>>,
+    weights: Arc<ClientWeights>,
+    assignments: RouteAssignments,
+    /// Each cluster's share of the group's clients.
+    cluster_shares: Vec<f64>,
+}
+
+impl<'s> ImpactBaseline<'s> {
+    /// Assigns all clients of a snapshot to clusters. `peak_utilization` is the load to assume for the
+    /// busiest cluster, as a fraction of its capacity.
+    pub fn new(
+        before: &'s Snapshot,
+        locations: &LocationTable,
+        demand: &DemandModel,
+        peak_utilization: f64,
+    ) -> ImpactBaseline<'s> {
+        ImpactBaseline::with_cached_weights(before, locations, demand, peak_utilization, |_, _| None)
+    }
+
+    /// Builds a baseline for a snapshot of another plan, with the same load per unit of demand as this one.
+    /// `ImpactBaseline::new` would scale the load to that plan's own busiest cluster, and the two would not
+    /// be comparable.
+    pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
+        let find_weights = |map: &RoutingMap, ecs| {
+            let is_same = |group: &&BaselineGroup<'_>| {
+                let own_map = &self.before.plan.maps[usize::from(group.route.map)];
+                let is_equal = own_map.fingerprint == map.fingerprint
+                    && own_map.policy_map.split == map.policy_map.split;
+                map.fingerprint.is_some() && is_equal && group.route.ecs == ecs
+            };
+            Some(Arc::clone(&self.groups.iter().find(is_same)?.weights))
+        };
+        ImpactBaseline {
+            load_per_demand: self.load_per_demand,
+            ..ImpactBaseline::with_cached_weights(
+                other,
+                locations,
+                &DemandModel::AddressSpace,
+                1.0,
+                find_weights,
+            )
+        }
+    }
+
+    /// Like [`ImpactBaseline::new`], but reuses a map's [`ClientWeights`] if `find_weights` returns one from
+    /// another baseline. Its second argument is whether the map is for queries with ECS.
+    fn with_cached_weights(
+        before: &'s Snapshot,
+        locations: &LocationTable,
+        demand: &DemandModel,
+        peak_utilization: f64,
+        find_weights: impl Fn(&RoutingMap, bool) -> Option<Arc<ClientWeights>>,
+    ) -> ImpactBaseline<'s> {
+        let plan = &*before.plan;
+        let mut weight_cache: HashMap<(u16, bool), Arc<ClientWeights>> = HashMap::new();
+        let mut groups: Vec<BaselineGroup<'s>> = Vec::new();
+        let mut service_count = 0;
+        let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
+        for route in &plan.routes {
+            let service = &plan.services[route.service.0 as usize];
+            // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already
+            // chosen it.
+            if !route.is_steering() {
+                continue;
+            }
+            service_count += 1;
+            let index = *group_indexes.entry((plan.choice_key(route), route.sticky)).or_insert(groups.len());
+            if index < groups.len() {
+                groups[index].names.push(service.owner.to_string());
+                groups[index].demand += service.demand;
+                continue;
+            }
+            let weights = weight_cache.entry((route.map, route.ecs)).or_insert_with(|| {
+                let slot_source =
+                    if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
+                let map = &plan.maps[usize::from(route.map)];
+                find_weights(map, route.ecs)
+                    .unwrap_or_else(|| Arc::new(ClientWeights::new(&map.policy_map, slot_source, locations)))
+            });
+            let assignments = RouteAssignments::new(before, route, weights);
+            let weights = Arc::clone(weights);
+            let cluster_shares = plan
+                .inventory
+                .ids()
+                .map(|id| assignments.cluster_share(id).combined_share(weights.has_clients))
+                .collect();
+            let (names, demand) = (vec![service.owner.to_string()], service.demand);
+            groups.push(BaselineGroup {
+                route,
+                names,
+                demand,
+                slot_demand: OnceCell::new(),
+                weights,
+                assignments,
+                cluster_shares,
+            });
+        }
+        let mut baseline = ImpactBaseline {
+            before,
+            groups,
+            service_count,
+            query_rates: vec![1.0; plan.inventory.clusters.len()],
+            cluster_demand: Vec::new(),
+            load_per_demand: None,
+            demand_source: String::new(),
+            has_query_counts: matches!(demand, DemandModel::AnswerCounts(_)),
+        };
+        baseline.compute_demand(demand, peak_utilization);
+        baseline
+    }
+
+    /// Computes each cluster's query rate and demand, and scales load so that the busiest cluster is at
+    /// `peak_utilization`.
+    fn compute_demand(&mut self, demand: &DemandModel, peak_utilization: f64) {
+        let plan = &*self.before.plan;
+        let space = |id: ClusterId| -> f64 {
+            self.groups.iter().map(|group| group.cluster_shares[usize::from(id.0)] * group.demand).sum()
+        };
+        let spaces: Vec<f64> = plan.inventory.ids().map(space).collect();
+        let source = match demand {
+            DemandModel::AddressSpace => "each service by its `demand`, each address alike",
+            DemandModel::AnswerCounts(counts) => {
+                let (total_count, total_space): (u64, f64) = (counts.values().sum(), spaces.iter().sum());
+                let mean = total_space / (total_count as f64).max(1.0);
+                for ((rate, space), cluster) in
+                    self.query_rates.iter_mut().zip(&spaces).zip(&plan.inventory.clusters)
+                {
+                    let count = counts.get(&cluster.key).copied().unwrap_or(0) as f64;
+                    *rate = if *space > 0.0 { count * mean / space } else { 0.0 };
+                }
+                "as the running server was asked, cluster by cluster"
+            }
+        };
+        self.cluster_demand =
+            spaces.iter().zip(&self.query_rates).map(|(space, rate)| space * rate).collect();
+        let capacities = plan.inventory.clusters.iter().map(|cluster| cluster.capacity);
+        let ratios = self
+            .cluster_demand
+            .iter()
+            .zip(capacities)
+            .filter_map(|(cluster_demand, capacity)| Some(cluster_demand / capacity? as f64));
+        self.load_per_demand = ratios
+            .max_by(f64::total_cmp)
+            .filter(|max_ratio| *max_ratio > 0.0)
+            .map(|max_ratio| peak_utilization / max_ratio);
+        self.demand_source = match self.load_per_demand {
+            Some(_) => {
+                format!("{source}; the fullest cluster is taken to be at {:.0} %", peak_utilization * 100.0)
+            }
+            None => format!("{source}; no cluster has a capacity"),
+        };
+    }
+
+    /// Returns the load of each cluster, in units of `capacity`, in another snapshot of the same plan. Empty
+    /// if no cluster with a capacity has demand.
+    pub fn cluster_loads(&self, snapshot: &Snapshot) -> Vec<f64> {
+        let Some(load_per_demand) = self.load_per_demand else { return Vec::new() };
+        self.compute_cluster_demand(snapshot).iter().map(|demand| demand * load_per_demand).collect()
+    }
+
+    /// Returns the demand at each cluster if clients are assigned according to `snapshot`.
+    fn compute_cluster_demand(&self, snapshot: &Snapshot) -> Vec<f64> {
+        let plan = &*self.before.plan;
+        let mut demand = vec![0.0; plan.inventory.clusters.len()];
+        for group in &self.groups {
+            let lists = &plan.maps[usize::from(group.route.map)].policy_map.lists;
+            let assigner = SlotAssigner::new(snapshot, group.route);
+            for (list_index, slots) in group.slot_demand.get_or_init(|| self.compute_slot_demand(group)) {
+                assigner.for_each_slot(
+                    (&lists[*list_index as usize], *list_index),
+                    u64::MAX,
+                    |slot, assignment, _| {
+                        if let ClientAssignment::Healthy(to) = assignment {
+                            demand[usize::from(to.0)] += slots[usize::from(slot)];
+                        }
+                    },
+                );
+            }
+        }
+        demand
+    }
+
+    /// Returns the demand of a group's clients by list and slot. Counts only clients that get an answer.
+    fn compute_slot_demand(&self, group: &BaselineGroup<'_>) -> Vec<(u32, [f64; SLOTS as usize])> {
+        let lists = self.before.plan.maps[usize::from(group.route.map)].policy_map.lists.iter().zip(0..);
+        let assigner = SlotAssigner::new(self.before, group.route);
+        let list_demand = |((list, list_index), shares): ((_, u32), &[ClientShare; SLOTS as usize])| {
+            let mut slot_demand = [0.0; SLOTS as usize];
+            assigner.for_each_slot((list, list_index), u64::MAX, |slot, assignment, _| {
+                if let ClientAssignment::Healthy(from) = assignment {
+                    let share = shares[usize::from(slot)].combined_share(group.weights.has_clients);
+                    slot_demand[usize::from(slot)] = share * group.demand * self.query_rate(from);
+                }
+            });
+            (list_index, slot_demand)
+        };
+        let all = lists.zip(&group.weights.lists).map(list_demand);
+        all.filter(|(_, slot_demand)| slot_demand.iter().any(|demand| *demand > 0.0)).collect()
+    }
+
+    /// Returns the query rate of a cluster's clients relative to the average client.
+    fn query_rate(&self, cluster: ClusterId) -> f64 {
+        self.query_rates[usize::from(cluster.0)]
+    }
+
+    /// Reports the effect of `after`, a snapshot of the same plan with more nodes down. `rebalanced` is that
+    /// snapshot after rebalancing, or `None` if load balancing is disabled.
+    pub fn compute_impact(&self, after: &Snapshot, rebalanced: Option<&Snapshot>) -> ImpactReport {
+        let plan = &*self.before.plan;
+        let changed = self.changed_clusters(after);
+        let (mut score, mut immediate) = (ImpactScore::default(), self.cluster_demand.clone());
+        let mut services = Vec::new();
+        for group in &self.groups {
+            let flows = self.compute_flows(group, after, &changed);
+            self.accumulate_flows(group, &flows, &mut score, &mut immediate);
+            let affected = self.build_service_impact(group, after, flows, &changed);
+            let degraded = affected.thinned.iter().any(|degraded| degraded.lost > 0.0);
+            if !affected.moves.is_empty() || degraded || !affected.short.is_empty() {
+                services.push(affected);
+            }
+        }
+        let total: f64 = self.cluster_demand.iter().sum();
+        let mut settled = rebalanced
+            .map_or_else(|| immediate.clone(), |rebalanced| self.compute_cluster_demand(rebalanced));
+        [&mut immediate, &mut settled].into_iter().for_each(|demand| clear_rounding_errors(demand, total));
+        let clusters = plan
+            .inventory
+            .clusters
+            .iter()
+            .zip(self.cluster_demand.iter().zip(immediate.iter().zip(&settled)));
+        let clusters = clusters.map(|(cluster, (before, (immediate, settled)))| {
+            let share = |demand: f64| if total > 0.0 { demand / total } else { 0.0 };
+            let utilization = |demand: f64| Some(demand * self.load_per_demand? / cluster.capacity? as f64);
+            ClusterLoadImpact {
+                cluster: cluster.key.to_string(),
+                share_before: share(*before),
+                share_after: share(*settled),
+                full_before: utilization(*before),
+                full_at_once: utilization(*immediate),
+                full_after: utilization(*settled),
+            }
+        });
+        let clusters: Vec<_> = clusters.collect();
+        ImpactReport {
+            killed: Vec::new(),
+            down: Vec::new(),
+            nodes: 0,
+            services,
+            answered: self.service_count,
+            moved: score.moved,
+            unanswered: score.unanswered,
+            added_ms: score.added_ms,
+            queries: self.has_query_counts.then_some(score.queries),
+            fullest: clusters.iter().filter_map(|cluster| cluster.full_after).max_by(f64::total_cmp),
+            clusters,
+            balanced: rebalanced.is_some(),
+            demand: self.demand_source.clone(),
+        }
+    }
+
+    /// Computes only the score of the [`compute_impact`](ImpactBaseline::compute_impact) immediately after
+    /// the failure. Fast enough to evaluate thousands of failures.
+    pub fn compute_score(&self, after: &Snapshot) -> ImpactScore {
+        let changed = self.changed_clusters(after);
+        let (mut score, mut immediate) = (ImpactScore::default(), Vec::new());
+        let mut removed: HashMap<(u16, ClusterId), Vec<u8>> = HashMap::new();
+        for group in &self.groups {
+            let flows = self.compute_flows(group, after, &changed);
+            if !flows.is_empty() && immediate.is_empty() {
+                immediate.clone_from(&self.cluster_demand);
+            }
+            self.accumulate_flows(group, &flows, &mut score, &mut immediate);
+            for id in changed.iter().filter(|id| group.cluster_shares[usize::from(id.0)] > 0.0) {
+                let removed = removed
+                    .entry((group.route.kind, *id))
+                    .or_insert_with(|| self.removed_addresses(group.route, *id, after));
+                if !removed.is_empty() && after.pool(*id, group.route).pool.status == PoolStatus::Up {
+                    score.failed_answer_share =
+                        score.failed_answer_share.max(self.failed_answer_share(group, *id, removed));
+                }
+            }
+        }
+        clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
+        let clusters = self.before.plan.inventory.clusters.iter();
+        for (cluster, (before, after)) in clusters.zip(self.cluster_demand.iter().zip(&immediate)) {
+            let utilization = |demand: f64| Some(demand * self.load_per_demand? / cluster.capacity? as f64);
+            let after =
+                utilization(*after).filter(|after| causes_overload(utilization(*before), Some(*after)));
+            score.overload = after.map_or(score.overload, |after| score.overload.max(after));
+        }
+        score
+    }
+
+    /// Returns the number of ranked lists over all groups. The time to rebalance grows with this number.
+    pub fn list_count(&self) -> usize {
+        self.groups.iter().map(|group| group.weights.lists.len()).sum()
+    }
+
+    /// Returns the clusters whose pools differ in `after`.
+    fn changed_clusters(&self, after: &Snapshot) -> Vec<ClusterId> {
+        let pools = |snapshot: &'_ Snapshot, id: &ClusterId| Arc::as_ptr(&snapshot.pools[usize::from(id.0)]);
+        self.before.plan.inventory.ids().filter(|id| pools(self.before, id) != pools(after, id)).collect()
+    }
+
+    /// Adds the effect of a group's `flows` to `score`, and shifts their demand between clusters in
+    /// `immediate`.
+    fn accumulate_flows(
+        &self,
+        group: &BaselineGroup<'_>,
+        flows: &[ClientFlow],
+        score: &mut ImpactScore,
+        immediate: &mut [f64],
+    ) {
+        if flows.is_empty() {
+            return;
+        }
+        let (total, service_count) =
+            (self.cluster_demand.iter().sum::<f64>(), (self.service_count as f64).max(1.0));
+        let ratio = |amount: f64, denominator: f64| amount / denominator.max(f64::MIN_POSITIVE);
+        let (count, group_demand) = (group.names.len() as f64, self.relative_group_demand(group));
+        let (mut lost, mut queries) = (0.0, QueryImpact::default());
+        for flow in flows {
+            let share = flow.share.combined_share(group.weights.has_clients);
+            let delta = flow.deltas.iter().map(|(delta, weight)| delta * weight).sum::<f64>();
+            score.added_ms += delta * count / service_count;
+            let ClientAssignment::Healthy(from) = flow.from else { continue };
+            let rate = group.demand * self.query_rate(from);
+            immediate[usize::from(from.0)] -= share * rate;
+            if let ClientAssignment::Healthy(to) = flow.to {
+                immediate[usize::from(to.0)] += share * rate;
+                score.moved += share * count / service_count;
+                queries.moved += ratio(share * rate, total);
+                queries.added_ms += ratio(delta * rate, total);
+            } else {
+                lost += share;
+                queries.unanswered += ratio(share * self.query_rate(from), group_demand);
+            }
+        }
+        score.unanswered = score.unanswered.max(lost);
+        if self.has_query_counts {
+            score.queries.moved += queries.moved;
+            score.queries.added_ms += queries.added_ms;
+            score.queries.unanswered = score.queries.unanswered.max(queries.unanswered);
+        }
+    }
+
+    /// Returns the demand of all clients of a group, as a multiple of the group's `demand`.
+    fn relative_group_demand(&self, group: &BaselineGroup<'_>) -> f64 {
+        group.cluster_shares.iter().zip(&self.query_rates).map(|(share, rate)| share * rate).sum()
+    }
+
+    /// Computes the moves of a group's clients. A failure never opens a pool, so clients at unchanged
+    /// clusters stay where they are.
+    fn compute_flows(
+        &self,
+        group: &BaselineGroup<'_>,
+        after: &Snapshot,
+        changed: &[ClusterId],
+    ) -> Vec<ClientFlow> {
+        let route = group.route;
+        let plan = &*self.before.plan;
+        let pool = |snapshot: &Snapshot, id: ClusterId| snapshot.pool(id, route).pool;
+        let changed_pools = changed.iter().filter(|id| pool(self.before, **id) != pool(after, **id));
+        let served = changed_pools.flat_map(|id| group.assignments.assigned_slots(*id));
+        let mut served = served.peekable();
+        if served.peek().is_none() {
+            return Vec::new();
+        }
+        let mut flows: BTreeMap<(ClientAssignment, ClientAssignment), ClientFlow> = BTreeMap::new();
+        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+        let assigner = SlotAssigner::new(after, route);
+        for AssignedSlots { list: list_index, slots, assignment: from } in served {
+            let (list, shares) = (&lists[*list_index as usize], &group.weights.lists[*list_index as usize]);
+            assigner.for_each_slot((list, *list_index), *slots, |slot, to, _| {
+                if *from == to {
+                    return;
+                }
+                let share = shares[usize::from(slot)];
+                let flow = flows.entry((*from, to)).or_insert_with(|| ClientFlow::new(*from, to));
+                flow.share.add(share);
+                if let Some(delta) = added_cost_ms(list, *from, to) {
+                    flow.deltas.push((delta, share.combined_share(group.weights.has_clients)));
+                }
+            });
+        }
+        flows.into_values().collect()
+    }
+
+    /// Builds the report of the effect on a group's clients and nodes.
+    fn build_service_impact(
+        &self,
+        group: &BaselineGroup<'_>,
+        after: &Snapshot,
+        mut flows: Vec<ClientFlow>,
+        changed: &[ClusterId],
+    ) -> ServiceImpact {
+        let (before, route, has_clients) = (self.before, group.route, group.weights.has_clients);
+        let plan = &*before.plan;
+        let service = &plan.services[route.service.0 as usize];
+        let policy = &plan.policies[usize::from(service.policy.0)];
+        let group_demand = self.relative_group_demand(group);
+        let query_share = |share: ClientShare, from: ClientAssignment| match from {
+            ClientAssignment::Healthy(from) if group_demand > 0.0 => {
+                share.combined_share(has_clients) * self.query_rate(from) / group_demand
+            }
+            _ => 0.0,
+        };
+        let breakdown = |share: ClientShare, queries: f64| ShareBreakdown {
+            share: share.combined_share(has_clients),
+            ipv4: share.v4,
+            ipv6: share.v6,
+            queries: self.has_query_counts.then_some(queries),
+        };
+        let sum = |predicate: fn(&ClientFlow) -> bool| {
+            let (mut sum, mut query_sum) = (ClientShare::default(), 0.0);
+            for flow in flows.iter().filter(|flow| predicate(flow)) {
+                sum.add(flow.share);
+                query_sum += query_share(flow.share, flow.from);
+            }
+            breakdown(sum, query_sum)
+        };
+        let (moved, unanswered) = (sum(ClientFlow::is_cluster_change), sum(ClientFlow::loses_answer));
+        flows.sort_by(|a, b| {
+            b.share.combined_share(has_clients).total_cmp(&a.share.combined_share(has_clients))
+        });
+        let moves = flows.into_iter().map(|flow| {
+            let breakdown = breakdown(flow.share, query_share(flow.share, flow.from));
+            flow.into_move(plan, breakdown, policy.rtt_rows.is_empty())
+        });
+        let moves = moves.collect();
+        let key = |id: ClusterId| plan.inventory.cluster(id).key.to_string();
+        let short = changed.iter().copied().filter(|id| {
+            let status = |snapshot: &Snapshot| snapshot.pool(*id, route).pool.status;
+            policy.clusters.contains(id)
+                && status(after) == PoolStatus::BelowMinNodes
+                && status(before) != PoolStatus::BelowMinNodes
+        });
+        ServiceImpact {
+            services: group.names.clone(),
+            family: route.rtype_name(),
+            policy: policy.key.to_string(),
+            moved,
+            moves,
+            unanswered,
+            all_down: match route.all_down {
+                AllDownAction::ServeAll => "serve-all".into(),
+                AllDownAction::ServFail => "servfail".into(),
+                AllDownAction::Fallback(cluster) => format!("fallback to {}", key(cluster)),
+            },
+            short: short.map(key).collect(),
+            thinned: self.find_degraded_clusters(group, after, changed),
+        }
+    }
+
+    /// Returns the clusters of a group that stay in rotation with changed nodes.
+    fn find_degraded_clusters(
+        &self,
+        group: &BaselineGroup<'_>,
+        after: &Snapshot,
+        changed: &[ClusterId],
+    ) -> Vec<DegradedCluster> {
+        let (before, route, has_clients) = (self.before, group.route, group.weights.has_clients);
+        let inventory = &before.plan.inventory;
+        let touched = changed.iter().copied().filter(|id| group.cluster_shares[usize::from(id.0)] > 0.0);
+        let touched: Vec<ClusterId> = touched.collect();
+        if touched.is_empty() {
+            return Vec::new();
+        }
+        let assignments = RouteAssignments::new(after, route, &group.weights);
+        let describe = |id: ClusterId| {
+            if assignments.cluster_share(id).combined_share(has_clients) <= 0.0 {
+                return None;
+            }
+            let lost = self.failed_answer_share(group, id, &self.removed_addresses(route, id, after));
+            let shares =
+                [(before, &group.assignments), (after, &assignments)].map(|(snapshot, assignments)| {
+                    compute_node_shares(assignments, snapshot, route, id, has_clients)
+                });
+            let cluster = inventory.cluster(id);
+            let nodes = cluster.nodes.iter().zip(shares[0].iter().zip(&shares[1]));
+            let nodes = nodes.map(|(node, (before, after))| NodeShare {
+                node: node.key.to_string(),
+                before: *before,
+                after: *after,
+            });
+            Some(DegradedCluster { cluster: cluster.key.to_string(), lost, nodes: nodes.collect() })
+        };
+        touched.into_iter().filter_map(describe).collect()
+    }
+
+    /// Returns the addresses of a cluster that left rotation, as concatenated bytes.
+    fn removed_addresses(&self, route: &ServiceRoute, id: ClusterId, after: &Snapshot) -> Vec<u8> {
+        let [old, new] = [self.before, after].map(|snapshot| &snapshot.pool(id, route).sets);
+        let members = self.before.plan.inventory.cluster(id).members(route.family);
+        let removed = members.filter(|(_, address)| old.contains(address.ip) && !new.contains(address.ip));
+        removed
+            .flat_map(|(_, address)| match address.ip {
+                IpAddr::V4(v4) => v4.octets().to_vec(),
+                IpAddr::V6(v6) => v6.octets().to_vec(),
+            })
+            .collect()
+    }
+
+    /// Returns the share of a cluster's answers to a group that contained one of the `removed` addresses
+    /// (concatenated bytes).
+    fn failed_answer_share(&self, group: &BaselineGroup<'_>, id: ClusterId, removed: &[u8]) -> f64 {
+        let (mut lost, mut total) = (0.0, 0.0);
+        let address_len = if group.route.family == IpFamily::V4 { 4 } else { 16 };
+        group.assignments.for_each_answer(
+            self.before,
+            group.route,
+            id,
+            group.weights.has_clients,
+            |_, bytes, share| {
+                total += share;
+                let is_removed =
+                    |address| removed.chunks_exact(address_len).any(|removed| removed == address);
+                lost += if bytes.chunks_exact(address_len).any(is_removed) { share } else { 0.0 };
+            },
+        );
+        if total > 0.0 { lost / total } else { 0.0 }
+    }
+}
+
+/// Zeroes each demand value that is only a rounding error relative to `total`.
+fn clear_rounding_errors(demand: &mut [f64], total: f64) {
+    demand.iter_mut().filter(|demand| **demand < ROUNDING_TOLERANCE * total).for_each(|demand| *demand = 0.0);
+}

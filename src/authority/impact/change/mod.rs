@@ -1,0 +1,241 @@
+//! Measures how a configuration change affects clients. Compares two plans, each with all nodes up except
+//! those that overrides exclude.
+//!
+//! ```text
+//! moves     which clients move between which clusters, by country and autonomous system
+//! objects   which records, services, clusters and DNSSEC settings are added, removed or changed
+//! text      formats the report as text and Markdown
+//! ```
+
+mod moves;
+mod objects;
+mod text;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::report::{ShareBreakdown, WeightedPercentiles};
+use crate::authority::snapshot::Snapshot;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::Record;
+use crate::topology::geo::location_table::LocationTable;
+
+/// The old or the new configuration in a comparison.
+#[derive(Clone, Copy)]
+pub struct DiffSide<'s> {
+    /// The plan, as a snapshot with all nodes up.
+    pub snapshot: &'s Snapshot,
+    /// The client locations.
+    pub locations: &'s LocationTable,
+    /// The zones with all of their records.
+    pub zones: &'s [(Name, Vec<Record>)],
+    /// Formats a record's type and RDATA.
+    pub format_record: &'s dyn Fn(&Record) -> (String, String),
+}
+
+/// The effect of a configuration change. All shares are 0..=1.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct ChangeReport {
+    /// The share of clients that move to another cluster. Measured only over the services of
+    /// [`ChangeReport::most_moved_group`], so that unaffected services do not dilute it.
+    pub moved: f64,
+    /// The share of clients that lose their answer, in the worst affected service.
+    pub unanswered: f64,
+    /// The share of queries for the services of [`ChangeReport::most_moved_group`] that move to another
+    /// cluster, based on a running server's counters. `null` without counters.
+    pub queries: Option<f64>,
+    /// The zones, services and service record types that are no longer answered.
+    pub gone: Vec<String>,
+    /// Client moves, by group of services.
+    pub moves: Vec<ServiceMoves>,
+    /// Changed records, grouped by name and type.
+    pub records: Vec<ObjectChange>,
+    /// Changed services.
+    pub services: Vec<ObjectChange>,
+    /// Changed clusters and nodes.
+    pub clusters: Vec<ObjectChange>,
+    /// Zones whose DNSSEC signing is enabled, disabled or changed.
+    pub signing: Vec<ObjectChange>,
+    /// Guarantees that the change violates: names that had answers, serials that must increase, N-1, the
+    /// one-TTL detection bound, and expectations.
+    pub broken: Vec<String>,
+}
+
+/// The client moves of a group of services that have the same answers.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ServiceMoves {
+    /// The services' names.
+    pub services: Vec<String>,
+    /// `A`, `AAAA` or both.
+    pub types: Vec<&'static str>,
+    /// The services' policy after the change.
+    pub policy: String,
+    /// The cause of the moves, if it is a change of the RTT table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub because: Option<String>,
+    /// Clients that move to another cluster.
+    pub moved: ShareBreakdown,
+    /// Clients that lose their answer.
+    pub unanswered: ShareBreakdown,
+    /// The moves between clusters, largest first.
+    pub moves: Vec<ConfigMove>,
+    /// The share of clients at each cluster before the change.
+    #[serde(skip)]
+    shares_before: BTreeMap<String, f64>,
+}
+
+/// Clients that a configuration change moves from one cluster to another.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ConfigMove {
+    /// The old cluster, or `null` if the clients had no answer.
+    pub from: Option<String>,
+    /// The new cluster, or `null` if the clients get no answer.
+    pub to: Option<String>,
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or
+    /// `servfail`.
+    pub gets: &'static str,
+    /// The share of clients that make this move.
+    #[serde(flatten)]
+    pub part: ShareBreakdown,
+    /// The added cost under the policy, in ms. `null` if no list has both clusters or no costs are known.
+    pub added_ms: Option<WeightedPercentiles>,
+    /// The top countries of these clients.
+    pub countries: Vec<OriginShare>,
+    /// The top autonomous systems of these clients, if a database has AS numbers.
+    pub asns: Vec<OriginShare>,
+}
+
+/// A country or autonomous system, with its share of a move.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct OriginShare {
+    /// The country code or AS number, such as `ID` or `AS7713`.
+    pub name: String,
+    /// The share of the moving clients that come from there.
+    pub part: f64,
+}
+
+/// A configuration object that was added, removed or changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ObjectChange {
+    /// The object: a name and record type, a service name, or a cluster key.
+    #[serde(rename = "what")]
+    pub object: String,
+    /// The kind of change.
+    #[serde(rename = "how")]
+    pub kind: ObjectChangeKind,
+    /// Details that were removed.
+    #[serde(rename = "was")]
+    pub removed: Vec<String>,
+    /// Details that were added.
+    #[serde(rename = "is")]
+    pub added: Vec<String>,
+}
+
+/// How a configuration object changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ObjectChangeKind {
+    /// The object was added.
+    #[serde(rename = "new")]
+    Added,
+    /// The object was removed.
+    #[serde(rename = "gone")]
+    Removed,
+    /// The object's details changed.
+    #[serde(rename = "other")]
+    Modified,
+}
+
+impl ServiceMoves {
+    /// Formats the service names briefly: `play.live.example.com. and 2 more`.
+    pub fn format_names(&self) -> String {
+        text::abbreviate_names(&self.services)
+    }
+}
+
+impl ChangeReport {
+    /// Compares two configurations. `answer_counts` is the number of answers per cluster from a running
+    /// server.
+    pub fn new(
+        before: &DiffSide<'_>,
+        after: &DiffSide<'_>,
+        answer_counts: Option<&BTreeMap<Arc<str>, u64>>,
+    ) -> ChangeReport {
+        let mut moves = moves::compute_moves(before, after);
+        if let Some(answer_counts) = answer_counts {
+            add_query_shares(&mut moves, before, answer_counts);
+        }
+        let gone = objects::find_unanswered(before, after);
+        let (records, stale_serials) = objects::diff_records(before, after);
+        let mut broken: Vec<String> = gone.iter().map(|name| format!("{name} is answered no more")).collect();
+        broken.extend(moves.iter().filter(|group| group.unanswered.share > 0.0).map(text::format_unanswered));
+        broken.extend(stale_serials);
+        let mut change = ChangeReport {
+            moved: 0.0,
+            unanswered: moves.iter().map(|group| group.unanswered.share).fold(0.0, f64::max),
+            queries: None,
+            gone,
+            moves,
+            records,
+            services: [objects::diff_services(before, after), objects::diff_dynamic_settings(before, after)]
+                .concat(),
+            clusters: objects::diff_clusters(before, after),
+            signing: objects::diff_dnssec_settings(before, after),
+            broken,
+        };
+        if let Some(ShareBreakdown { share, queries, .. }) =
+            change.most_moved_group().map(|group| group.moved)
+        {
+            (change.moved, change.queries) = (share, queries);
+        }
+        change
+    }
+
+    /// Returns the service group with the largest share of moved clients, weighted by queries if those are
+    /// known.
+    pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
+        let weight = |group: &ServiceMoves| group.moved.queries.unwrap_or(group.moved.share);
+        let moved = self.moves.iter().filter(|group| group.moved.share > 0.0);
+        moved.max_by(|a, b| weight(a).total_cmp(&weight(b)))
+    }
+
+    /// Returns whether the change has no visible effect.
+    pub fn is_empty(&self) -> bool {
+        let ChangeReport { moves, records, services, clusters, signing, broken, .. } = self;
+        moves.is_empty()
+            && records.is_empty()
+            && services.is_empty()
+            && clusters.is_empty()
+            && signing.is_empty()
+            && broken.is_empty()
+    }
+}
+
+/// Fills in the query-weighted shares. Assumes that a cluster's queries are spread evenly over its clients.
+fn add_query_shares(
+    moves: &mut [ServiceMoves],
+    before: &DiffSide<'_>,
+    answer_counts: &BTreeMap<Arc<str>, u64>,
+) {
+    let cluster_shares = moves::total_cluster_shares(before);
+    let query_count = |cluster: &str, share: f64| match cluster_shares.get(cluster) {
+        Some(total) if *total > 0.0 => {
+            answer_counts.get(cluster).copied().unwrap_or(0) as f64 * share / total
+        }
+        _ => 0.0,
+    };
+    for group in moves {
+        let total: f64 =
+            group.shares_before.iter().map(|(cluster, share)| query_count(cluster, *share)).sum();
+        let [mut moved, mut lost] = [0.0; 2];
+        for movement in &mut group.moves {
+            let queries = query_count(movement.from.as_deref().unwrap_or_default(), movement.part.share);
+            let queries = if total > 0.0 { (queries / total).min(1.0) } else { 0.0 };
+            movement.part.queries = Some(queries);
+            *(if movement.gets == "answered" { &mut moved } else { &mut lost }) += queries;
+        }
+        (group.moved.queries, group.unanswered.queries) = (Some(moved), Some(lost));
+    }
+}

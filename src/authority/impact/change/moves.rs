@@ -1,0 +1,485 @@
+//! Finds the clients that move to another cluster, by overlaying the maps of two plans with all nodes up.
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{ConfigMove, DiffSide, OriginShare, ServiceMoves};
+use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
+use crate::authority::impact::client_weights::ClientShare;
+use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
+use crate::authority::plan::ChoiceKey;
+use crate::authority::plan::{Plan, RoutingMap, ServiceRoute};
+use crate::dns::wire::name::Name;
+use crate::steering::address_weights::{count_clients, last_key_in_prefix, located_ranges};
+use crate::steering::compile::PolicyMap;
+use crate::steering::path_cost::PathCosts;
+use crate::steering::rules::{Policy, RttRow};
+use crate::steering::shares::bucket_fraction;
+use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
+use crate::topology::geo::location_table::{LocationRange, LocationTable};
+
+/// Maximum number of countries, and of autonomous systems, listed for a move.
+const ORIGINS_MAX: usize = 5;
+
+/// Computes the client moves of all services that exist in both plans. Services with the same answers are
+/// grouped.
+pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ServiceMoves> {
+    let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
+    let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
+    let has_clients = totals.map(|total| total > 0.0);
+    let mut assigner = DiffAssigner::new([before, after]);
+    let mut groups: BTreeMap<MoveGroupKey, GroupedServices<'_>> = BTreeMap::new();
+    let old_routes = steered_routes(&before.snapshot.plan);
+    for ((name, family), new) in steered_routes(&after.snapshot.plan) {
+        let Some(old) = old_routes.get(&(name.clone(), family)) else { continue };
+        let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
+        let services = groups
+            .entry(MoveGroupKey { maps: [old.map, new.map], assignments })
+            .or_insert((new, BTreeMap::new()));
+        services.1.entry(name.to_string()).or_default().push(new.rtype_name());
+    }
+    let moves = groups.into_iter().flat_map(
+        |(MoveGroupKey { maps, assignments: [old_assignments, new_assignments] }, (route, services))| {
+            let [old, new] = [(before, maps[0]), (after, maps[1])]
+                .map(|(side, map)| &side.snapshot.plan.maps[usize::from(map)]);
+            let has_same_split = old.policy_map.split == new.policy_map.split;
+            if old_assignments == new_assignments
+                && old.fingerprint.is_some()
+                && old.fingerprint == new.fingerprint
+                && has_same_split
+            {
+                return Vec::new(); // The maps are equal, and so are the choices.
+            }
+            let cluster_shares = assigner.cluster_shares(old, &old_assignments);
+            let mut path_costs = [(before, old), (after, new)].map(|(side, map)| side.path_costs(map));
+            let mut sweep = MapSweep {
+                old_assignments: &old_assignments,
+                new_assignments: &new_assignments,
+                path_costs: &path_costs,
+                locations: after.locations,
+                flows: BTreeMap::new(),
+            };
+            for (family, ranges) in IpFamily::ALL.into_iter().zip(&ranges) {
+                sweep.sweep_family(
+                    family,
+                    [&old.policy_map, &new.policy_map],
+                    ranges,
+                    totals[family as usize],
+                );
+            }
+            let flows = sweep.flows;
+            if flows.is_empty() {
+                return Vec::new();
+            }
+            let because = describe_rtt_change([(before, old), (after, new)]);
+            let summary = ServiceMoves {
+                shares_before: cluster_shares,
+                because,
+                ..summarize_flows(flows, &mut path_costs, (after, route), &assigner, has_clients)
+            };
+            // Most services have both types; those with only one are reported separately.
+            let mut by_types: BTreeMap<Vec<&'static str>, Vec<String>> = BTreeMap::new();
+            for (name, types) in services {
+                by_types.entry(types).or_default().push(name);
+            }
+            by_types
+                .into_iter()
+                .map(|(types, services)| ServiceMoves { services, types, ..summary.clone() })
+                .collect()
+        },
+    );
+    moves.collect()
+}
+
+/// Returns a message if the two maps are based on different RTT tables.
+fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<String> {
+    let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
+    let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
+        let row = |row: &RttRow| {
+            (row.source, row.country_filter, Arc::clone(&inventory.cluster(row.cluster).key), row.ms)
+        };
+        policy.rtt_rows.iter().map(row).collect::<Vec<_>>()
+    };
+    let count = new.1.rtt_rows.len();
+    let file = new.1.rtt_date.as_ref().map(|table| format!(" in {}", table.file));
+    (rows(old) != rows(new)).then(|| match count {
+        0 => "round-trip times are measured no more".into(),
+        _ => format!("round-trip times were measured anew: {count} rows{}", file.unwrap_or_default()),
+    })
+}
+
+impl DiffSide<'_> {
+    /// Returns the policy that `map` was compiled from.
+    fn policy(&self, map: &RoutingMap) -> &Policy {
+        let mut policies = self.snapshot.plan.policies.iter();
+        policies.find(|policy| policy.key == map.policy).expect("a map is of a policy")
+    }
+
+    /// Returns the path cost model for the clusters of `map`.
+    fn path_costs<'m>(&'m self, map: &'m RoutingMap) -> PathCosts<'m> {
+        let plan = &*self.snapshot.plan;
+        PathCosts::new(self.policy(map), &map.candidates, &plan.inventory)
+    }
+}
+
+/// What services must share for their clients to move identically: both maps, and the cluster that serves
+/// each list.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MoveGroupKey {
+    maps: [u16; 2],
+    assignments: [Rc<[KeyedAssignment]>; 2],
+}
+
+/// A representative route of a group, and the record types of each service by name.
+type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>>);
+
+/// Returns all routes that choose a cluster, by name and family.
+pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
+    let named = plan.routes.iter().filter_map(|route| {
+        let service = &plan.services[route.service.0 as usize];
+        route.is_steering().then(|| ((service.owner.clone(), route.family as u8), route))
+    });
+    named.collect()
+}
+
+/// Counts the clients in the given inclusive key ranges.
+fn count_clients_in_ranges(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
+    ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum()
+}
+
+/// What the clients of a list get. The cluster is an index into [`DiffAssigner::keys`].
+type KeyedAssignment = ClientAssignment<u16>;
+
+/// Determines which cluster serves each list, with cluster indexes that are comparable across both plans.
+struct DiffAssigner<'s> {
+    sides: [&'s DiffSide<'s>; 2],
+    /// The keys of the clusters of both Plans.
+    keys: Vec<Arc<str>>,
+    /// For each plan and cluster, the index of its key.
+    key_indexes: [Vec<u16>; 2],
+    /// Cached results. Most services of a platform have the same answers.
+    cache: HashMap<(usize, ChoiceKey), Rc<[KeyedAssignment]>>,
+}
+
+impl<'s> DiffAssigner<'s> {
+    fn new(sides: [&'s DiffSide<'s>; 2]) -> DiffAssigner<'s> {
+        let mut keys: Vec<Arc<str>> = Vec::new();
+        let key_indexes = sides.map(|side| {
+            let clusters = &side.snapshot.plan.inventory.clusters;
+            let key_index = |key: &Arc<str>| {
+                let index = keys.iter().position(|existing| existing == key).unwrap_or_else(|| {
+                    keys.push(Arc::clone(key));
+                    keys.len() - 1
+                });
+                index as u16
+            };
+            clusters.iter().map(|cluster| &cluster.key).map(key_index).collect()
+        });
+        DiffAssigner { sides, keys, key_indexes, cache: HashMap::new() }
+    }
+
+    /// Returns the assignment of each list of `route` in the old (`side` 0) or new (1) plan. With all nodes
+    /// up, every slot of a list gets the same one.
+    fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[KeyedAssignment]> {
+        let DiffAssigner { sides, key_indexes, cache, .. } = self;
+        let assignments =
+            cache.entry((side, sides[side].snapshot.plan.choice_key(route))).or_insert_with(|| {
+                let snapshot = sides[side].snapshot;
+                let lists = &snapshot.plan.maps[usize::from(route.map)].policy_map.lists;
+                let assign = |list| {
+                    assign_slot(snapshot.service_view(route), list, 0)
+                        .0
+                        .map_cluster(|id| key_indexes[side][usize::from(id.0)])
+                };
+                lists.iter().zip(0..).map(assign).collect()
+            });
+        Rc::clone(assignments)
+    }
+
+    fn cluster_key(&self, assignment: KeyedAssignment) -> Option<String> {
+        assignment.cluster().map(|index| self.keys[usize::from(index)].to_string())
+    }
+
+    /// Converts an assignment to the cluster IDs of one plan. Returns `ServFail` if that plan does not have
+    /// the cluster.
+    fn resolve_in_plan(&self, side: usize, assignment: KeyedAssignment) -> ClientAssignment {
+        let id = |key_index| {
+            self.key_indexes[side]
+                .iter()
+                .position(|other| *other == key_index)
+                .map(|index| ClusterId(index as u16))
+        };
+        assignment
+            .cluster()
+            .and_then(id)
+            .map_or(ClientAssignment::ServFail, |id| assignment.map_cluster(|_| id))
+    }
+
+    /// Returns whether the cluster has the same location in both plans.
+    fn has_same_location(&self, assignment: KeyedAssignment) -> bool {
+        let location = |side: usize| {
+            let id = self.resolve_in_plan(side, assignment).cluster()?;
+            Some(self.sides[side].snapshot.plan.inventory.cluster(id).location)
+        };
+        location(0) == location(1)
+    }
+
+    /// Returns the share of a map's clients at each cluster, by key. The shares add up to 1 unless some
+    /// clients get no answer.
+    fn cluster_shares(&self, map: &RoutingMap, assignments: &[KeyedAssignment]) -> BTreeMap<String, f64> {
+        let mut shares = BTreeMap::new();
+        for (list, assignment) in assignments.iter().enumerate() {
+            if let (ClientAssignment::Healthy(_), Some(key)) = (assignment, self.cluster_key(*assignment)) {
+                let [v4, v6] = &map.policy_map.list_weights;
+                *shares.entry(key).or_default() +=
+                    ClientShare { v4: v4[list], v6: v6[list] }.combined_share([true, true]);
+            }
+        }
+        shares
+    }
+}
+
+/// Clients that have the same old and new assignment.
+#[derive(Default)]
+struct DiffFlow {
+    share: ClientShare,
+    /// Shares by location ID and by the marks in both plans ([`PathCosts::prefix_match_id`]), which together
+    /// determine path costs.
+    by_path: HashMap<(u32, [u32; 2]), ClientShare>,
+    /// Shares by location, as an index into [`LocationTable::locations`].
+    by_location: HashMap<u32, ClientShare>,
+}
+
+/// Walks the old and new map side by side and accumulates the clients whose assignment differs.
+struct MapSweep<'s> {
+    old_assignments: &'s [KeyedAssignment],
+    new_assignments: &'s [KeyedAssignment],
+    path_costs: &'s [PathCosts<'s>; 2],
+    locations: &'s LocationTable,
+    flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
+}
+
+impl MapSweep<'_> {
+    /// Visits all clients of a family in `ranges`. `total` is the family's client count.
+    fn sweep_family(
+        &mut self,
+        family: IpFamily,
+        policy_map: [&PolicyMap; 2],
+        ranges: &[(u64, u64)],
+        total: f64,
+    ) {
+        let [old, new] =
+            policy_map.map(|policy_map| if family == IpFamily::V4 { &policy_map.v4 } else { &policy_map.v6 });
+        let is_split = policy_map.iter().any(|policy_map| policy_map.split.is_some());
+        for &(first, end) in ranges {
+            let mut key = first;
+            loop {
+                let ((from, from_len), (to, to_len)) = (old.get(key), new.get(key));
+                let last = last_key_in_prefix(key, from_len.max(to_len)).min(end);
+                let (old_assignment, new_assignment) =
+                    (self.old_assignments[from as usize], self.new_assignments[to as usize]);
+                if is_split {
+                    self.add_split_range(family, policy_map, [from, to], (key, last), total);
+                } else if old_assignment != new_assignment {
+                    self.add_range(family, (old_assignment, new_assignment), (key, last), total);
+                }
+                if last == end {
+                    break;
+                }
+                key = last + 1;
+            }
+        }
+    }
+
+    /// Adds the clients of a range that is split by percentage. Compares each old part with the new parts
+    /// that it overlaps.
+    fn add_split_range(
+        &mut self,
+        family: IpFamily,
+        [old, new]: [&PolicyMap; 2],
+        [from, to]: [u32; 2],
+        range: (u64, u64),
+        total: f64,
+    ) {
+        for (old_parts, from) in old.bucket_lists(from) {
+            for (new_parts, to) in new.bucket_lists(to) {
+                let overlap = old_parts.start.max(new_parts.start)..old_parts.end.min(new_parts.end);
+                let (old_assignment, new_assignment) =
+                    (self.old_assignments[from as usize], self.new_assignments[to as usize]);
+                if old_assignment != new_assignment && !overlap.is_empty() {
+                    // Scale the share down by scaling the total up.
+                    self.add_range(
+                        family,
+                        (old_assignment, new_assignment),
+                        range,
+                        total / bucket_fraction(&overlap),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Adds the clients in `first..=last` to the flow for `key`, as a share of `total`.
+    fn add_range(
+        &mut self,
+        family: IpFamily,
+        key: (KeyedAssignment, KeyedAssignment),
+        (first, last): (u64, u64),
+        total: f64,
+    ) {
+        let flow = self.flows.entry(key).or_default();
+        let range_share = |first, last| {
+            let mut share = ClientShare::default();
+            *share.family_mut(family) = count_clients(family, first, last) / total;
+            share
+        };
+        let share = range_share(first, last);
+        flow.share.add(share);
+        let mut add_location = |location_id, first, last| {
+            let (share, marks) = (
+                range_share(first, last),
+                self.path_costs.each_ref().map(|path_costs| path_costs.prefix_match_id(family, first)),
+            );
+            flow.by_location.entry(location_id).or_default().add(share);
+            flow.by_path.entry((location_id, marks)).or_default().add(share);
+        };
+        match family {
+            IpFamily::V4 => for_each_location_range(
+                &self.locations.v4,
+                |start| u64::from(start) << 32,
+                (first, last),
+                &mut add_location,
+            ),
+            IpFamily::V6 => {
+                for_each_location_range(&self.locations.v6, |start| start, (first, last), &mut add_location)
+            }
+        }
+    }
+}
+
+/// Calls `visit` with the location ID, first key and last key of each location range that overlaps
+/// `first..=last`.
+fn for_each_location_range<A: Copy>(
+    ranges: &[LocationRange<A>],
+    key: impl Fn(A) -> u64,
+    (first, last): (u64, u64),
+    visit: &mut impl FnMut(u32, u64, u64),
+) {
+    let mut index = ranges.partition_point(|range| key(range.start) <= first).saturating_sub(1);
+    let mut from = first;
+    while from <= last {
+        let end = ranges.get(index + 1).map_or(last, |next| (key(next.start) - 1).min(last));
+        visit(ranges[index].location_id, from, end);
+        match end.checked_add(1) {
+            Some(next) => from = next,
+            None => break,
+        }
+        index += 1;
+    }
+}
+
+/// Summarizes the flows of a service group. The caller fills in the service names.
+fn summarize_flows(
+    flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
+    path_costs: &mut [PathCosts<'_>; 2],
+    (after, route): (&DiffSide<'_>, &ServiceRoute),
+    assigner: &DiffAssigner<'_>,
+    has_clients: [bool; 2],
+) -> ServiceMoves {
+    let plan = &*after.snapshot.plan;
+    let service = &plan.services[route.service.0 as usize];
+    let to_report_share = |share: ClientShare| ShareBreakdown {
+        share: share.combined_share(has_clients),
+        ipv4: share.v4,
+        ipv6: share.v6,
+        queries: None,
+    };
+    let (mut moved, mut unanswered) = (ClientShare::default(), ClientShare::default());
+    let mut moves: Vec<ConfigMove> = flows
+        .into_iter()
+        .map(|((from, to), flow)| {
+            match (from, to) {
+                (ClientAssignment::Healthy(_), ClientAssignment::Healthy(_)) => moved.add(flow.share),
+                (ClientAssignment::Healthy(_), _) => unanswered.add(flow.share),
+                _ => {}
+            }
+            let locations = &after.locations.locations;
+            let has_same_location = assigner.has_same_location(from);
+            let mut cost_ms =
+                |side: usize, assignment, (location_id, marks): (&u32, &[u32; 2])| match assigner
+                    .resolve_in_plan(side, assignment)
+                {
+                    ClientAssignment::Healthy(id) => {
+                        path_costs[side].rtt_ms(&locations[*location_id as usize], marks[side], id)
+                    }
+                    _ => None,
+                };
+            let deltas = flow.by_path.iter().filter_map(|((location_id, marks), share)| {
+                // Use the new configuration for the cost of the old path, unless it changes the old cluster's
+                // location. In that case use the old configuration: a typo in the new location would make the
+                // old path look long and the move look like a gain.
+                let new_config_cost =
+                    if has_same_location { cost_ms(1, from, (location_id, marks)) } else { None };
+                let old_cost = new_config_cost.or_else(|| cost_ms(0, from, (location_id, marks)))?;
+                Some((cost_ms(1, to, (location_id, marks))? - old_cost, share.combined_share(has_clients)))
+            });
+            let top = |name: &dyn Fn(u32) -> Option<String>| top_origins(&flow, has_clients, name);
+            ConfigMove {
+                from: assigner.cluster_key(from),
+                to: assigner.cluster_key(to),
+                gets: to.outcome_label(),
+                part: to_report_share(flow.share),
+                added_ms: WeightedPercentiles::from_samples(&mut deltas.collect::<Vec<_>>()),
+                countries: top(&|location_id| {
+                    locations[location_id as usize].country.map(|country| country.code().to_string())
+                }),
+                asns: top(&|location_id| locations[location_id as usize].asn.map(|asn| format!("AS{asn}"))),
+            }
+        })
+        .collect();
+    moves.sort_by(|a, b| b.part.share.total_cmp(&a.part.share));
+    ServiceMoves {
+        services: Vec::new(),
+        types: Vec::new(),
+        policy: plan.policies[usize::from(service.policy.0)].key.to_string(),
+        moved: to_report_share(moved),
+        unanswered: to_report_share(unanswered),
+        moves,
+        shares_before: BTreeMap::new(),
+        because: None,
+    }
+}
+
+/// Returns the origins with the largest shares of a flow. `name` maps a location ID to its country or AS.
+fn top_origins(
+    flow: &DiffFlow,
+    has_clients: [bool; 2],
+    name: &dyn Fn(u32) -> Option<String>,
+) -> Vec<OriginShare> {
+    let mut by_name: BTreeMap<String, f64> = BTreeMap::new();
+    for (location_id, share) in &flow.by_location {
+        if let Some(name) = name(*location_id) {
+            *by_name.entry(name).or_default() += share.combined_share(has_clients);
+        }
+    }
+    let total = flow.share.combined_share(has_clients).max(f64::MIN_POSITIVE);
+    let mut origins: Vec<OriginShare> =
+        by_name.into_iter().map(|(name, share)| OriginShare { name, part: share / total }).collect();
+    origins.sort_by(|a, b| b.part.total_cmp(&a.part));
+    origins.truncate(ORIGINS_MAX);
+    origins
+}
+
+/// Sums the client share of each cluster over all services. The clients of each service count as 1.
+pub(super) fn total_cluster_shares(side: &DiffSide<'_>) -> BTreeMap<String, f64> {
+    let plan = &*side.snapshot.plan;
+    let (mut assigner, mut totals) = (DiffAssigner::new([side, side]), BTreeMap::new());
+    for route in steered_routes(plan).values() {
+        let assignments = assigner.assign_lists(0, route);
+        for (key, share) in assigner.cluster_shares(&plan.maps[usize::from(route.map)], &assignments) {
+            *totals.entry(key).or_default() += share;
+        }
+    }
+    totals
+}

@@ -1,0 +1,243 @@
+//! Formats a change report as text, or as Markdown for a pull request.
+
+use std::fmt::Write as _;
+
+use super::{ChangeReport, ConfigMove, ObjectChange, ObjectChangeKind, OriginShare, ServiceMoves};
+use crate::authority::impact::text::{
+    VISIBLE_SHARE_MIN, format_heading, format_move, format_percent, format_percentiles, format_share,
+};
+use crate::base::markdown::escape_sentence;
+
+/// Maximum number of records, services, clusters and zones to list. The rest are only counted. The JSON
+/// output has all of them.
+const LISTED_MAX: usize = 40;
+/// Smaller shares are omitted because they would display as 0%.
+const ORIGIN_SHARE_MIN: f64 = 0.005;
+
+impl ChangeReport {
+    /// Returns a one-line summary of the effect on clients.
+    pub fn summary(&self) -> String {
+        let mut parts = Vec::new();
+        if !self.gone.is_empty() {
+            let are = if self.gone.len() == 1 { "is" } else { "are" };
+            parts.push(format!("{} {are} ANSWERED NO MORE", abbreviate_names(&self.gone)));
+        }
+        let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0);
+        if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
+            let share = format_percent(group.unanswered.share);
+            parts.push(format!("{share} of the clients of {} are NOT ANSWERED", group.format_names()));
+        }
+        if let Some(group) = self.most_moved_group() {
+            let queries = self.queries.map(|share| format!(" ({} of the queries)", format_percent(share)));
+            let (share, queries) = (format_percent(self.moved), queries.unwrap_or_default());
+            parts.push(format!(
+                "{share} of the clients of {}{queries} change the cluster",
+                group.format_names()
+            ));
+        }
+        if parts.is_empty() {
+            parts.push("nobody changes the cluster".into());
+        }
+        let mut text = parts.join("; ");
+        let counts = [
+            (self.records.len(), "record set changes", "record sets change"),
+            (self.services.len(), "service changes", "services change"),
+            (self.clusters.len(), "cluster or node changes", "clusters and nodes change"),
+            (self.signing.len(), "zone is signed in another way", "zones are signed in another way"),
+            (self.broken.len(), "promise BROKEN", "promises BROKEN"),
+        ];
+        for (count, one, many) in counts.into_iter().filter(|(count, ..)| *count > 0) {
+            let _ = write!(text, "; {count} {}", if count == 1 { one } else { many });
+        }
+        text
+    }
+
+    /// Formats the report for a terminal.
+    pub fn format_text(&self) -> String {
+        let mut out = format!("{}\n", self.summary());
+        for group in &self.moves {
+            let _ = writeln!(
+                out,
+                "\n{}",
+                format_heading(&group.services, &group.types.join(" and "), &group.policy)
+            );
+            if group.moved.share > 0.0 {
+                let _ = writeln!(out, "  moves       {}", format_share(&group.moved));
+            }
+            if group.unanswered.share > 0.0 {
+                let _ = writeln!(out, "  UNANSWERED  {}", format_share(&group.unanswered));
+            }
+            if let Some(because) = &group.because {
+                let _ = writeln!(out, "  because     {because}");
+            }
+            let (listed, others) = select_listed_moves(&group.moves);
+            for movement in listed {
+                let _ = writeln!(
+                    out,
+                    "              {}",
+                    format_move(
+                        [&movement.from, &movement.to],
+                        movement.gets,
+                        &movement.part,
+                        movement.added_ms
+                    )
+                );
+                let origins = format_origins(movement);
+                if !origins.is_empty() {
+                    let _ = writeln!(out, "                {origins}");
+                }
+            }
+            if others > 0 {
+                let _ = writeln!(out, "              and {others} more, each less than 0.1 %");
+            }
+        }
+        for (title, changes) in self.change_sections() {
+            let _ = writeln!(out, "\n{title}");
+            for change in changes.iter().take(LISTED_MAX) {
+                let _ = writeln!(out, "  {}", format_change_line(change));
+            }
+            if changes.len() > LISTED_MAX {
+                let _ = writeln!(out, "  and {} more", changes.len() - LISTED_MAX);
+            }
+        }
+        if !self.broken.is_empty() {
+            out.push_str("\nbroken promises\n");
+            self.broken.iter().for_each(|broken| _ = writeln!(out, "  ! {broken}"));
+        }
+        out
+    }
+
+    /// Formats the report for a pull request. Text from the configuration is either escaped or follows a `+`
+    /// or `-` in a code block, so it cannot close the block.
+    pub fn format_markdown(&self) -> String {
+        let mut out = format!("### {}\n", escape_sentence(&self.summary()));
+        if !self.broken.is_empty() {
+            out.push_str("\n**Broken promises**\n\n");
+            self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", escape_sentence(broken)));
+        }
+        if !self.moves.is_empty() {
+            let (title, rule) =
+                if self.queries.is_some() { (" of the queries |", " ---: |") } else { ("", "") };
+            let _ = writeln!(
+                out,
+                "\n| services | from | to | share |{title} added ms: median, p95, most | who |\n\
+                 | --- | --- | --- | ---: |{rule} --- | --- |"
+            );
+        }
+        for group in &self.moves {
+            let heading =
+                escape_sentence(&format_heading(&group.services, &group.types.join(" and "), &group.policy));
+            let (listed, others) = select_listed_moves(&group.moves);
+            for movement in listed {
+                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or("nobody"));
+                let outcome = if movement.gets == "answered" {
+                    String::new()
+                } else {
+                    format!(" (**{}**)", movement.gets)
+                };
+                let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
+                let (queries, added) = (
+                    queries.unwrap_or_default(),
+                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "")),
+                );
+                let (share, origins) =
+                    (format_percent(movement.part.share), escape_sentence(&format_origins(movement)));
+                let _ = writeln!(
+                    out,
+                    "| {heading} | {from} | {to}{outcome} | {share} |{queries} {added} | {origins} |"
+                );
+            }
+            if others > 0 {
+                let none = if self.queries.is_some() { " |" } else { "" };
+                let _ = writeln!(out, "| {heading} | and {others} more | | each <0.1 % |{none} | |");
+            }
+        }
+        for (group, because) in self.moves.iter().filter_map(|group| Some((group, group.because.as_ref()?))) {
+            let _ = writeln!(
+                out,
+                "\n{}",
+                escape_sentence(&format!("{}: {because}", abbreviate_names(&group.services)))
+            );
+        }
+        for (title, changes) in self.change_sections() {
+            let _ = writeln!(out, "\n<details><summary>{title}: {}</summary>\n\n```diff", changes.len());
+            for change in changes.iter().take(LISTED_MAX) {
+                change.removed.iter().for_each(|removed| _ = writeln!(out, "- {} {removed}", change.object));
+                change.added.iter().for_each(|added| _ = writeln!(out, "+ {} {added}", change.object));
+            }
+            if changes.len() > LISTED_MAX {
+                let _ = writeln!(out, "  and {} more", changes.len() - LISTED_MAX);
+            }
+            out.push_str("```\n</details>\n");
+        }
+        out
+    }
+
+    /// Returns the nonempty lists of changed objects, each with its title.
+    fn change_sections(&self) -> impl Iterator<Item = (&'static str, &[ObjectChange])> {
+        let all = [
+            ("records", &self.records),
+            ("services", &self.services),
+            ("clusters and nodes", &self.clusters),
+            ("signing", &self.signing),
+        ];
+        all.into_iter().map(|(title, changes)| (title, &**changes)).filter(|(_, changes)| !changes.is_empty())
+    }
+}
+
+/// Formats names briefly: `play.live.example.com. and 2 more`.
+pub(super) fn abbreviate_names(names: &[String]) -> String {
+    match names {
+        [] => String::new(),
+        [only] => only.clone(),
+        [first, others @ ..] => format!("{first} and {} more", others.len()),
+    }
+}
+
+/// Formats a message about the clients of a service group that lose their answer.
+pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
+    let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
+    format!("{share} of the clients of {} {types} are not answered any more", group.format_names())
+}
+
+/// Number of moves to list if all of them are small.
+const SMALL_LISTED: usize = 5;
+
+/// Selects the moves that get their own line, and counts the rest. Moves between working clusters below 0.1%
+/// are omitted. If all moves are that small, as when a single carrier moves, the largest few are listed.
+fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
+    let mut listed: Vec<&ConfigMove> = moves
+        .iter()
+        .filter(|movement| movement.gets != "answered" || movement.part.share >= VISIBLE_SHARE_MIN)
+        .collect();
+    if listed.is_empty() {
+        listed.extend(moves.iter().take(SMALL_LISTED));
+    }
+    let others = moves.len() - listed.len();
+    (listed, others)
+}
+
+/// Formats the origins of a move: `ID 62 %, MY 20 %; AS7713 58 %`.
+fn format_origins(movement: &ConfigMove) -> String {
+    let list = |origins: &[OriginShare]| {
+        let visible = origins.iter().filter(|origin| origin.part >= ORIGIN_SHARE_MIN);
+        visible
+            .map(|origin| format!("{} {:.0} %", origin.name, origin.part * 100.0))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let lists = [list(&movement.countries), list(&movement.asns)];
+    lists.into_iter().filter(|list| !list.is_empty()).collect::<Vec<_>>().join("; ")
+}
+
+/// Formats a change as one line: `~ www.live.example.com. CNAME: 3600 play -> 3600 watch`.
+fn format_change_line(change: &ObjectChange) -> String {
+    let [removed, added] = [&change.removed, &change.added].map(|details| details.join(", "));
+    match (change.kind, removed.is_empty(), added.is_empty()) {
+        (ObjectChangeKind::Added, ..) => format!("+ {}: {added}", change.object),
+        (ObjectChangeKind::Removed, ..) => format!("- {}: {removed}", change.object),
+        (ObjectChangeKind::Modified, true, _) => format!("~ {}: {added}", change.object),
+        (ObjectChangeKind::Modified, _, true) => format!("~ {}: no more {removed}", change.object),
+        (ObjectChangeKind::Modified, ..) => format!("~ {}: {removed} -> {added}", change.object),
+    }
+}

@@ -1,0 +1,155 @@
+//! Maps client addresses to countries and grid cells.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use super::client_weights::ClientShare;
+use crate::steering::address_weights::{
+    count_clients, for_each_list_range, last_key_in_prefix, located_ranges, location_starts,
+};
+use crate::steering::compile::PolicyMap;
+use crate::steering::shares::bucket_fraction;
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::grid::WorldGridCell;
+use crate::topology::geo::location::{Country, GeoLocation};
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::prefix_map::PrefixMap;
+
+/// Maximum prefix length per family. IPv4 client subnets are at most /24, and IPv6 clients are counted by
+/// /48.
+const PREFIX_LEN_MAX: [u8; 2] = [24, 48];
+
+/// An area whose clients are counted together: one grid cell within one country.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ClientArea {
+    /// The country, or `None` if unknown.
+    pub country: Option<Country>,
+    /// The grid cell, or `None` if unknown or outside the grid.
+    pub cell: Option<WorldGridCell>,
+}
+
+impl ClientArea {
+    fn from_location(location: &GeoLocation) -> ClientArea {
+        ClientArea { country: location.country, cell: location.point.and_then(WorldGridCell::from_point) }
+    }
+}
+
+/// The country and grid cell of each address. The [address weights](crate::steering::address_weights)
+/// determine which addresses count as clients.
+#[derive(Clone, Debug)]
+pub struct ClientLocations {
+    /// All distinct areas.
+    areas: Vec<ClientArea>,
+    /// For each family, maps an address to its index in `areas` plus one, or to 0 if it is not a client.
+    area_maps: [PrefixMap; 2],
+}
+
+/// The clients of one area that share a ranked list.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct AreaPopulation {
+    /// The area, as an index into [`ClientLocations::areas`].
+    pub area: u32,
+    /// The ranked list, as an index into [`PolicyMap::lists`].
+    pub list: u32,
+    /// The share of all clients, 0..=1: the mean of both families' shares.
+    pub share: f64,
+}
+
+impl ClientLocations {
+    /// Computes the area of every geolocated address.
+    pub fn new(locations: &LocationTable) -> ClientLocations {
+        let (mut areas, mut ids) = (Vec::new(), HashMap::new());
+        let mut area_id = |location: &GeoLocation| -> u32 {
+            let area = ClientArea::from_location(location);
+            *ids.entry(area).or_insert_with(|| {
+                areas.push(area);
+                areas.len() as u32
+            })
+        };
+        let area_ids: Vec<u32> = locations.locations.iter().map(&mut area_id).collect();
+        let area_maps = IpFamily::ALL.map(|family| {
+            let area_ids = location_starts(family, locations)
+                .map(|(start, location_id)| (start, area_ids[location_id as usize]));
+            build_area_map(area_ids, &located_ranges(family, locations), PREFIX_LEN_MAX[family as usize])
+        });
+        ClientLocations { areas, area_maps }
+    }
+
+    /// Returns all distinct areas.
+    pub fn areas(&self) -> &[ClientArea] {
+        &self.areas
+    }
+
+    /// Returns the area of `address` as an index into [`spots`](ClientLocations::areas), or `None` if it is
+    /// not a client address.
+    pub fn find_area(&self, address: IpAddr) -> Option<u32> {
+        let (area_id, _) = match address {
+            IpAddr::V4(v4) => self.area_maps[0].get_v4(v4.into()),
+            IpAddr::V6(v6) => self.area_maps[1].get_v6((u128::from(v6) >> 64) as u64),
+        };
+        area_id.checked_sub(1)
+    }
+
+    /// Computes the client share of each combination of area and ranked list in a map.
+    pub fn compute_populations(&self, policy_map: &PolicyMap) -> Vec<AreaPopulation> {
+        let mut shares: HashMap<(u32, u32), ClientShare> = HashMap::new();
+        let mut totals = ClientShare::default();
+        for family in IpFamily::ALL {
+            let prefixes = self.area_maps[family as usize].prefixes();
+            for prefix in prefixes.filter(|prefix| prefix.value > 0) {
+                let range = (prefix.key, last_key_in_prefix(prefix.key, prefix.prefix_len));
+                for_each_list_range(policy_map, family, &[range], |list, first, last| {
+                    let count = count_clients(family, first, last);
+                    for (parts, list) in policy_map.bucket_lists(list) {
+                        *shares.entry((prefix.value - 1, list)).or_default().family_mut(family) +=
+                            count * bucket_fraction(&parts);
+                    }
+                    *totals.family_mut(family) += count;
+                });
+            }
+        }
+        let has_clients = [totals.v4 > 0.0, totals.v6 > 0.0];
+        let ratio = |count: f64, total: f64| if total > 0.0 { count / total } else { 0.0 };
+        let populations = shares.into_iter().map(|((area, list), share)| {
+            let share = ClientShare { v4: ratio(share.v4, totals.v4), v6: ratio(share.v6, totals.v6) };
+            AreaPopulation { area, list, share: share.combined_share(has_clients) }
+        });
+        let mut populations: Vec<AreaPopulation> = populations.collect();
+        populations.sort_by_key(|population| (population.area, population.list));
+        populations
+    }
+}
+
+/// Builds a prefix map from `(start key, area ID)` runs. Addresses outside `ranges` get the value 0. Starts
+/// are rounded down to `prefix_len`. If two fall in the same prefix, the later one wins.
+fn build_area_map(
+    area_ids: impl Iterator<Item = (u64, u32)>,
+    ranges: &[(u64, u64)],
+    prefix_len: u8,
+) -> PrefixMap {
+    let mut runs: Vec<(u64, u32)> = vec![(0, 0)];
+    let mut put = |start: u64, area_id: u32| {
+        let start = start >> (64 - prefix_len) << (64 - prefix_len);
+        match runs.last_mut() {
+            Some((last, previous)) if *last == start => *previous = area_id,
+            Some((_, previous)) if *previous == area_id => {}
+            _ => runs.push((start, area_id)),
+        }
+    };
+    let mut ranges = ranges.iter().copied().peekable();
+    let mut area_ids = area_ids.peekable();
+    while let Some((start, area_id)) = area_ids.next() {
+        let last = area_ids.peek().map_or(u64::MAX, |next| next.0 - 1);
+        while let Some(&(first, end)) = ranges.peek().filter(|range| range.0 <= last) {
+            put(first.max(start), area_id);
+            if end > last {
+                break; // The range continues in the next run.
+            }
+            if let Some(next_start) = end.checked_add(1) {
+                put(next_start, 0);
+            }
+            ranges.next();
+        }
+    }
+    PrefixMap::new(runs, prefix_len)
+}

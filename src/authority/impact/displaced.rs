@@ -1,0 +1,359 @@
+//! Finds the clients that do not get the first cluster of their ranked list, where they go instead, and why.
+//!
+//! Like [`estimate`](super::estimate), this uses only ranked lists, because a running server does not keep
+//! the location table in memory.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::assignment::{ClientAssignment, SlotAssigner, assign_slot};
+use super::client_weights::ClientShare;
+use super::flow::added_cost_ms;
+use crate::authority::dynamic::nodes::NodeSet;
+use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use crate::authority::snapshot::name_groups::{LISTED_NAMES_MAX, NameGroup, collect_name_groups};
+use crate::authority::snapshot::view::ServiceView;
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::health::verdict::DRILL_LAYER;
+use crate::steering::choose::PoolStatus;
+use crate::steering::client_classes::RankedList;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{ClusterId, IpFamily};
+
+/// Maximum number of client groups for dynamic names. The smallest are dropped beyond this, so an outage
+/// cannot flood the history.
+const DYNAMIC_GROUPS_MAX: usize = 256;
+
+/// Why a cluster does not get the clients that prefer it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DisplacementReason {
+    /// All of the cluster's nodes are down.
+    Down,
+    /// A drill simulates the failure of the cluster's nodes.
+    Drill,
+    /// Fewer nodes are up than the cluster's `min_nodes`.
+    Short,
+    /// The cluster's nodes have not been probed yet.
+    Unprobed,
+    /// All nodes of the cluster fail most of their probes.
+    Failing,
+    /// An override keeps the cluster's nodes out of rotation.
+    Override,
+    /// The cluster has recovered, but its clients wait for an operator (`failback = "manual"`).
+    HeldBack,
+    /// The cluster has recovered and is regaining its clients gradually (`ramp`).
+    SlowStart,
+    /// The cluster has recovered from an outage of all clusters, and is waiting for the others.
+    Waiting,
+    /// Load balancing has moved the clients.
+    Load,
+    /// The path to the cluster has become worse than the path to another one.
+    Quality,
+}
+
+/// The clients of a set of services that always choose the same clusters.
+#[derive(Clone, Debug)]
+pub struct ClientGroup {
+    /// The route of the first service.
+    pub route: ServiceRoute,
+    /// The names of the first few services.
+    pub services: Vec<String>,
+    /// Number of services not listed in `services`.
+    pub unlisted_count: usize,
+    /// The total demand of the services.
+    pub demand: f64,
+    /// For dynamic names, the nodes of one of them.
+    nodes: Option<Arc<NodeSet>>,
+}
+
+impl ClientGroup {
+    /// Groups the services of a plan, excluding dynamic zones.
+    pub fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
+        let (mut groups, mut indexes) = (Vec::new(), HashMap::new());
+        for route in plan
+            .routes
+            .iter()
+            .filter(|route| route.is_steering() && plan.dynamic_config(route.zone).is_none())
+        {
+            let index = *indexes.entry(plan.choice_key(route)).or_insert_with(|| {
+                groups.push(ClientGroup {
+                    route: *route,
+                    services: Vec::new(),
+                    unlisted_count: 0,
+                    demand: 0.0,
+                    nodes: None,
+                });
+                groups.len() - 1
+            });
+            let service = &plan.services[route.service.0 as usize];
+            groups[index].demand += service.demand;
+            match &mut groups[index] {
+                full if full.services.len() == LISTED_NAMES_MAX => full.unlisted_count += 1,
+                group => group.services.push(service.owner.to_string()),
+            }
+        }
+        groups
+    }
+
+    /// Groups dynamic names. The grouping depends on health: see [`collect_name_groups`].
+    pub fn collect_dynamic(snapshots: &[&Snapshot]) -> Vec<ClientGroup> {
+        let mut groups = collect_name_groups(snapshots);
+        let total: usize = groups.iter().map(|group| group.count).sum();
+        groups.sort_by_key(|group| Reverse((group.is_impaired, group.count)));
+        let to_group = |NameGroup { route, nodes, names, count, .. }| ClientGroup {
+            route,
+            services: names.iter().map(ToString::to_string).collect(),
+            unlisted_count: count - names.len(),
+            demand: snapshots[0].plan.services[route.service.0 as usize].demand * count as f64 / total as f64,
+            nodes: Some(nodes),
+        };
+        groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
+    }
+
+    /// Returns a view of the group's services in `snapshot`.
+    pub fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
+        ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
+    }
+
+    /// Returns the clusters whose down nodes are served to some of these clients because no cluster available
+    /// to them is up (fail open).
+    pub fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
+        let lists = snapshot.plan.maps[usize::from(self.route.map)].policy_map.lists.iter().zip(0..);
+        let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
+            ClientAssignment::FailOpen(cluster) => Some(cluster),
+            ClientAssignment::Healthy(_) | ClientAssignment::OtherFamily | ClientAssignment::ServFail => None,
+        });
+        clusters.collect()
+    }
+}
+
+/// Clients of one [`ClientGroup`] that prefer the same cluster and get the same substitute.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DisplacedClients {
+    /// Index into the client groups passed to [`find_displacements`].
+    pub client_group: usize,
+    /// The first cluster of the clients' ranked lists.
+    pub from: ClusterId,
+    /// Why `from` does not get the clients.
+    pub reason: DisplacementReason,
+    /// The cluster that the clients get, or `None` if they get no address.
+    pub to: Option<ClusterId>,
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or
+    /// `servfail`.
+    pub outcome: &'static str,
+    /// The best cluster that the clients prefer to `to` and that could serve them, with the reason why it
+    /// does not.
+    pub idle_cluster: Option<(ClusterId, DisplacementReason)>,
+    /// The clients' share of the group, 0..=1.
+    pub share: f64,
+    /// The mean added cost in ms, or `None` if the lists have no costs.
+    pub added_ms: Option<f64>,
+    /// The indexes of the clients' ranked lists, each with the share of its slots that are displaced.
+    pub lists: Vec<(u32, f64)>,
+}
+
+/// Finds all clients that do not get healthy nodes of the first cluster in their ranked list.
+pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) -> Vec<DisplacedClients> {
+    let clusters: Vec<ClusterNodeFlags> =
+        snapshot.pools.iter().map(|pools| ClusterNodeFlags::from_pools(pools)).collect();
+    let mut displacements = BTreeMap::new();
+    for (client_group, service) in
+        client_groups.iter().map(|client_group| client_group.view(snapshot)).enumerate()
+    {
+        let policy_map = &snapshot.plan.maps[usize::from(service.route.map)].policy_map;
+        let chooser = SlotAssigner::from_service(service);
+        for (list, list_index) in policy_map.lists.iter().zip(0..) {
+            let family_share = |family: IpFamily| {
+                policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
+            };
+            let share = ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
+                .combined_share([true, true]);
+            let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
+            let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
+            let clients = ListClients::new(service, (list, list_index), &clusters);
+            for (assignment, slots) in clients.displaced_slots(&chooser, from) {
+                let slot = slots.trailing_zeros() as u8;
+                let (reason, idle_cluster) = (
+                    clients.displacement_reason(from, slot, assignment),
+                    clients.find_idle_cluster(slot, assignment),
+                );
+                let (to, outcome) = (assignment.cluster(), assignment.outcome_label());
+                let (displacement, cost) = displacements
+                    .entry((client_group, from, reason, assignment, idle_cluster))
+                    .or_insert_with(|| {
+                        let (share, added_ms, lists) = (0.0, None, Vec::new());
+                        (
+                            DisplacedClients {
+                                client_group,
+                                from,
+                                reason,
+                                to,
+                                outcome,
+                                idle_cluster,
+                                share,
+                                added_ms,
+                                lists,
+                            },
+                            0.0,
+                        )
+                    });
+                let slot_share = f64::from(slots.count_ones()) / f64::from(SLOTS);
+                displacement.share += share * slot_share;
+                displacement.lists.push((list_index, slot_share));
+                if let Some(ms) = added_cost_ms(list, ClientAssignment::Healthy(from), assignment) {
+                    *cost += ms * share * slot_share;
+                    displacement.added_ms = Some(*cost / displacement.share);
+                }
+            }
+        }
+    }
+    displacements.into_values().map(|(displacement, _)| displacement).collect()
+}
+
+/// Node state that a cluster's pools do not expose.
+struct ClusterNodeFlags {
+    is_overridden: bool,
+    /// For each family, the members that a drill is failing.
+    drilled: [u128; 2],
+    /// For each family, the members that pass any check.
+    up: [u128; 2],
+}
+
+impl ClusterNodeFlags {
+    fn from_pools(pools: &ClusterPools) -> ClusterNodeFlags {
+        let is_drilled = |state: &TargetState| {
+            state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
+        };
+        ClusterNodeFlags {
+            is_overridden: pools.overrides.iter().any(Option::is_some),
+            drilled: IpFamily::ALL.map(|family| pools.member_mask_where(family, is_drilled)),
+            up: IpFamily::ALL.map(|family| pools.member_mask_where(family, TargetState::is_up)),
+        }
+    }
+}
+
+/// The clients of one ranked list.
+struct ListClients<'s> {
+    service: ServiceView<'s>,
+    placement: ClientMapping<'s>,
+    /// The pools as these clients see them.
+    pools: &'s [Arc<ClusterPools>],
+    clusters: &'s [ClusterNodeFlags],
+}
+
+impl<'s> ListClients<'s> {
+    fn new(
+        service: ServiceView<'s>,
+        (list, list_index): (&'s RankedList, u32),
+        clusters: &'s [ClusterNodeFlags],
+    ) -> ListClients<'s> {
+        let placement = ClientMapping { list, list_index, slot: 0, scope_len: 0, prefix_len: 0 };
+        ListClients {
+            service,
+            pools: service.snapshot.pools_for_client(service.route, &placement),
+            placement,
+            clusters,
+        }
+    }
+
+    /// Returns the assignments of the clients that are not served by `home`, each with its slot mask (bit n
+    /// is slot n).
+    fn displaced_slots(&self, chooser: &SlotAssigner<'_>, home: ClusterId) -> Vec<(ClientAssignment, u64)> {
+        let ServiceView { snapshot, route, .. } = self.service;
+        let pool = self.service.cluster_state(self.pools, home).pool;
+        let is_reranked =
+            snapshot.rank_adjustments.reranked_list(route.group, self.placement.list_index).is_some();
+        let is_open = pool.status == PoolStatus::Up && pool.open_slots == u64::MAX;
+        let mut assignments: Vec<(ClientAssignment, u64)> = Vec::new();
+        if is_open && !is_reranked && snapshot.recovering.is_empty() {
+            return assignments;
+        }
+        chooser.for_each_slot(
+            (self.placement.list, self.placement.list_index),
+            u64::MAX,
+            |slot, assignment, _| match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
+                Some((_, slots)) => *slots |= 1 << slot,
+                None => assignments.push((assignment, 1 << slot)),
+            },
+        );
+        assignments.retain(|(assignment, _)| *assignment != ClientAssignment::Healthy(home));
+        assignments
+    }
+
+    /// Returns whether the service uses any of these members of a cluster. `members` has one mask per family.
+    fn uses_any_member(&self, id: ClusterId, members: [u128; 2]) -> bool {
+        members[self.service.route.family as usize] & self.service.member_mask(id) != 0
+    }
+
+    /// Determines why `slot` gets `assignment` instead of healthy nodes of cluster `id`.
+    fn displacement_reason(
+        &self,
+        id: ClusterId,
+        slot: u8,
+        assignment: ClientAssignment,
+    ) -> DisplacementReason {
+        let state = self.service.cluster_state(self.pools, id);
+        let nodes = &self.clusters[usize::from(id.0)];
+        match state.pool.status {
+            PoolStatus::Down | PoolStatus::BelowMinNodes if self.uses_any_member(id, nodes.drilled) => {
+                DisplacementReason::Drill
+            }
+            PoolStatus::Drained | PoolStatus::Withdrawn if nodes.is_overridden => {
+                DisplacementReason::Override
+            }
+            // Without an override, a pool is drained for a region whose nameservers see its nodes as down.
+            PoolStatus::Down | PoolStatus::Drained | PoolStatus::Withdrawn => DisplacementReason::Down,
+            PoolStatus::BelowMinNodes => DisplacementReason::Short,
+            PoolStatus::Unknown => DisplacementReason::Unprobed,
+            PoolStatus::Up if !matches!(assignment, ClientAssignment::Healthy(_)) => {
+                DisplacementReason::Waiting
+            }
+            PoolStatus::Up if state.failback_pending.is_some() => DisplacementReason::HeldBack,
+            PoolStatus::Up if state.is_mostly_failing && state.pool.open_slots == 0 => {
+                DisplacementReason::Failing
+            }
+            PoolStatus::Up if !state.pool.accepts_slot(slot) => DisplacementReason::SlowStart,
+            PoolStatus::Up => {
+                match self
+                    .service
+                    .snapshot
+                    .current_ranking(self.service.route, &ClientMapping { slot, ..self.placement })
+                {
+                    (_, 0) => DisplacementReason::Quality,
+                    _ => DisplacementReason::Load,
+                }
+            }
+        }
+    }
+
+    /// Finds the best cluster that ranks before `assignment`, has working nodes, and is not avoided because
+    /// of load or path quality.
+    fn find_idle_cluster(
+        &self,
+        slot: u8,
+        assignment: ClientAssignment,
+    ) -> Option<(ClusterId, DisplacementReason)> {
+        let preferred = self
+            .placement
+            .list
+            .clusters
+            .iter()
+            .take_while(|id| assignment != ClientAssignment::Healthy(**id));
+        preferred
+            .filter(|id| self.service.has_nodes(**id))
+            .map(|id| (*id, self.displacement_reason(*id, slot, assignment)))
+            .find(|(id, reason)| match reason {
+                DisplacementReason::Override => {
+                    self.uses_any_member(*id, self.clusters[usize::from(id.0)].up)
+                }
+                DisplacementReason::HeldBack
+                | DisplacementReason::SlowStart
+                | DisplacementReason::Waiting => true,
+                _ => false,
+            })
+    }
+}

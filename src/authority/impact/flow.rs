@@ -1,0 +1,74 @@
+//! Accumulates the clients that move from one cluster to another in a simulated failure.
+
+use super::assignment::{ClientAssignment, FAIL_OPEN_LABEL};
+use super::client_weights::ClientShare;
+use super::report::{FailoverMove, ShareBreakdown, WeightedPercentiles};
+use crate::authority::plan::Plan;
+use crate::steering::client_classes::RankedList;
+use crate::steering::ranker::estimate_rtt_ms;
+use crate::topology::cluster::ClusterId;
+
+/// Clients that have the same old and new assignment.
+pub(super) struct ClientFlow {
+    pub(super) from: ClientAssignment,
+    pub(super) to: ClientAssignment,
+    pub(super) share: ClientShare,
+    /// The cost that the move adds, as `(ms, weight)` pairs.
+    pub(super) deltas: Vec<(f64, f64)>,
+}
+
+impl ClientFlow {
+    pub(super) fn new(from: ClientAssignment, to: ClientAssignment) -> ClientFlow {
+        ClientFlow { from, to, share: ClientShare::default(), deltas: Vec::new() }
+    }
+
+    /// Returns whether the clients move from one working cluster to another.
+    pub(super) fn is_cluster_change(&self) -> bool {
+        matches!((self.from, self.to), (ClientAssignment::Healthy(_), ClientAssignment::Healthy(_)))
+    }
+
+    /// Returns whether the clients lose their answer.
+    pub(super) fn loses_answer(&self) -> bool {
+        matches!(self.from, ClientAssignment::Healthy(_)) && !matches!(self.to, ClientAssignment::Healthy(_))
+    }
+
+    /// Converts the flow to a report entry. If `is_estimated`, costs are derived from distance, and the entry
+    /// also reports the added km.
+    pub(super) fn into_move(
+        mut self,
+        plan: &Plan,
+        share: ShareBreakdown,
+        is_estimated: bool,
+    ) -> FailoverMove {
+        let key = |assignment: ClientAssignment| {
+            assignment.cluster().map(|id| plan.inventory.cluster(id).key.to_string())
+        };
+        let added_ms = WeightedPercentiles::from_samples(&mut self.deltas);
+        FailoverMove {
+            from: key(self.from),
+            to: key(self.to),
+            outcome: self.to.outcome_label(),
+            outcome_class: if self.to == ClientAssignment::OtherFamily {
+                FAIL_OPEN_LABEL
+            } else {
+                self.to.outcome_label()
+            },
+            part: share,
+            added_km: added_ms
+                .filter(|_| is_estimated)
+                .map(|ms| ms.map_values(|ms| ms / estimate_rtt_ms(1.0))),
+            added_ms,
+        }
+    }
+}
+
+/// Returns how much more `to` costs than `from` according to `list`, or `None` if the list has no costs.
+pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
+    let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
+    let has_costs = list.costs_ms.iter().any(|cost| *cost > 0.0);
+    let cost = |id: ClusterId| {
+        let rank = list.clusters.iter().position(|other| *other == id)?;
+        Some(f64::from(list.costs_ms[rank]))
+    };
+    has_costs.then(|| Some(cost(to)? - cost(from)?))?
+}

@@ -1,0 +1,327 @@
+//! Finds what a new configuration removes from service. The comparison needs no geolocation, so it is cheap
+//! enough for every reload and startup.
+//!
+//! ```text
+//! plan          -> RemovalBaseline: the services, and the address counts of their clusters
+//! two baselines -> RemovalReport: the removed services, and which removals are destructive
+//! ```
+//!
+//! The names and nodes of a dynamic zone change constantly. A baseline therefore stores only the settings
+//! that decide which of them are served, and both baselines are applied to the current records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::authority::dynamic::DynamicZones;
+use crate::authority::dynamic::zone::DynamicZone;
+use crate::authority::plan::Plan;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::lookup::LookupResult;
+use crate::dns::zone::record::rtype;
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location::Prefix;
+
+/// A change is destructive if it removes at least 1/N of a zone's services. A truncated file is missing its
+/// last services.
+const DESTRUCTIVE_DIVISOR: usize = 4;
+/// Maximum number of names listed in a message. The rest are only counted.
+const LISTED_NAMES_MAX: usize = 3;
+
+/// A summary of what a configuration serves, used to detect destructive changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovalBaseline {
+    /// The services of each zone.
+    pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    /// The clusters that services use, with their IPv4 and IPv6 address counts. Hostnames count as addresses.
+    pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
+    /// Which records each dynamic zone serves.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dynamic: BTreeMap<Arc<str>, DynamicFilter>,
+}
+
+/// The settings of a dynamic zone that decide which of its records are served.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DynamicFilter {
+    /// The keys of the clusters in `[dynamic.from]`.
+    clusters: BTreeSet<Arc<str>>,
+    /// The zone's `networks` setting.
+    networks: BTreeSet<String>,
+}
+
+/// The records of a dynamic zone that are served.
+#[derive(Default)]
+struct ServedRecords<'z> {
+    /// The names that have cluster addresses, and the names that have other records. They are counted
+    /// separately because a TXT record does not replace an address.
+    names: [BTreeSet<&'z Name>; 2],
+    /// The addresses of each cluster.
+    addresses: BTreeMap<&'z Arc<str>, BTreeSet<IpAddr>>,
+}
+
+impl DynamicFilter {
+    /// Returns the records of `zone` that these settings would serve.
+    fn select_served_records<'z>(&self, zone: &'z DynamicZone) -> ServedRecords<'z> {
+        let networks: Vec<Prefix> =
+            self.networks.iter().filter_map(|network| Prefix::parse(network)).collect();
+        let is_allowed = |ip: &IpAddr| networks.iter().any(|network| network.contains(*ip));
+        let mut served = ServedRecords::default();
+        for write in zone.entries().flat_map(|(_, entry)| &entry.writes) {
+            let RrsetWrite { key: subject, .. } = &**write;
+            match subject.writer.cluster() {
+                Some(key) if !self.clusters.contains(key) => {}
+                Some(key) if write.is_steered() => {
+                    for ip in write.addresses().filter(is_allowed) {
+                        served.addresses.entry(key).or_default().insert(ip);
+                        served.names[0].insert(&subject.owner);
+                    }
+                }
+                _ => _ = served.names[1].insert(&subject.owner),
+            }
+        }
+        served
+    }
+}
+
+impl RemovalBaseline {
+    /// Summarizes what `plan` serves.
+    pub fn from_plan(plan: &Plan) -> RemovalBaseline {
+        let mut baseline = RemovalBaseline::default();
+        let (mut used, mut zones) =
+            (BTreeSet::<ClusterId>::new(), BTreeMap::<u32, BTreeSet<Arc<str>>>::new());
+        let (mut last, routes) = (None, plan.routes.iter().filter(|route| route.is_steering()));
+        // The routes of a service are adjacent.
+        for route in routes.filter(|route| last.replace(route.service) != Some(route.service)) {
+            let service = &plan.services[route.service.0 as usize];
+            // If a name pattern is removed, its names fall back to the zone's default service.
+            if plan
+                .dynamic_config(route.zone)
+                .is_some_and(|dynamic| dynamic.services[0].pattern != service.owner)
+            {
+                continue;
+            }
+            zones.entry(route.zone).or_default().insert(service.owner.to_string().into());
+            used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
+            used.extend(service.all_down.fallback_cluster());
+        }
+        let with_origin =
+            |(zone, services)| (plan.served_zones[zone as usize].origin.to_string().into(), services);
+        baseline.services = zones.into_iter().map(with_origin).collect();
+        for cluster in used.into_iter().map(|id| plan.inventory.cluster(id)) {
+            let count = |family| match cluster.target {
+                Some(_) => 1,
+                None => cluster.members(family).count(),
+            };
+            baseline.clusters.insert(Arc::clone(&cluster.key), IpFamily::ALL.map(count));
+        }
+        for served in &plan.served_zones {
+            let Some(dynamic) = &served.dynamic else { continue };
+            let clusters = dynamic.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
+            let networks = dynamic.networks.iter().map(ToString::to_string).collect();
+            baseline.dynamic.insert(served.origin.to_string().into(), DynamicFilter { clusters, networks });
+        }
+        baseline
+    }
+
+    /// Returns whether `next` may serve fewer dynamic records, in which case
+    /// [`RemovalBaseline::add_dynamic_removals`] needs to read them.
+    pub fn has_changed_dynamic_filters(&self, next: &RemovalBaseline) -> bool {
+        self.dynamic.iter().any(|(zone, filter)| next.dynamic.get(zone) != Some(filter))
+    }
+
+    /// Adds destructive removals of dynamic records to `removals`, using the same thresholds as for services
+    /// and clusters. `next` is the baseline of the new `plan`.
+    pub fn add_dynamic_removals(
+        &self,
+        next: &RemovalBaseline,
+        plan: &Plan,
+        records: &DynamicZones,
+        removals: &mut RemovalReport,
+    ) {
+        for zone in records.iter() {
+            let origin = zone.origin().to_string();
+            let [Some(old), new] = [self, next].map(|baseline| baseline.dynamic.get(&*origin)) else {
+                continue;
+            };
+            if new == Some(old) {
+                continue;
+            }
+            let (old, new) = (
+                old.select_served_records(zone),
+                new.map(|filter| filter.select_served_records(zone)).unwrap_or_default(),
+            );
+            let mut removed = BTreeSet::new();
+            for (old, new) in old.names.iter().zip(&new.names) {
+                let names = old.difference(new).map(|name| Arc::<str>::from(name.to_string()));
+                let names: Vec<_> = names.filter(|name| !is_answered(plan, name)).collect();
+                if is_destructive_share(names.len(), old.len()) {
+                    removed.extend(names);
+                }
+            }
+            if !removed.is_empty() {
+                removals
+                    .destructive
+                    .push(format!("{} answered no more", format_names_with_verb(&Vec::from_iter(removed))));
+            }
+            for (key, old) in &old.addresses {
+                let counts = |addresses: Option<&BTreeSet<IpAddr>>| {
+                    IpFamily::ALL.map(|family| {
+                        addresses
+                            .into_iter()
+                            .flatten()
+                            .filter(|ip| IpFamily::from_address(**ip) == family)
+                            .count()
+                    })
+                };
+                removals.destructive.extend(describe_address_removal(
+                    key,
+                    counts(Some(old)),
+                    counts(new.addresses.get(key)),
+                ));
+            }
+        }
+    }
+
+    /// Returns what the new `plan` removes relative to this baseline. `next` is the baseline of `plan`.
+    pub fn find_removals(&self, next: &RemovalBaseline, plan: &Plan) -> RemovalReport {
+        let (mut services, mut is_destructive) = (Vec::new(), false);
+        for (zone, names) in &self.services {
+            let remaining = next.services.get(zone);
+            let removed =
+                names.iter().filter(|name| remaining.is_none_or(|remaining| !remaining.contains(*name)));
+            let removed: Vec<&Arc<str>> = removed.filter(|name| !is_answered(plan, name)).collect();
+            is_destructive |= is_destructive_share(removed.len(), names.len());
+            services.extend(removed.into_iter().cloned());
+        }
+        let mut destructive = Vec::new();
+        if is_destructive {
+            destructive.push(format!("{} answered no more", format_names_with_verb(&services)));
+        }
+        let old = self.clusters.len();
+        let removed = old.saturating_sub(next.clusters.len());
+        // Compare counts rather than names, because a cluster may have been renamed.
+        if removed > 0 && removed * 2 >= old {
+            let keys: Vec<_> = self.clusters.keys().filter(|key| !next.clusters.contains_key(*key)).collect();
+            let verb = if removed == 1 { "is" } else { "are" };
+            destructive
+                .push(format!("{removed} of {old} clusters {verb} gone ({})", format_name_list(&keys)));
+        }
+        for (key, old) in &self.clusters {
+            destructive
+                .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
+        }
+        RemovalReport { services, destructive }
+    }
+}
+
+/// Returns whether removing `removed` of a zone's `total` names is destructive.
+fn is_destructive_share(removed: usize, total: usize) -> bool {
+    removed > 0 && removed * DESTRUCTIVE_DIVISOR >= total
+}
+
+/// Returns a message if a cluster loses more than half of its addresses in one family. `old` and `new` are
+/// address counts per family.
+fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> Option<String> {
+    let family =
+        IpFamily::ALL.into_iter().find(|family| new[*family as usize] * 2 < old[*family as usize])?;
+    let (new, old) = (new[family as usize], old[family as usize]);
+    Some(format!("{cluster} has {new} of {old} {} addresses left", family.name()))
+}
+
+/// Returns whether a name still has addresses or a CNAME, directly or through a wildcard.
+fn is_answered(plan: &Plan, name: &str) -> bool {
+    let Ok(name) = Name::parse(name, None) else { return false };
+    let found =
+        |rtype| plan.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), rtype);
+    [rtype::A, rtype::AAAA].into_iter().map(found).any(|found| match found {
+        LookupResult::Steered(_) | LookupResult::Alias(_) | LookupResult::Dname(_) => true,
+        LookupResult::Template(template) => plan.zones.template(template).header().answer_count() > 0,
+        LookupResult::Binding(_) => plan.route_for_lookup(found).is_some(),
+        LookupResult::OutOfZone => false,
+    })
+}
+
+/// What a new configuration removes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemovalReport {
+    /// The services that are no longer answered.
+    pub services: Vec<Arc<str>>,
+    /// One message per destructive removal: a quarter of a zone's services, half of the clusters, or more
+    /// than half of a cluster's addresses. Empty if there is none.
+    destructive: Vec<String>,
+}
+
+impl RemovalReport {
+    /// Describes the destructive removals in one message, or returns `None` if there are none.
+    pub fn destructive_summary(&self) -> Option<String> {
+        let more = self.destructive.len().saturating_sub(LISTED_NAMES_MAX);
+        let mut message =
+            self.destructive.iter().take(LISTED_NAMES_MAX).cloned().collect::<Vec<_>>().join("; ");
+        if more > 0 {
+            message += &format!("; and {more} more");
+        }
+        (!message.is_empty()).then_some(message)
+    }
+}
+
+/// Formats names as the subject of a sentence: `a is`, `a and b are`, `a, b, c and 4 more are`.
+pub fn format_names_with_verb(names: &[Arc<str>]) -> String {
+    let names: Vec<&Arc<str>> = names.iter().collect();
+    format!("{} {}", format_name_list(&names), if names.len() == 1 { "is" } else { "are" })
+}
+
+/// Formats a list of names: `a`, `a and b`, `a, b, c and 4 more`.
+fn format_name_list(names: &[&Arc<str>]) -> String {
+    let mut items: Vec<String> = names.iter().take(LISTED_NAMES_MAX).map(ToString::to_string).collect();
+    let more = names.len().saturating_sub(LISTED_NAMES_MAX);
+    let last = if more > 0 { format!("{more} more") } else { items.pop().unwrap_or_default() };
+    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build_baseline(services: &[&str], clusters: &[(&str, usize)]) -> RemovalBaseline {
+        let services = services.iter().map(|name| Arc::from(*name)).collect::<BTreeSet<_>>();
+        RemovalBaseline {
+            services: BTreeMap::from([("x.test.".into(), services)]),
+            clusters: clusters.iter().map(|(key, nodes)| (Arc::from(*key), [*nodes, 0])).collect(),
+            dynamic: BTreeMap::new(),
+        }
+    }
+
+    fn summarize_removals(before: &RemovalBaseline, next: &RemovalBaseline) -> Option<String> {
+        before.find_removals(next, &Plan::default()).destructive_summary()
+    }
+
+    #[test]
+    fn truncated_services_and_clusters_are_destructive() {
+        let before = build_baseline(&["a.x.test.", "b.x.test."], &[("fra", 4), ("iad", 2), ("sin", 2)]);
+        let truncated = build_baseline(&["a.x.test."], &[("fra", 1)]);
+        assert_eq!(
+            summarize_removals(&before, &truncated).unwrap(),
+            "b.x.test. is answered no more; 2 of 3 clusters are gone (iad and sin); fra has 1 of 4 IPv4 addresses left"
+        );
+        assert_eq!(
+            summarize_removals(&before, &RemovalBaseline::default()).unwrap(),
+            "a.x.test. and b.x.test. are answered no more; 3 of 3 clusters are gone (fra, iad and sin)"
+        );
+    }
+
+    #[test]
+    fn routine_changes_are_not_destructive() {
+        let names = ["a.x.test.", "b.x.test.", "c.x.test.", "d.x.test.", "e.x.test."];
+        let before = build_baseline(&names, &[("fra", 4), ("iad", 2), ("sin", 2)]);
+        assert_eq!(summarize_removals(&before, &before), None);
+        let fewer = build_baseline(&names[1..], &[("fra", 2), ("iad", 1)]);
+        let removals = before.find_removals(&fewer, &Plan::default());
+        assert_eq!((removals.destructive_summary(), removals.services), (None, vec!["a.x.test.".into()]));
+        let renamed = build_baseline(&names, &[("frankfurt", 4), ("ashburn", 2), ("singapore", 2)]);
+        assert_eq!(summarize_removals(&before, &renamed), None);
+    }
+}

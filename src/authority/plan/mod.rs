@@ -1,0 +1,592 @@
+//! The Plan: the configuration, compiled for answering queries.
+
+pub mod access;
+mod client_lookup;
+mod detection_deadlines;
+pub mod dynamic;
+pub mod input;
+mod json;
+pub mod router;
+pub mod runtime_nodes;
+mod service_lookup;
+pub mod services;
+pub mod zones;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+pub use self::client_lookup::ClientMapping;
+use self::input::{AuthoritySettings, PlanInput};
+use self::router::{MapSpec, RouteBuilder, build_maps, collect_map_specs};
+use self::services::{BindingAnswer, MultiClusterAnswer, ServiceAlias, ServiceCompiler};
+use self::zones::{ServedZone, ZoneCounterId};
+
+use crate::dns::dnssec::signer::{DNSKEY_TTL_SECS, SigningState};
+use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::acme_challenge::{CHALLENGE_TTL_SECS, ChallengeName};
+use crate::dns::zone::compile::RrsetTooLargeError;
+use crate::dns::zone::denial::DenialMethod;
+use crate::dns::zone::lookup::CompiledZones;
+use crate::dns::zone::record::{negative_ttl_secs, rtype};
+use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName, ZoneRecords};
+use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
+use crate::health::check::HealthCheck;
+use crate::health::isolation_detector::IsolationConfig;
+use crate::health::target::{NamedHost, ProbeTarget, build_targets};
+use crate::steering::address_sets::SlotAddressSets;
+use crate::steering::balance::settings as balance;
+use crate::steering::client::LocatedNetworks;
+use crate::steering::compile::PolicyMap;
+use crate::steering::node_assignment::{AssignmentCache, NodeAssignment};
+use crate::steering::rules::Policy;
+use crate::steering::service::{AllDownAction, Service, ServiceId};
+use crate::topology::cluster::{
+    AnswerCounterId, CheckId, Cluster, ClusterId, FAMILY_ADDRESSES_MAX, FailbackMode, Inventory, IpFamily,
+    OverrideMasks,
+};
+use crate::topology::geo::location_table::LocationTable;
+
+/// The compiled configuration. Immutable; each load builds a new one. The default has no zones and refuses
+/// all queries.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// All names and their static answers.
+    pub zones: Arc<CompiledZones>,
+    /// The zones, in file order.
+    pub served_zones: Vec<ServedZone>,
+    /// The index in `served` of each apex.
+    pub apexes: HashMap<Name, u32>,
+    /// The version of each zone that secondaries get; `None` if the zone is not transferable or its keys are
+    /// unusable. All are `None` in a new Plan until the server, which has the earlier Plans, fills them in.
+    pub zone_versions: Vec<Option<Arc<ZoneVersion>>>,
+    /// How each service is answered in each family, indexed by [`RouteId`].
+    pub routes: Vec<ServiceRoute>,
+    /// Answers computed at query time, other than one cluster's addresses at a service's name; indexed by
+    /// [`BindingId`].
+    pub computed_answers: Vec<ComputedAnswer>,
+    /// The services, indexed by [`ServiceId`].
+    pub services: Vec<Service>,
+    /// The policies, indexed by `PolicyId`.
+    pub policies: Vec<Policy>,
+    /// The clusters.
+    pub inventory: Inventory,
+    /// The checks, indexed by [`CheckId`].
+    pub checks: Vec<Arc<HealthCheck>>,
+    /// Counter IDs for steered answers: a row with one per cluster, then such a row for each service with its
+    /// own counters ([`ServiceRoute::counter_offset`]). A new Plan numbers them like the clusters until the
+    /// server, which has the earlier Plans, assigns the stable IDs.
+    pub counter_ids: Vec<AnswerCounterId>,
+    /// The counter ID of each zone.
+    pub zone_counter_ids: Vec<ZoneCounterId>,
+    /// Groups of services that share a map and a kind of pool.
+    pub groups: Vec<ServiceGroup>,
+    /// The kinds of pools. A pool is one kind in one cluster.
+    pub pool_kinds: Vec<PoolKind>,
+    /// For each policy and set of candidates: address -> ranked list.
+    pub maps: Vec<Arc<RoutingMap>>,
+    /// For each cluster and family: how its addresses are assigned to slots.
+    pub assignments: Vec<[AddressAssignment; 2]>,
+    /// For each cluster and kind of pool: the addresses of each slot when all nodes are down.
+    pub serve_all: Vec<Vec<SlotAddressSets>>,
+    /// All probe targets.
+    pub targets: Vec<ProbeTarget>,
+    /// When the server considers itself isolated instead of marking nodes down.
+    pub isolation: IsolationConfig,
+    /// Load balancing settings; `None` if load is not balanced.
+    pub balance: Option<balance::BalanceConfig>,
+    /// Identity, limits and access settings of the server.
+    pub settings: AuthoritySettings,
+    /// The DNSSEC keys and signatures of the zones. A new Plan has none until the server, which has the keys,
+    /// fills them in.
+    pub signing: Arc<SigningState>,
+}
+
+/// The value of [`ServiceRoute::group`] for a route that is in no group because it chooses no cluster
+/// ([`RouteRole::Passive`]).
+pub const NO_GROUP: u16 = u16::MAX;
+
+/// An answer that is computed at query time, other than one cluster's addresses at a service's name.
+#[derive(Clone, Debug)]
+pub enum ComputedAnswer {
+    /// HTTPS, SVCB or SRV records of a service.
+    ServiceBinding(BindingAnswer),
+    /// The CNAME of a service that may have external targets.
+    Alias(ServiceAlias),
+    /// The addresses of several clusters, or of a name generated for one cluster.
+    MultiCluster(MultiClusterAnswer),
+    /// The TXT records of an ACME challenge name, and its zone as an index into [`Plan::served_zones`].
+    Challenge(ChallengeName, u32),
+    /// The DNSKEY, CDS, CDNSKEY and NSEC3PARAM records of a signed zone, given as an index into
+    /// [`Plan::served_zones`].
+    DnssecKeys(u32),
+    /// The names of a dynamic zone, given as an index into [`Plan::served_zones`].
+    Dynamic(u32),
+}
+
+/// Services with the same map and kind of pool in one family, so that they are always down together.
+#[derive(Clone, Debug)]
+pub struct ServiceGroup {
+    /// The map, as an index into [`Plan::maps`].
+    pub map: u16,
+    /// The kind of pool, as an index into [`Plan::pool_kinds`].
+    pub kind: u16,
+    /// The clusters that may answer.
+    pub candidates: Vec<ClusterId>,
+    /// The services.
+    pub services: Vec<ServiceId>,
+    /// The total demand of the services, in the unit of [`Service::demand`].
+    pub demand: f64,
+    /// Each ranked list's share of the family's clients; the shares add up to 1. Empty if load is not
+    /// balanced.
+    pub list_shares: Arc<[f64]>,
+}
+
+/// How one service is answered in one family.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceRoute {
+    /// The service.
+    pub service: ServiceId,
+    /// The service's zone, as an index into [`Plan::served_zones`].
+    pub zone: u32,
+    /// The offset of the service's row in [`Plan::counter_ids`].
+    pub counter_offset: u32,
+    /// A or AAAA.
+    pub family: IpFamily,
+    /// What the route decides.
+    pub role: RouteRole,
+    /// The route's map, as an index into [`Plan::maps`].
+    pub map: u16,
+    /// The route's kind of pool, as an index into [`Plan::pool_kinds`].
+    pub kind: u16,
+    /// The route's group, as an index into [`Plan::groups`], or [`NO_GROUP`].
+    pub group: u16,
+    /// The service's TTL.
+    pub ttl_secs: u32,
+    /// Whether ECS is used.
+    pub ecs: bool,
+    /// Whether resolvers without ECS get the same addresses each time.
+    pub sticky: bool,
+    /// What the service answers when all nodes are down.
+    pub all_down: AllDownAction,
+    /// The service's route in the other address family, if it has one.
+    pub other_family: Option<RouteId>,
+}
+
+/// The inputs to a route's choice of cluster. Routes with equal keys make the same choice for every client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ChoiceKey {
+    /// The map and the kind of pool.
+    this_family: (u16, u16),
+    /// The same for the other address family.
+    other_family: Option<(u16, u16)>,
+    all_down: AllDownAction,
+}
+
+/// The longest negative TTL for an address family that is down, in seconds. It bounds how long clients miss a
+/// recovery.
+const FAMILY_DOWN_TTL_SECS: u32 = 5;
+
+/// What a route decides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteRole {
+    /// The cluster whose addresses clients get.
+    Addresses,
+    /// The cluster that the CNAME points to, for a service that may have external targets.
+    Alias,
+    /// No cluster: the route belongs to a cluster's own name, or a CNAME has already chosen the cluster.
+    Passive,
+}
+
+impl ServiceRoute {
+    /// Returns whether the route decides which cluster clients go to.
+    pub fn is_steering(&self) -> bool {
+        self.role != RouteRole::Passive
+    }
+
+    /// Returns the name of the record type that the route chooses.
+    pub fn rtype_name(&self) -> &'static str {
+        if self.role == RouteRole::Alias { "CNAME" } else { self.family.rtype() }
+    }
+}
+
+/// A kind of pool, which services with the same family, check and number of addresses share. Each cluster has
+/// one pool of each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PoolKind {
+    /// The check that decides which nodes are up; `None` means the cluster's own.
+    pub check: Option<CheckId>,
+    /// The maximum number of addresses in an answer.
+    pub answers: u8,
+    /// The address family.
+    pub family: IpFamily,
+    /// How clients return to a pool that failed. It is `Manual` if either this or the cluster's own setting
+    /// says so.
+    pub failback: FailbackMode,
+}
+
+impl PoolKind {
+    /// Returns the check that decides which nodes of `cluster` are up in this kind of pool.
+    pub fn effective_check(&self, cluster: &Cluster) -> Option<CheckId> {
+        self.check.or(cluster.check)
+    }
+}
+
+/// A compiled policy for one set of candidate clusters, with the special-purpose networks that the operator
+/// geolocated.
+#[derive(Debug)]
+pub struct RoutingMap {
+    /// The key of the policy, or of the first one if several share the map.
+    pub policy: Arc<str>,
+    /// The clusters that the policy chooses among.
+    pub candidates: Vec<ClusterId>,
+    /// The fingerprint of the map's inputs, including geolocation data; `None` if there is nothing to choose.
+    pub fingerprint: Option<u128>,
+    /// Address -> ranked list.
+    pub policy_map: PolicyMap,
+    /// Special-purpose networks that the operator geolocated.
+    pub located_networks: LocatedNetworks,
+}
+
+/// A cluster's addresses in one family, assigned to slots.
+#[derive(Clone, Debug)]
+pub struct AddressAssignment {
+    /// Each slot's order of preference.
+    pub node_assignment: Arc<NodeAssignment>,
+    /// The addresses of the members.
+    pub addresses: Vec<IpAddr>,
+    /// Which members the configuration overrides.
+    pub overrides: OverrideMasks,
+}
+
+impl AddressAssignment {
+    /// Assigns a cluster's addresses in `family` to slots, reusing the order from `previous_orders` if it has
+    /// one.
+    pub fn new(cluster: &Cluster, family: IpFamily, previous_orders: &AssignmentCache) -> AddressAssignment {
+        let (node_assignment, overrides) =
+            (NodeAssignment::new_cached(cluster, family, previous_orders), OverrideMasks::default());
+        let mut assignment = AddressAssignment { node_assignment, addresses: Vec::new(), overrides };
+        for (node, address) in cluster.members(family).take(FAMILY_ADDRESSES_MAX) {
+            // An external target has one member, which is up or down, but no address.
+            assignment.addresses.extend(cluster.target.is_none().then_some(address.ip));
+            assignment.overrides.push(
+                node.static_override.as_ref().or(cluster.static_override.as_ref()).map(|pinned| pinned.kind),
+            );
+        }
+        assignment
+    }
+}
+
+impl Plan {
+    /// Returns the route with this ID.
+    #[inline]
+    pub fn route(&self, id: RouteId) -> &ServiceRoute {
+        &self.routes[id.0 as usize]
+    }
+
+    /// Returns the key under which a route's choices can be cached.
+    pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
+        let inputs = |route: &ServiceRoute| (route.map, route.kind);
+        let other_family = route.other_family.map(|id| inputs(self.route(id)));
+        ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down }
+    }
+
+    /// Returns the TTL of the NODATA response for a route whose address family is down.
+    pub fn family_down_ttl_secs(&self, route: &ServiceRoute) -> u32 {
+        let soa = self.served_zones[route.zone as usize].soa.as_ref();
+        let zone_ttl_secs = soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata));
+        FAMILY_DOWN_TTL_SECS.min(route.ttl_secs).min(zone_ttl_secs)
+    }
+
+    /// Returns the query-time answer with this ID.
+    pub fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
+        &self.computed_answers[id.0 as usize]
+    }
+
+    /// Iterates over all ACME challenge names.
+    pub fn challenges(&self) -> impl Iterator<Item = &ChallengeName> {
+        self.computed_answers.iter().filter_map(|computed| match computed {
+            ComputedAnswer::Challenge(challenge, _) => Some(challenge),
+            ComputedAnswer::ServiceBinding(_)
+            | ComputedAnswer::Alias(_)
+            | ComputedAnswer::MultiCluster(_)
+            | ComputedAnswer::DnssecKeys(_)
+            | ComputedAnswer::Dynamic(_) => None,
+        })
+    }
+
+    /// Returns whether an UPDATE can change anything: there is an ACME challenge name or a dynamic zone.
+    pub fn accepts_updates(&self) -> bool {
+        self.computed_answers
+            .iter()
+            .any(|computed| matches!(computed, ComputedAnswer::Challenge(..) | ComputedAnswer::Dynamic(_)))
+    }
+
+    /// Returns the ACME challenge name that equals `owner`, if any.
+    pub fn find_challenge(&self, owner: &Name) -> Option<&ChallengeName> {
+        self.challenges().find(|challenge| challenge.owner == *owner)
+    }
+
+    /// Returns the index in `served_zones` of the zone whose apex is `name`, if any.
+    pub fn find_zone_by_apex(&self, name: &QueryName) -> Option<u32> {
+        self.apexes.get(&Name::from_wire(&name.to_vec())?).copied()
+    }
+
+    /// Returns the index of the closest zone that contains `name`. For DS at an apex, prefers the parent zone
+    /// (RFC 4035 §3.1.4.1).
+    pub fn find_enclosing_zone(&self, name: &QueryName, qtype: u16) -> Option<u32> {
+        let name = Name::from_wire(&name.to_vec())?;
+        let closest = |name: Name| {
+            std::iter::successors(Some(name), Name::parent).find_map(|name| self.apexes.get(&name).copied())
+        };
+        let parent_zone = || closest(name.parent()?);
+        let belongs_to_parent = qtype == rtype::DS && self.apexes.contains_key(&name);
+        if belongs_to_parent { parent_zone().or_else(|| closest(name.clone())) } else { closest(name) }
+    }
+
+    /// Returns a route's kind of pool.
+    pub fn pool_kind(&self, route: &ServiceRoute) -> &PoolKind {
+        &self.pool_kinds[usize::from(route.kind)]
+    }
+}
+
+impl Plan {
+    /// Compiles `input`, including its maps, using the geolocation data in `locations`.
+    pub fn new(input: PlanInput, locations: &LocationTable) -> Result<Plan, RrsetTooLargeError> {
+        let map_specs = collect_map_specs(&input);
+        let maps =
+            build_maps(&map_specs, &input, 0, |_, map_input| Some(map_input.compile_shareable(locations)));
+        Plan::with_maps(maps.unwrap_or_default(), map_specs, input)
+    }
+
+    /// Compiles `input` with prebuilt maps. `maps` and `map_specs` must be in the order that
+    /// [`collect_map_specs`] returns.
+    pub fn with_maps(
+        maps: Vec<Arc<RoutingMap>>,
+        map_specs: Vec<MapSpec>,
+        input: PlanInput,
+    ) -> Result<Plan, RrsetTooLargeError> {
+        let PlanInput {
+            zones,
+            inventory,
+            checks,
+            policies,
+            settings,
+            isolation: distrust,
+            balance,
+            previous_orders: orders,
+            ..
+        } = input;
+        let router =
+            RouteBuilder { inventory: &inventory, policies: &policies, map_specs, pool_kinds: Vec::new() };
+        let mut layout = ServiceCompiler {
+            route_builder: router,
+            services: Vec::new(),
+            routes: Vec::new(),
+            computed_answers: Vec::new(),
+        };
+        let (mut records, mut served, mut apexes) = (Vec::new(), Vec::new(), HashMap::new());
+        for zone in zones {
+            let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
+            let serial = soa.and_then(|soa| read_soa_serial(&soa.rdata)).unwrap_or(0);
+            let zone_index = served.len() as u32;
+            let (first_route, first_service) = (layout.routes.len(), layout.services.len());
+            let names = zone
+                .services
+                .into_iter()
+                .flat_map(|steered| layout.add_service(steered, zone_index, &zone.origin));
+            let mut steered: Vec<SteeredName> = names.collect();
+            let mut dynamic_config = zone.dynamic;
+            let dynamic_binding = dynamic_config.as_mut().map(|dynamic_config| {
+                // The zone's services steer the names that clusters write, and have no names of their own.
+                steered.clear();
+                for (route, index) in layout.routes.iter().zip(0..).skip(first_route) {
+                    let service = &mut dynamic_config.services[route.service.0 as usize - first_service];
+                    service.routes[route.family as usize] = Some(RouteId(index));
+                }
+                layout.computed_answers.push(ComputedAnswer::Dynamic(zone_index));
+                BindingId(layout.computed_answers.len() as u32 - 1)
+            });
+            for challenge in zone.challenges {
+                let types =
+                    vec![(rtype::TXT, SteeredKind::Binding(BindingId(layout.computed_answers.len() as u32)))];
+                steered.push(SteeredName {
+                    owner: challenge.owner.clone(),
+                    ttl_secs: CHALLENGE_TTL_SECS,
+                    types,
+                    alias: None,
+                });
+                layout.computed_answers.push(ComputedAnswer::Challenge(challenge, zone_index));
+            }
+            let denial_method = zone.dnssec.as_ref().map(|policy| policy.denial_method);
+            if let Some(denial_method) = denial_method {
+                let keys = SteeredKind::Binding(BindingId(layout.computed_answers.len() as u32));
+                let nsec3param = (denial_method == DenialMethod::Nsec3).then_some(rtype::NSEC3PARAM);
+                let types = [rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY].into_iter().chain(nsec3param);
+                let types = types.map(|rtype| (rtype, keys)).collect();
+                steered.push(SteeredName {
+                    owner: zone.origin.clone(),
+                    ttl_secs: DNSKEY_TTL_SECS,
+                    types,
+                    alias: None,
+                });
+                layout.computed_answers.push(ComputedAnswer::DnssecKeys(zone_index));
+            }
+            apexes.insert(zone.origin.clone(), zone_index);
+            let is_transferable = !zone.secondaries.grants.is_empty();
+            served.push(ServedZone {
+                initial_serial: None,
+                origin: zone.origin,
+                serial,
+                soa: soa.cloned(),
+                records: if is_transferable { zone.records.clone().into() } else { [].into() },
+                steered: steered.iter().map(SteeredName::owner_ttl_and_types).collect(),
+                secondaries: zone.secondaries,
+                dnssec: zone.dnssec,
+                dynamic: dynamic_config.map(Arc::new),
+            });
+            let has_generated_serial =
+                dynamic_binding.is_some() || served.last().is_some_and(ServedZone::has_generated_serials);
+            records.push(ZoneRecords {
+                records: zone.records,
+                steered,
+                uses_managed_serial: has_generated_serial,
+                denial_method,
+                dynamic: dynamic_binding,
+            });
+        }
+        let ServiceCompiler { route_builder: router, services, mut routes, computed_answers: computed } =
+            layout;
+        let kinds = router.pool_kinds;
+        let groups = build_service_groups(&services, &mut routes, &maps, &inventory, balance.is_some());
+        let assignments: Vec<_> = inventory
+            .clusters
+            .iter()
+            .map(|cluster| IpFamily::ALL.map(|family| AddressAssignment::new(cluster, family, &orders)))
+            .collect();
+        let mut seen = HashSet::new();
+        let pairs = routes.iter().flat_map(|route| {
+            let policy = services[route.service.0 as usize].policy;
+            if !seen.insert((policy, route.kind, route.all_down)) {
+                return Vec::new();
+            }
+            let policy = &policies[usize::from(policy.0)];
+            let kind: &PoolKind = &kinds[usize::from(route.kind)];
+            let clusters = policy.clusters.iter().copied().chain(route.all_down.fallback_cluster());
+            clusters.filter_map(|id| Some((id, kind.effective_check(inventory.cluster(id))?))).collect()
+        });
+        let mut targets = build_targets(&inventory, &checks, pairs);
+        configure_external_targets(&mut targets, &inventory, &services, &policies, &settings.resolvers);
+        Ok(Plan {
+            zones: Arc::new(CompiledZones::new(records, settings.extras)?),
+            zone_versions: vec![None; served.len()],
+            apexes,
+            computed_answers: computed,
+            serve_all: build_serve_all_sets(&assignments, &kinds),
+            assignments,
+            targets,
+            counter_ids: inventory.ids().map(|id| AnswerCounterId(id.0)).collect(),
+            zone_counter_ids: vec![ZoneCounterId::OTHER; served.len()],
+            served_zones: served,
+            routes,
+            services,
+            policies,
+            inventory,
+            checks,
+            groups,
+            pool_kinds: kinds,
+            maps,
+            isolation: distrust,
+            balance,
+            settings,
+            signing: Arc::default(),
+        })
+    }
+}
+
+/// Completes the probe targets of external clusters. Sets the name that probes resolve, and the host that
+/// they request as clients would: the first service that may choose the cluster.
+fn configure_external_targets(
+    targets: &mut [ProbeTarget],
+    inventory: &Inventory,
+    services: &[Service],
+    policies: &[Policy],
+    resolvers: &Arc<[SocketAddr]>,
+) {
+    for target in targets {
+        let Some(name) = inventory.cluster(target.cluster).target.clone() else { continue };
+        let may_choose = |service: &&Service| {
+            policies[usize::from(service.policy.0)].clusters.contains(&target.cluster)
+                || service.all_down.fallback_cluster() == Some(target.cluster)
+        };
+        let spec = Arc::make_mut(&mut target.spec);
+        if let Some(service) = services.iter().find(may_choose) {
+            let host = service.owner.to_string().replace('*', "any");
+            Arc::make_mut(&mut spec.check).kind.set_default_host(host.trim_end_matches('.'));
+        }
+        spec.named_host =
+            Some(Arc::new(NamedHost { name, resolvers: Arc::clone(resolvers), private_networks: None }));
+    }
+}
+
+/// Groups the steering routes by map and kind of pool, and stores each route's group index in it.
+fn build_service_groups(
+    services: &[Service],
+    routes: &mut [ServiceRoute],
+    maps: &[Arc<RoutingMap>],
+    inventory: &Inventory,
+    is_balanced: bool,
+) -> Vec<ServiceGroup> {
+    let mut groups: BTreeMap<(u16, u16), ServiceGroup> = BTreeMap::new();
+    // Skip routes that choose no cluster. Outages at a cluster's own name show up in the verdicts of its
+    // nodes.
+    for route in routes.iter().filter(|route| route.is_steering()) {
+        let group = groups.entry((route.map, route.kind)).or_insert_with(|| {
+            let map = &maps[usize::from(route.map)];
+            // A cluster that writes to a dynamic zone is in its ranked lists before it has written any
+            // address.
+            let candidates = map
+                .candidates
+                .iter()
+                .copied()
+                .filter(|id| inventory.cluster(*id).has_family(route.family))
+                .collect();
+            let list_shares = if is_balanced {
+                Arc::clone(&map.policy_map.list_weights[route.family as usize])
+            } else {
+                Arc::default()
+            };
+            let services = Vec::new();
+            ServiceGroup { map: route.map, kind: route.kind, candidates, services, demand: 0.0, list_shares }
+        });
+        group.services.push(route.service);
+        group.demand += services[route.service.0 as usize].demand;
+    }
+    for route in routes.iter_mut().filter(|route| route.is_steering()) {
+        let index = groups.keys().position(|key| *key == (route.map, route.kind));
+        route.group = index.and_then(|index| u16::try_from(index).ok()).unwrap_or(NO_GROUP);
+    }
+    groups.into_values().collect()
+}
+
+/// Builds the addresses that each slot gets when all nodes are down, by cluster and kind of pool.
+fn build_serve_all_sets(
+    assignments: &[[AddressAssignment; 2]],
+    kinds: &[PoolKind],
+) -> Vec<Vec<SlotAddressSets>> {
+    let sets_for_cluster = |pair: &[AddressAssignment; 2]| {
+        let kinds = kinds.iter().map(|kind| {
+            let assignment = &pair[kind.family as usize];
+            SlotAddressSets::new(
+                &assignment
+                    .node_assignment
+                    .build_slot_table(kind.answers, |_| assignment.overrides.eligible_members()),
+                &assignment.addresses,
+                |_| None,
+            )
+        });
+        kinds.collect()
+    };
+    assignments.iter().map(sets_for_cluster).collect()
+}

@@ -1,0 +1,149 @@
+//! Finds how a name is steered, directly or through CNAMEs.
+
+use super::services::{MultiClusterAnswer, ServiceAlias};
+use super::{ComputedAnswer, Plan, ServiceRoute};
+use crate::dns::wire::name::Name;
+use crate::dns::wire::qname::QueryName;
+use crate::dns::wire::query::rcode;
+use crate::dns::zone::lookup::{AliasEnd, LookupResult};
+use crate::dns::zone::precompiled::TemplateId;
+use crate::dns::zone::record::rtype;
+use crate::dns::zone::tree::{RouteId, SteeredKind};
+use crate::steering::service::{Ipv6Mode, ServiceId};
+use crate::topology::cluster::IpFamily;
+
+impl Plan {
+    /// Returns the service route that a lookup result leads to, directly or through CNAMEs. Returns `None`
+    /// for generated names and for names that are not steered.
+    pub fn route_for_lookup(&self, lookup: LookupResult) -> Option<RouteId> {
+        let route_for = |kind| match kind {
+            SteeredKind::Addresses(route) => Some(route),
+            SteeredKind::Binding(binding) => match self.computed_answer(binding) {
+                ComputedAnswer::Alias(alias) => Some(alias.route),
+                ComputedAnswer::MultiCluster(MultiClusterAnswer { route, home_cluster: None }) => {
+                    Some(*route)
+                }
+                ComputedAnswer::MultiCluster(_)
+                | ComputedAnswer::ServiceBinding(_)
+                | ComputedAnswer::Challenge(..)
+                | ComputedAnswer::DnssecKeys(_)
+                | ComputedAnswer::Dynamic(_) => None,
+            },
+        };
+        match lookup {
+            LookupResult::Steered(route) => Some(route),
+            LookupResult::Binding(binding) => route_for(SteeredKind::Binding(binding)),
+            LookupResult::Alias(alias) => match self.zones.alias(alias).end {
+                AliasEnd::Steered(kind) => route_for(kind),
+                AliasEnd::Dname(_) => None,
+            },
+            LookupResult::Template(_) | LookupResult::Dname(_) | LookupResult::OutOfZone => None,
+        }
+    }
+
+    /// Returns the index of the dynamic zone that a lookup result points to, if any.
+    pub fn dynamic_zone_for_lookup(&self, lookup: LookupResult) -> Option<u32> {
+        match lookup {
+            LookupResult::Binding(binding) => {
+                if let ComputedAnswer::Dynamic(zone) = self.computed_answer(binding) {
+                    Some(*zone)
+                } else {
+                    None
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the CNAME of a service, or `None` if the service answers with addresses.
+    pub fn find_service_alias(&self, service: ServiceId) -> Option<&ServiceAlias> {
+        self.computed_answers.iter().find_map(|computed| match computed {
+            ComputedAnswer::Alias(alias) if self.route(alias.route).service == service => Some(alias),
+            _ => None,
+        })
+    }
+
+    /// Returns the route that answers `name` in `family`. For a service with external targets, this is the
+    /// route of its CNAME; in a dynamic zone, that of the matching pattern.
+    ///
+    /// # Errors
+    /// A message that explains why the name is not steered.
+    pub fn find_route(&self, name: &Name, family: IpFamily) -> Result<&ServiceRoute, String> {
+        let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
+        let lookup =
+            self.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), qtype);
+        if let Some(route) = self.route_for_lookup(lookup) {
+            return Ok(self.route(route));
+        }
+        if let Some(zone) = self.dynamic_zone_for_lookup(lookup) {
+            let service = self.dynamic_config(zone).map_or(0, |config| config.find_service_index(name));
+            let ipv6 = self.dynamic_config(zone).and_then(|config| config.services.get(service)?.ipv6);
+            return self.dynamic_route(zone, service, family).ok_or_else(|| match (family, ipv6) {
+                (IpFamily::V6, Some(Ipv6Mode::Off)) => {
+                    format!("`{name}` has no AAAA because of `ipv6 = \"off\"`")
+                }
+                _ => format!(
+                    "`{name}` is in a dynamic zone into which no cluster may write an {}",
+                    family.rtype()
+                ),
+            });
+        }
+        match lookup {
+            LookupResult::Alias(_) => Err(format!("`{name}` is an alias whose target is not steered")),
+            LookupResult::Template(template) => Err(self.describe_unsteered(name, family, template)),
+            LookupResult::OutOfZone => Err(match self.complete_service_name(name) {
+                Some(full_name) => {
+                    format!("`{name}` is in none of this server's zones (there is a `{full_name}`)")
+                }
+                None => format!("`{name}` is in none of this server's zones"),
+            }),
+            LookupResult::Binding(binding) => Err(match self.computed_answer(binding) {
+                ComputedAnswer::MultiCluster(MultiClusterAnswer { route, .. }) => {
+                    let service = &self.services[self.route(*route).service.0 as usize].owner;
+                    format!("steerdns made `{name}` for a cluster of `{service}`: ask for that name")
+                }
+                _ => format!("`{name}` is not steered in this family"),
+            }),
+            LookupResult::Steered(_) | LookupResult::Dname(_) => {
+                Err(format!("`{name}` is not steered in this family"))
+            }
+        }
+    }
+
+    /// Describes what a name has instead of a steered answer.
+    fn describe_unsteered(&self, name: &Name, family: IpFamily, template: TemplateId) -> String {
+        let (header, rtype) = (self.zones.template(template).header(), family.rtype());
+        if header.rcode() == rcode::NXDOMAIN {
+            return match self.suggest_service_name(name) {
+                Some(suggestion) => format!("`{name}` does not exist (there is a `{suggestion}`)"),
+                None => format!("`{name}` does not exist"),
+            };
+        }
+        match (header.is_authoritative(), header.answer_count()) {
+            (false, _) => format!("`{name}` is delegated to other nameservers"),
+            (true, 0) => format!("`{name}` has no {rtype}"),
+            (true, _) => format!("`{name}` is not steered: its {rtype} is in the zone file"),
+        }
+    }
+
+    /// Returns the service name closest to `name`, if it differs by at most two typos.
+    fn suggest_service_name(&self, name: &Name) -> Option<&Name> {
+        let name_text = name.to_string();
+        let edit_distance = |owner: &Name| strsim::damerau_levenshtein(&owner.to_string(), &name_text);
+        let owners = self.services.iter().map(|service| &service.owner);
+        owners
+            .map(|owner| (edit_distance(owner), owner))
+            .filter(|(distance, _)| *distance <= 2)
+            .min()
+            .map(|(_, owner)| owner)
+    }
+
+    /// Returns the first service name that starts with the labels of `name`, for operators who omit the zone.
+    fn complete_service_name(&self, name: &Name) -> Option<&Name> {
+        let prefix = name.to_string();
+        self.services
+            .iter()
+            .map(|service| &service.owner)
+            .find(|owner| owner.to_string().starts_with(&prefix))
+    }
+}

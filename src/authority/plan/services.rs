@@ -1,0 +1,184 @@
+//! Compiles services into routes, and into the names and types that they answer.
+//!
+//! ```text
+//! ordinary service                A, AAAA, HTTPS, … at its own name
+//! service with external targets   CNAME for every type at its own name -> the external name of a CDN
+//!                                                                      -> fra.play.steerdns.<zone>, which has A, AAAA and HTTPS
+//! ```
+
+use super::input::ServiceInput;
+use super::router::RouteBuilder;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::dns::zone::tree::{BindingId, RouteId, SteeredKind, SteeredName};
+use crate::steering::service::{Service, ServiceId, generate_cluster_name};
+use crate::steering::svcb_srv::{BindingRecords, ServiceBinding};
+use crate::topology::cluster::{ClusterId, IpFamily};
+
+use super::{ComputedAnswer, RouteRole, ServiceRoute};
+
+/// A service's HTTPS, SVCB or SRV answer at one name.
+#[derive(Clone, Debug)]
+pub struct BindingAnswer {
+    /// The form of the records.
+    pub binding: ServiceBinding,
+    /// The routes of the service's A and AAAA answers.
+    pub routes: [Option<RouteId>; 2],
+    /// The service's zone, as an index into [`Plan::served_zones`](super::Plan::served_zones).
+    pub zone: u32,
+    /// That zone's apex in wire format.
+    pub origin: Box<[u8]>,
+    /// The cluster that the owner name was generated for; `None` if the owner is the service's name or below
+    /// it.
+    pub home_cluster: Option<ClusterId>,
+}
+
+/// The CNAME of a service that may have external targets. One choice applies to all types, based on the
+/// clusters' IPv4 addresses.
+#[derive(Clone, Debug)]
+pub struct ServiceAlias {
+    /// The route that chooses the cluster.
+    pub route: RouteId,
+    /// The route of AAAA answers, for clusters with nodes.
+    pub aaaa: Option<RouteId>,
+    /// The target for each cluster, sorted by cluster.
+    targets: Box<[(ClusterId, Name)]>,
+}
+
+impl ServiceAlias {
+    /// Returns the CNAME target for a cluster.
+    pub fn cname_target(&self, cluster: ClusterId) -> Option<&Name> {
+        let index = self.targets.binary_search_by_key(&cluster, |(id, _)| *id).ok()?;
+        Some(&self.targets[index].1)
+    }
+}
+
+/// An answer with addresses from several clusters, or with those of a name generated for one cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct MultiClusterAnswer {
+    /// The route.
+    pub route: RouteId,
+    /// The cluster that the owner name was generated for; `None` if the owner is the service's name.
+    pub home_cluster: Option<ClusterId>,
+}
+
+/// Accumulates the services, routes and query-time answers of all zones while a Plan is compiled.
+pub(super) struct ServiceCompiler<'p> {
+    pub(super) route_builder: RouteBuilder<'p>,
+    pub(super) services: Vec<Service>,
+    pub(super) routes: Vec<ServiceRoute>,
+    pub(super) computed_answers: Vec<ComputedAnswer>,
+}
+
+impl ServiceCompiler<'_> {
+    /// Adds a service to the zone with index `zone` and apex `origin`. Returns the names that the service
+    /// answers.
+    pub(super) fn add_service(&mut self, input: ServiceInput, zone: u32, origin: &Name) -> Vec<SteeredName> {
+        let ServiceInput { service, bindings } = input;
+        let id = ServiceId(self.services.len() as u32);
+        let routes = IpFamily::ALL.map(|family| {
+            self.routes.push(self.route_builder.build_route(id, zone, &service, family)?);
+            Some(RouteId(self.routes.len() as u32 - 1))
+        });
+        if let [Some(a), Some(aaaa)] = routes {
+            self.routes[a.0 as usize].other_family = Some(aaaa);
+            self.routes[aaaa.0 as usize].other_family = Some(a);
+        }
+        let make_binding = |(owner, rtype, form, next): (Name, u16, BindingRecords, u8)| {
+            let binding = ServiceBinding { service: id, records: form, extra_clusters: next };
+            let origin = origin.as_wire().into();
+            (owner, rtype, BindingAnswer { binding, routes, zone, origin, home_cluster: None })
+        };
+        let bindings: Vec<_> = bindings.into_iter().map(make_binding).collect();
+        let names = match routes {
+            [Some(a), aaaa] if self.routes[a.0 as usize].role == RouteRole::Alias => {
+                self.build_alias_names(&service, origin, [Some(a), aaaa], a, bindings)
+            }
+            _ => self.build_address_names(&service, routes, bindings),
+        };
+        self.services.push(service);
+        names
+    }
+
+    /// Stores a query-time answer, and returns the reference that the zone tree uses for it.
+    fn add_computed_answer(&mut self, answer: ComputedAnswer) -> SteeredKind {
+        self.computed_answers.push(answer);
+        SteeredKind::Binding(BindingId(self.computed_answers.len() as u32 - 1))
+    }
+
+    /// Builds the names of a service that answers with addresses.
+    fn build_address_names(
+        &mut self,
+        service: &Service,
+        routes: [Option<RouteId>; 2],
+        bindings: Vec<(Name, u16, BindingAnswer)>,
+    ) -> Vec<SteeredName> {
+        let addresses = [rtype::A, rtype::AAAA].into_iter().zip(routes);
+        let types = addresses.filter_map(|(rtype, route)| {
+            let route = route?;
+            Some((
+                rtype,
+                match service.spread_answers {
+                    ..=1 => SteeredKind::Addresses(route),
+                    _ => self.add_computed_answer(ComputedAnswer::MultiCluster(MultiClusterAnswer {
+                        route,
+                        home_cluster: None,
+                    })),
+                },
+            ))
+        });
+        let types = types.collect();
+        let service_name =
+            SteeredName { owner: service.owner.clone(), ttl_secs: service.ttl_secs, types, alias: None };
+        let answer = bindings.into_iter().map(|(owner, rtype, answer)| {
+            let types = vec![(rtype, self.add_computed_answer(ComputedAnswer::ServiceBinding(answer)))];
+            SteeredName { owner, ttl_secs: service.ttl_secs, types, alias: None }
+        });
+        let binding_names: Vec<_> = answer.collect();
+        std::iter::once(service_name).chain(binding_names).collect()
+    }
+
+    /// Builds the names of a service that may have external targets: its own, and one for each cluster with
+    /// nodes.
+    fn build_alias_names(
+        &mut self,
+        service: &Service,
+        origin: &Name,
+        routes: [Option<RouteId>; 2],
+        route: RouteId,
+        bindings: Vec<(Name, u16, BindingAnswer)>,
+    ) -> Vec<SteeredName> {
+        let (owner, ttl_secs, inventory) = (&service.owner, service.ttl_secs, self.route_builder.inventory);
+        let mut clusters = self.route_builder.policies[usize::from(service.policy.0)].clusters.clone();
+        clusters.extend(service.all_down.fallback_cluster());
+        clusters.sort_unstable();
+        clusters.dedup();
+        let (mut targets, mut names) = (Vec::new(), Vec::new());
+        for id in clusters {
+            let cluster = inventory.cluster(id);
+            if let Some(target) = &cluster.target {
+                targets.push((id, target.clone()));
+                continue;
+            }
+            // Configuration validation rejects names that are too long.
+            let Some(generated_name) = generate_cluster_name(owner, origin, &cluster.key) else { continue };
+            let mut types = Vec::new();
+            for (rtype, route) in [rtype::A, rtype::AAAA].into_iter().zip(routes) {
+                let answer = route.map(|route| {
+                    ComputedAnswer::MultiCluster(MultiClusterAnswer { route, home_cluster: Some(id) })
+                });
+                types.extend(answer.map(|answer| (rtype, self.add_computed_answer(answer))));
+            }
+            for (_, rtype, answer) in bindings.iter().filter(|(name, ..)| name == owner) {
+                let answer = BindingAnswer { home_cluster: Some(id), ..answer.clone() };
+                types.push((*rtype, self.add_computed_answer(ComputedAnswer::ServiceBinding(answer))));
+            }
+            targets.push((id, generated_name.clone()));
+            names.push(SteeredName { owner: generated_name, ttl_secs, types, alias: None });
+        }
+        let alias = ServiceAlias { route, aaaa: routes[1], targets: targets.into() };
+        let alias = Some(self.add_computed_answer(ComputedAnswer::Alias(alias)));
+        names.push(SteeredName { owner: owner.clone(), ttl_secs, types: Vec::new(), alias });
+        names
+    }
+}

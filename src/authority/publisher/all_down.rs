@@ -1,0 +1,129 @@
+//! Tracks outages of entire services: detects and reports them, preserves them across reloads, and ends them
+//! without sending all clients to the first cluster that recovers.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::Publisher;
+use super::changes::AllDownEvent;
+use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::snapshot::ClusterPools;
+use crate::dns::wire::name::Name;
+use crate::health::check::leaf_checks;
+use crate::health::scheduler::IsolationLevel;
+use crate::health::verdict::Verdict;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{ClusterId, IpFamily};
+
+/// Maximum time that recovered clusters wait for the others, regardless of probe intervals.
+const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+impl Publisher {
+    /// Updates which groups are all down and which have just recovered, and records the changes.
+    pub(super) fn update_all_down(&mut self, now: Instant) {
+        for index in 0..self.plan.groups.len() {
+            let group = &self.plan.groups[index];
+            let is_down = is_group_down(group, &self.pools);
+            if std::mem::replace(&mut self.all_down[index], is_down) == is_down {
+                continue;
+            }
+            match self.recovery_deadline(group).filter(|until| !is_down && *until > now) {
+                Some(until) => _ = self.recovery_deadlines.insert(index, until),
+                None => _ = self.recovery_deadlines.remove(&index),
+            }
+            let group = &self.plan.groups[index];
+            self.changes.all_down.push(AllDownEvent {
+                service: self.plan.services[group.services[0].0 as usize].owner.clone(),
+                other_count: group.services.len() - 1,
+                family: self.plan.pool_kinds[usize::from(group.kind)].family,
+                is_down,
+            });
+        }
+    }
+
+    /// Returns the time until which a recovered group keeps serving its outage answers.
+    ///
+    /// Nodes that recover together are detected one by one, because each is probed once per interval, and the
+    /// first would get all clients. Returns `None` if the group recovered for another reason: a reload, an
+    /// override, or the end of isolation.
+    fn recovery_deadline(&self, group: &ServiceGroup) -> Option<Instant> {
+        let (plan, kind) = (&self.plan, &self.plan.pool_kinds[usize::from(group.kind)]);
+        let (mut first, mut longest) = (None, Duration::ZERO);
+        for id in &group.candidates {
+            let Some(check) = kind.effective_check(plan.inventory.cluster(*id)) else { continue };
+            for member in self.health.pool_verdicts(&plan.checks, *id, check, kind.family) {
+                if let Verdict::Up | Verdict::Suspect { .. } = member.without_hold_down {
+                    let recovered_at = member.recovered_at?;
+                    first = Some(first.map_or(recovered_at, |first: Instant| first.min(recovered_at)));
+                }
+            }
+            let checks =
+                leaf_checks(&plan.checks, check).into_iter().map(|id| &plan.checks[usize::from(id.0)]);
+            longest = checks.map(|check| check.interval + check.timeout).fold(longest, Duration::max);
+        }
+        Some(first? + longest.min(RECOVERY_WAIT_MAX))
+    }
+
+    /// Transfers outage state to the groups of a new plan, so that a reload neither reports an outage again
+    /// nor ends the wait of recovered clusters for the others.
+    pub(super) fn transfer_outages(&mut self, plan: &Plan) {
+        let until = self.remap_group_values(plan, |group| self.recovery_deadlines.get(&group).copied());
+        self.recovery_deadlines =
+            until.into_iter().enumerate().filter_map(|(group, until)| Some((group, until?))).collect();
+        let down =
+            self.remap_group_values(plan, |group| self.all_down.get(group).filter(|down| **down).map(|_| ()));
+        self.all_down = down.iter().map(Option::is_some).collect();
+    }
+
+    /// For each group of a new plan, returns the minimum `value` over the old groups of its services, or
+    /// `None` if any of them had no value. `value` takes an old group index.
+    fn remap_group_values<T: Copy + Ord>(
+        &self,
+        plan: &Plan,
+        value: impl Fn(usize) -> Option<T>,
+    ) -> Vec<Option<T>> {
+        let names = |plan: &Plan, group: &ServiceGroup| -> Vec<(Name, IpFamily)> {
+            let family = plan.pool_kinds[usize::from(group.kind)].family;
+            group.services.iter().map(|id| (plan.services[id.0 as usize].owner.clone(), family)).collect()
+        };
+        let groups = self.plan.groups.iter().enumerate();
+        let by_service: HashMap<(Name, IpFamily), T> = groups
+            .filter_map(|(index, group)| Some((group, value(index)?)))
+            .flat_map(|(group, value)| names(&self.plan, group).into_iter().map(move |name| (name, value)))
+            .collect();
+        let min_value = |group| {
+            let values = names(plan, group).into_iter().map(|name| by_service.get(&name).copied());
+            values.collect::<Option<Vec<T>>>()?.into_iter().min()
+        };
+        plan.groups.iter().map(|group| if by_service.is_empty() { None } else { min_value(group) }).collect()
+    }
+
+    /// Returns, for each address family, whether this server is isolated, so that its health checks are not
+    /// meaningful. In a fleet, the other members' votes settle a mere suspicion.
+    pub(super) fn isolated_families(&self) -> [bool; 2] {
+        let is_alone = self.fleet.quorum.peers.is_empty();
+        self.isolation.map(|isolation| {
+            isolation == IsolationLevel::Confirmed || isolation == IsolationLevel::Suspected && is_alone
+        })
+    }
+
+    /// Returns, for each group, whether recovered clusters are waiting for the others. Empty if none is.
+    pub(super) fn recovering_groups(&self) -> Vec<bool> {
+        match self.recovery_deadlines.is_empty() {
+            true => Vec::new(),
+            false => (0..self.plan.groups.len())
+                .map(|group| self.recovery_deadlines.contains_key(&group))
+                .collect(),
+        }
+    }
+}
+
+/// Returns whether all of a group's clusters are down.
+pub(super) fn is_group_down(group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
+    let is_alive = |id: &ClusterId| {
+        let pool = &pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+        !matches!(pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
+    };
+    !group.candidates.iter().any(is_alive)
+}

@@ -1,0 +1,77 @@
+//! The state changes that the publisher reports with each publication.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::dns::wire::name::Name;
+use crate::dns::zone::version::ZoneVersion;
+use crate::health::overrides::OverrideEvent;
+use crate::health::scheduler::{IsolationEvent, VerdictChange};
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::FailureTimeline;
+use crate::topology::cluster::IpFamily;
+
+/// The state changes since the last publication, for alerts, logs, the dashboard and the state directory.
+#[derive(Debug, Default)]
+pub struct StateChanges {
+    /// Changed verdicts, in order.
+    pub verdicts: Vec<VerdictChange>,
+    /// Service groups that lost their last node or regained one.
+    pub all_down: Vec<AllDownEvent>,
+    /// Override changes.
+    pub overrides: Vec<OverrideEvent>,
+    /// Clusters that have recovered but wait for an operator, and clusters whose clients are now returning.
+    pub failbacks: Vec<FailbackEvent>,
+    /// Whether [`FailbackTracker::to_stored`](crate::health::failback::FailbackTracker::to_stored) has
+    /// changed.
+    pub failbacks_changed: bool,
+    /// Starts and ends of this server's isolation.
+    pub isolation: Vec<IsolationEvent>,
+    /// Nodes that failed while the server was isolated and that leave rotation only now.
+    pub deferred_failures: Vec<(Arc<ProbeSpec>, FailureTimeline)>,
+    /// Whether a new plan became active.
+    pub plan_activated: bool,
+    /// Whether the set of targets to probe changed, because nameservers joined or left the region or clusters
+    /// registered addresses.
+    pub probe_list_changed: bool,
+
+    /// New zone versions for secondaries.
+    pub zone_versions: Vec<Arc<ZoneVersion>>,
+    /// Certificates that expire soon, and those that were renewed afterward. Each is reported once.
+    pub certificates: Vec<CertificateExpiryEvent>,
+}
+
+/// A certificate that expires soon
+/// ([`CheckTlsConfig::expires_within`](crate::health::check::CheckTlsConfig::expires_within)) or was renewed
+/// afterward.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CertificateExpiryEvent {
+    /// The target that presented the certificate.
+    pub spec: Arc<ProbeSpec>,
+    /// The time until the certificate expires. Zero if it has expired.
+    pub remaining: Duration,
+    /// Whether the certificate was renewed. If not, it expires soon.
+    pub renewed: bool,
+}
+
+/// A cluster with manual failback that has recovered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailbackEvent {
+    /// The cluster's key.
+    pub cluster: Arc<str>,
+    /// Whether the cluster's clients wait for an operator. If not, they are returning.
+    pub is_held_back: bool,
+}
+
+/// A service group whose clusters all went down, or that recovered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AllDownEvent {
+    /// The first service of the group.
+    pub service: Name,
+    /// Number of other services in the group.
+    pub other_count: usize,
+    /// The family of the answers.
+    pub family: IpFamily,
+    /// Whether the group is now all down. If not, it has recovered.
+    pub is_down: bool,
+}

@@ -1,0 +1,212 @@
+//! Combines this nameserver's health votes with those of the other fleet members, and divides the probes
+//! among them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::Publisher;
+use super::pools::{PoolInputs, build_cluster_pools};
+use super::reloads::target_ranges;
+use super::spare_capacity::SpareCapacity;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::ClusterPools;
+use crate::health::quorum::{
+    ClusterVotes, PROBERS_PER_REGION, ProbeAssignment, Quorum, QuorumPeer, QuorumResult, RegionIndexes,
+    TargetVote, VoteStatus, fingerprint_targets, is_drilled, tally_votes,
+};
+use crate::health::target::TargetId;
+use crate::topology::cluster::ClusterId;
+
+/// The publisher's view of the fleet. The default is a standalone server.
+#[derive(Debug, Default)]
+pub(super) struct PublisherFleet {
+    pub(super) quorum: Arc<Quorum>,
+    voter_regions: RegionIndexes,
+    /// Which targets this nameserver probes.
+    pub(super) probe_shares: ProbeAssignment,
+    /// A fingerprint of each cluster's targets. Empty until computed.
+    fingerprints: Vec<u64>,
+    /// Pools that differ for the clients of a region, by region and cluster.
+    regional_pools: BTreeMap<(u8, ClusterId), Arc<ClusterPools>>,
+}
+
+impl PublisherFleet {
+    /// Recomputes the state that depends on the plan, after a reload.
+    pub(super) fn apply_plan(&mut self, plan: &Plan) {
+        self.voter_regions = self.quorum.region_indexes(&plan.settings.vantages);
+        self.fingerprints.clear();
+        self.update_probe_shares(plan);
+        self.regional_pools.clear();
+    }
+
+    /// Recomputes which targets this nameserver probes.
+    fn update_probe_shares(&mut self, plan: &Plan) {
+        if self.fingerprints.is_empty() && !self.quorum.peers.is_empty() {
+            self.fingerprints = fingerprint_clusters(plan);
+        }
+        self.probe_shares = compute_probe_shares(&self.quorum, plan, &self.fingerprints);
+    }
+
+    /// Returns which targets this nameserver would probe under a plan that is not active yet.
+    pub(super) fn preview_probe_shares(&self, plan: &Plan) -> ProbeAssignment {
+        let fingerprints = if self.quorum.region_probers.len() > PROBERS_PER_REGION {
+            fingerprint_clusters(plan)
+        } else {
+            Vec::new()
+        };
+        compute_probe_shares(&self.quorum, plan, &fingerprints)
+    }
+}
+
+/// Computes a fingerprint of each cluster's targets.
+fn fingerprint_clusters(plan: &Plan) -> Vec<u64> {
+    let slice = |targets: Range<u32>| &plan.targets[targets.start as usize..targets.end as usize];
+    target_ranges(plan).into_iter().map(|targets| fingerprint_targets(slice(targets).iter())).collect()
+}
+
+/// Computes which targets of a plan this nameserver probes.
+fn compute_probe_shares(quorum: &Quorum, plan: &Plan, fingerprints: &[u64]) -> ProbeAssignment {
+    let clusters = plan.inventory.clusters.iter().map(|cluster| &cluster.key);
+    quorum.assign_probes(clusters.zip(fingerprints.iter().copied()))
+}
+
+impl Publisher {
+    /// Applies new votes and membership from the fleet, and marks the affected clusters dirty.
+    pub(super) fn apply_quorum(&mut self, quorum: Arc<Quorum>, now: Instant) {
+        let previous = std::mem::replace(&mut self.fleet.quorum, quorum);
+        let quorum = Arc::clone(&self.fleet.quorum);
+        self.fleet.voter_regions = quorum.region_indexes(&self.plan.settings.vantages);
+        let is_same_peer = |a: &QuorumPeer, b: &QuorumPeer| a.name == b.name && a.region == b.region;
+        let has_same_peers = previous.peers.len() == quorum.peers.len()
+            && previous.peers.iter().zip(&quorum.peers).all(|(a, b)| is_same_peer(a, b));
+        let before = self.dirty.len();
+        if !has_same_peers || previous.region != quorum.region {
+            self.dirty.extend(self.plan.inventory.ids());
+        } else {
+            let changed = previous.peers.iter().zip(&quorum.peers);
+            for (previous, peer) in
+                changed.filter(|(previous, peer)| !Arc::ptr_eq(&previous.cluster_votes, &peer.cluster_votes))
+            {
+                let has_new_votes = |id: &ClusterId| {
+                    let key = &self.plan.inventory.cluster(*id).key;
+                    previous.cluster_votes.get(key) != peer.cluster_votes.get(key)
+                };
+                self.dirty.extend(self.plan.inventory.ids().filter(has_new_votes));
+            }
+        }
+        self.needs_publish |= self.dirty.len() > before;
+        self.reconcile_failbacks(now);
+        let before = self.fleet.probe_shares.clone();
+        self.fleet.update_probe_shares(&self.plan);
+        if before != self.fleet.probe_shares {
+            self.clear_delegated_verdicts(now);
+            self.changes.probe_list_changed = true;
+        }
+    }
+
+    /// Discards this nameserver's verdicts on targets that only other members probe. No probe result
+    /// refreshes them anymore, so they must not remain its vote.
+    pub(super) fn clear_delegated_verdicts(&mut self, now: Instant) {
+        let Publisher { health, fleet, .. } = self;
+        for id in health.target_ids() {
+            if !fleet.probe_shares.should_probe(&health.target(id).spec.key) {
+                health.hand_off_target(id, now);
+            }
+        }
+    }
+
+    /// Counts the votes on a cluster's targets and stores the results. Returns when to count again.
+    pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
+        let index = usize::from(cluster.0);
+        let (targets, quorum) = (self.target_ranges[index].clone(), Arc::clone(&self.fleet.quorum));
+        let mut ballots: Vec<(u8, &ClusterVotes)> = Vec::new();
+        if !quorum.peers.is_empty() {
+            let own = &self.plan.targets[targets.start as usize..targets.end as usize];
+            let fingerprint = self.fleet.fingerprints[index];
+            let key = &self.plan.inventory.cluster(cluster).key;
+            for (peer, region) in quorum.peers.iter().zip(&self.fleet.voter_regions.peers) {
+                let ballot =
+                    peer.cluster_votes.get(key).filter(|ballot| ballot.targets_fingerprint == fingerprint);
+                ballots.extend(
+                    ballot
+                        .filter(|ballot| ballot.votes.len() == own.len())
+                        .map(|ballot| (*region, &**ballot)),
+                );
+            }
+        }
+        let mut next = None;
+        for (id, position) in targets.map(TargetId).zip(0..) {
+            let own = self.health.local_vote(id);
+            // An isolated vantage point abstains.
+            let observation = if self.isolated_since.is_some() { VoteStatus::Abstain } else { own.status };
+            let votes = || ballots.iter().map(|(region, ballot)| (*region, ballot.votes[position]));
+            let observations = votes()
+                .map(|(region, vote)| (region, vote.status))
+                .chain([(self.fleet.voter_regions.local, observation)]);
+            let is_alone = ballots.is_empty() || is_drilled(&self.health.status(id).tracker);
+            let result = if is_alone { None } else { tally_votes(observations) };
+            let mostly_fails = votes().map(|(_, vote)| vote).chain([own]).any(TargetVote::is_mostly_failing);
+            let result = result
+                .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });
+            let drains = self.health.self_report(id).drain || votes().any(|(_, vote)| vote.is_draining());
+            let next_count = self.health.apply_quorum_result(id, result, drains, now);
+            next = [next, next_count].into_iter().flatten().min();
+        }
+        next
+    }
+
+    /// Rebuilds a cluster's pools for each vantage region that disagrees with the majority of regions about
+    /// which nodes are up.
+    pub(super) fn rebuild_regional_pools(&mut self, cluster: ClusterId, now: Instant) {
+        let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
+        let dissenting = targets
+            .clone()
+            .fold(0, |dissenting, id| dissenting | self.health.target_verdict(id).dissenting_regions);
+        if dissenting == 0 && self.fleet.regional_pools.is_empty() {
+            return;
+        }
+        let regions = 0..u8::try_from(self.plan.settings.vantages.len()).unwrap_or(u8::MAX);
+        for region_index in regions {
+            self.fleet.regional_pools.remove(&(region_index, cluster));
+            if dissenting >> region_index & 1 == 1 {
+                let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
+                let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
+                let spare_capacity = SpareCapacity {
+                    inventory: &self.plan.inventory,
+                    pools: &self.pools,
+                    reranking: &self.reranking,
+                };
+                let region = Some(region_index);
+                let input = PoolInputs {
+                    plan,
+                    health_table: health,
+                    overrides,
+                    failbacks,
+                    probe_shares: shares,
+                    spare_capacity,
+                    region,
+                    now,
+                };
+                let pools = build_cluster_pools(&input, cluster, std::iter::empty()).pools;
+                self.fleet.regional_pools.insert((region_index, cluster), Arc::new(pools));
+            }
+        }
+    }
+
+    /// Returns the pools of all clusters for each vantage region. See
+    /// [`Snapshot::regional_pools`](crate::authority::snapshot::Snapshot::regional_pools).
+    pub(super) fn collect_regional_pools(&self) -> Vec<Vec<Arc<ClusterPools>>> {
+        let regional = &self.fleet.regional_pools;
+        let Some(((last, _), _)) = regional.last_key_value() else { return Vec::new() };
+        let region_pools = |region: u8| {
+            let mut entries =
+                regional.range((region, ClusterId(0))..=(region, ClusterId(u16::MAX))).peekable();
+            let mut pools = if entries.peek().is_some() { self.pools.clone() } else { Vec::new() };
+            entries.for_each(|((_, cluster), regional)| pools[usize::from(cluster.0)] = Arc::clone(regional));
+            pools
+        };
+        (0..=*last).map(region_pools).collect()
+    }
+}

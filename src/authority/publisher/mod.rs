@@ -1,0 +1,445 @@
+//! The publisher, the only writer of snapshots. It applies events, then produces the next snapshot and a list
+//! of state changes.
+
+mod acme_challenges;
+mod all_down;
+pub mod changes;
+mod dynamic;
+mod failback;
+mod fleet;
+mod pending_reload;
+mod pools;
+mod probe_results;
+mod reloads;
+mod simulate;
+pub mod simulate_balance;
+mod spare_capacity;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use self::changes::StateChanges;
+use self::dynamic::PendingReplacements;
+use self::fleet::PublisherFleet;
+use self::pending_reload::PendingReload;
+use self::pools::{BuiltPools, PoolInputs, build_cluster_pools};
+use self::spare_capacity::{SpareCapacity, mostly_failing_clusters};
+use crate::authority::dynamic::DynamicZones;
+use crate::authority::plan::Plan;
+use crate::authority::plan::input::GitCommit;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::dynamic::journal::RecordJournal;
+use crate::dns::dynamic::rrset_write::RrsetWrite;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::acme_challenge::{self, ChallengeStore};
+use crate::dns::zone::version::ZoneVersion;
+use crate::health::clock_step::ClockStep;
+use crate::health::failback::FailbackTracker;
+use crate::health::isolation_detector::ConnectivityLoss;
+use crate::health::overrides::{ClearScope, OverrideChange, OverrideEntry, OverrideStore};
+use crate::health::probe_details::ProbeDetail;
+use crate::health::quorum::Quorum;
+use crate::health::scheduler::{HealthReport, IsolationLevel, ProbeList};
+use crate::health::state_table::HealthTable;
+use crate::health::target::{ProbeSpec, ProbeTarget, TargetId};
+use crate::health::target_status::StoredVerdict;
+use crate::steering::rerank::RankAdjustments;
+use crate::topology::cluster::{ClusterId, OverrideKind};
+
+/// Maximum time that steered answers wait for the first probe results after startup.
+pub const WARMUP_MAX: Duration = Duration::from_secs(1);
+
+/// Interval at which status details that do not affect answers are published.
+const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An event that may change the next snapshot.
+#[derive(Debug)]
+pub enum PublisherEvent {
+    /// The configuration was reloaded.
+    PlanLoaded(Arc<Plan>),
+    /// The configuration is unchanged, but its Git commit is now this one.
+    CommitChanged(Option<GitCommit>),
+    /// The health of probe targets changed.
+    HealthReport(HealthReport),
+    /// A probe returned a detail in addition to its result.
+    ProbeDetail(Arc<ProbeSpec>, ProbeDetail),
+    /// A new zone version is ready for secondaries.
+    ZoneUpdated(Arc<ZoneVersion>),
+    /// An operator set or cleared an override.
+    Override(OverrideChange),
+    /// The system clock was stepped.
+    ClockStepped(ClockStep),
+    /// These changes were made to ACME challenge TXT records.
+    AcmeChanged(Vec<(Name, acme_challenge::TokenChange)>),
+    /// RRsets of dynamic zones were updated. Carries the journal head that includes these writes.
+    DynamicUpdate(Vec<Arc<RrsetWrite>>, u64),
+    /// Whether the server may be missing records that other fleet members have.
+    CatchingUp(bool),
+    /// Other fleet members voted, joined or left.
+    QuorumChanged(Arc<Quorum>),
+    /// The ranked lists of this plan were reranked by path quality and load.
+    Reranked(Arc<Plan>, Arc<RankAdjustments>),
+    /// The DNSSEC keys for the zones of this plan changed.
+    KeysChanged(Arc<Plan>, Arc<SigningState>),
+    /// Time passed.
+    Tick,
+}
+
+/// Owns all mutable serving state and builds snapshots from it.
+#[derive(Debug)]
+pub struct Publisher {
+    plan: Arc<Plan>,
+    health: HealthTable,
+    /// A reload that is waiting for the first probe results of its clusters.
+    pending_reload: Option<PendingReload>,
+    /// Since when the server has suspected its own network, or `None` if it does not.
+    isolated_since: Option<Instant>,
+    /// Why probes cannot leave this server, if that is the reason for the isolation.
+    connectivity_loss: Option<Arc<ConnectivityLoss>>,
+    /// For each address family, whether this server may have lost its own connectivity.
+    isolation: [IsolationLevel; 2],
+    pools: Vec<Arc<ClusterPools>>,
+    /// Each cluster's range of target IDs.
+    target_ranges: Vec<Range<u32>>,
+    /// For each group of the plan, whether all of its clusters are down.
+    all_down: Vec<bool>,
+    /// The other fleet members and their votes.
+    fleet: PublisherFleet,
+    /// Overrides that operators set at runtime.
+    overrides: OverrideStore,
+    /// Failed clusters with manual failback, until an operator releases them.
+    failbacks: FailbackTracker,
+    /// The keys of clusters that were reported as recovered while their clients wait for an operator.
+    held_back: BTreeSet<Arc<str>>,
+    /// The current order of the ranked lists that path quality or load has changed.
+    reranking: Arc<RankAdjustments>,
+    /// The ACME challenge TXT records.
+    acme_challenges: Arc<ChallengeStore>,
+    /// The records of dynamic zones.
+    dynamic: Arc<DynamicZones>,
+    /// Dynamic names that keep replaced addresses until the new ones have been probed.
+    replacements: PendingReplacements,
+    /// Clusters whose pools are out of date.
+    dirty: BTreeSet<ClusterId>,
+    /// Clusters whose status details changed but whose answers did not.
+    status_dirty: BTreeSet<ClusterId>,
+    /// When status details that do not affect answers are next published.
+    next_status_refresh: Instant,
+    /// Clusters with a slow start in progress, and when the next step is due.
+    next_steps: BTreeMap<ClusterId, Instant>,
+    /// Groups that are recovering from an outage of all their clusters, by index. Until the given time, the
+    /// first clusters to recover wait for the others, because they would otherwise get all clients.
+    recovery_deadlines: BTreeMap<usize, Instant>,
+    /// When steered answers stop waiting for the first probe results, or `None` if they are not waiting.
+    warmup_deadline: Option<Instant>,
+    needs_publish: bool,
+    /// The Git commit of the configuration.
+    commit: Option<GitCommit>,
+    /// The version of each zone that its secondaries get.
+    zone_versions: Vec<Option<Arc<ZoneVersion>>>,
+    /// The DNSSEC keys and the signatures made with them.
+    signing: Arc<SigningState>,
+    changes: StateChanges,
+}
+
+impl Publisher {
+    /// Creates a publisher from the initial plan and the verdicts that a previous run saved.
+    pub fn new(plan: Arc<Plan>, saved: &[StoredVerdict], now: Instant) -> Publisher {
+        Publisher::with_journal(&plan, &RecordJournal::default(), saved, now)
+    }
+
+    /// Like [`Publisher::new`], but also restores the dynamic zone records from `journal`.
+    pub fn with_journal(
+        plan: &Arc<Plan>,
+        journal: &RecordJournal,
+        saved: &[StoredVerdict],
+        now: Instant,
+    ) -> Publisher {
+        let dynamic = DynamicZones::from_journal(journal, plan);
+        Publisher::with_dynamic_zones(dynamic.plan_with_dynamic_nodes(plan), Arc::new(dynamic), saved, now)
+    }
+
+    /// Creates a publisher in the warm-up phase. `plan` must already contain the nodes of `dynamic`.
+    fn with_dynamic_zones(
+        plan: Arc<Plan>,
+        dynamic: Arc<DynamicZones>,
+        saved: &[StoredVerdict],
+        now: Instant,
+    ) -> Publisher {
+        let mut publisher = Publisher {
+            plan: plan.clone(),
+            health: HealthTable::default(),
+            pending_reload: None,
+            isolated_since: None,
+            connectivity_loss: None,
+            isolation: Default::default(),
+            pools: Vec::new(),
+            target_ranges: Vec::new(),
+            all_down: Vec::new(),
+            fleet: PublisherFleet::default(),
+            overrides: OverrideStore::default(),
+            failbacks: FailbackTracker::default(),
+            held_back: BTreeSet::new(),
+            reranking: Arc::default(),
+            acme_challenges: Arc::default(),
+            dynamic,
+            replacements: PendingReplacements::new(),
+            dirty: BTreeSet::new(),
+            status_dirty: BTreeSet::new(),
+            next_status_refresh: now + STATUS_REFRESH_INTERVAL,
+            next_steps: BTreeMap::new(),
+            recovery_deadlines: BTreeMap::new(),
+            warmup_deadline: Some(now + WARMUP_MAX),
+            needs_publish: true,
+            commit: None,
+            zone_versions: Vec::new(),
+            signing: Arc::default(),
+            changes: StateChanges::default(),
+        };
+        let health = publisher.health.rebuild_for_targets(plan.targets.clone(), now);
+        publisher.activate_plan(plan, health, now);
+        publisher.health.restore_verdicts(saved, now);
+        publisher
+    }
+
+    /// Restores the overrides that a previous run saved.
+    pub fn restore_overrides(&mut self, saved: Vec<OverrideEntry>, now: Instant) {
+        self.overrides.restore(saved, now);
+        self.dirty = self.plan.inventory.ids().collect();
+    }
+
+    /// Applies an event. It takes effect with the next [`Publisher::publish`].
+    pub fn handle_event(&mut self, event: PublisherEvent, now: Instant) {
+        match event {
+            PublisherEvent::PlanLoaded(plan) => self.load_plan(plan, now),
+            PublisherEvent::CommitChanged(commit) => {
+                self.needs_publish |= commit != self.commit;
+                self.commit = commit;
+            }
+            PublisherEvent::HealthReport(report) => self.apply_health_report(report),
+            PublisherEvent::ProbeDetail(spec, detail) => self.apply_probe_detail(&spec, &detail, now),
+            PublisherEvent::ZoneUpdated(version) => self.apply_zone_version(version),
+            PublisherEvent::Override(change) => self.apply_override_change(change, now),
+            PublisherEvent::ClockStepped(step) => {
+                self.overrides.apply_clock_step(step, now, &mut self.changes.overrides);
+                self.dirty = self.plan.inventory.ids().collect();
+                self.needs_publish = true;
+            }
+            PublisherEvent::AcmeChanged(steps) => self.apply_acme_changes(&steps, now),
+            PublisherEvent::DynamicUpdate(writes, head) => self.apply_dynamic_writes(&writes, head, now),
+            PublisherEvent::CatchingUp(is_catching_up) => self.set_catching_up(is_catching_up),
+            PublisherEvent::QuorumChanged(quorum) => self.apply_quorum(quorum, now),
+            PublisherEvent::Reranked(plan, reranking) => self.apply_reranking(&plan, reranking),
+            PublisherEvent::KeysChanged(plan, signing) => {
+                if Arc::ptr_eq(&plan, &self.plan) {
+                    (self.signing, self.needs_publish) = (signing, true);
+                }
+            }
+            PublisherEvent::Tick => self.refresh_status(now),
+        }
+    }
+
+    /// Builds the next snapshot if anything changed, and returns it with the state changes since the last
+    /// call.
+    pub fn publish(&mut self, now: Instant) -> (Option<Snapshot>, StateChanges) {
+        if let Some(PendingReload { plan, dynamic, health, .. }) =
+            self.pending_reload.take_if(|pending| pending.is_ready(now))
+        {
+            self.dynamic = dynamic;
+            self.activate_plan(plan, health, now);
+        }
+        self.check_warmup(now);
+        self.run_timers(now);
+        if !self.needs_publish {
+            return (None, std::mem::take(&mut self.changes));
+        }
+        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
+        self.finish_replacements(now);
+        std::mem::take(&mut self.dirty).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
+        self.needs_publish = false;
+        // Rebuild clusters whose nodes fail most probes last, because they stay in rotation only if the
+        // others lack capacity.
+        mostly_failing_clusters(&self.pools).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
+        self.update_all_down(now);
+        let (warming, all_down) = (self.warmup_deadline.is_some(), self.all_down.clone());
+        let changes = std::mem::take(&mut self.changes);
+        let (plan, pools, zone_versions) =
+            (self.plan.clone(), self.pools.clone(), self.zone_versions.clone());
+        let (overrides, expired) = (&self.overrides, self.overrides.recently_expired().cloned().collect());
+        let scheduled = overrides.scheduled_overrides().cloned().collect();
+        let (overrides, isolated_since) =
+            (overrides.active_overrides().cloned().collect(), self.isolated_since);
+        let (reranking, acme_challenges) = (Arc::clone(&self.reranking), Arc::clone(&self.acme_challenges));
+        let commit = self.commit.clone();
+        let snapshot = Snapshot {
+            plan,
+            commit,
+            pools,
+            regional_pools: self.collect_regional_pools(),
+            quorum: Arc::clone(&self.fleet.quorum),
+            failbacks: self.failbacks.records(),
+            is_warming_up: warming,
+            all_down,
+            recovering: self.recovering_groups(),
+            zone_versions,
+            rank_adjustments: reranking,
+            acme_challenges,
+            dynamic: Arc::clone(&self.dynamic),
+            isolated_since,
+            connectivity_loss: self.connectivity_loss.clone(),
+            isolated: self.isolated_families(),
+            overrides,
+            scheduled,
+            expired,
+            signing: Arc::clone(&self.signing),
+        };
+        (Some(snapshot), changes)
+    }
+
+    /// Recounts the fleet's votes on a cluster, rebuilds its pools, and schedules its next update.
+    fn rebuild_pools(&mut self, cluster: ClusterId, now: Instant) {
+        let next_recount = self.count_votes(cluster, now);
+        let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
+        let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
+        let spare_capacity =
+            SpareCapacity { inventory: &self.plan.inventory, pools: &self.pools, reranking: &self.reranking };
+        let input = PoolInputs {
+            plan,
+            health_table: health,
+            overrides,
+            failbacks,
+            probe_shares: shares,
+            spare_capacity,
+            region: None,
+            now,
+        };
+        let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
+        let BuiltPools { pools, next_step: step, strengths } = build_cluster_pools(&input, cluster, targets);
+        self.pools[usize::from(cluster.0)] = Arc::new(pools);
+        self.update_failback_state(cluster, &strengths, now);
+        self.rebuild_regional_pools(cluster, now);
+        match [next_recount, step].into_iter().flatten().min() {
+            Some(step) => self.next_steps.insert(cluster, step),
+            None => self.next_steps.remove(&cluster),
+        };
+    }
+
+    /// Returns the active plan.
+    pub fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Returns the overrides that operators set at runtime.
+    pub fn overrides(&self) -> &OverrideStore {
+        &self.overrides
+    }
+
+    /// Returns the records of dynamic zones.
+    pub fn dynamic_zones(&self) -> &DynamicZones {
+        &self.dynamic
+    }
+
+    /// Returns all targets to probe: those of the active configuration and those of a pending reload.
+    pub fn build_probe_list(&self) -> ProbeList {
+        let (mut targets, mut distrust) = (Vec::new(), &self.plan.isolation);
+        if let Some(PendingReload { plan, health, probe_shares: shares, .. }) = &self.pending_reload {
+            let pending = health.probe_list_entries(|target| self.is_withdrawn(plan, target));
+            targets.extend(pending.filter(|entry| shares.should_probe(&entry.spec.key)));
+            distrust = &plan.isolation;
+        }
+        let is_in_pending = |spec: &ProbeSpec| {
+            self.pending_reload
+                .as_ref()
+                .is_some_and(|pending| pending.health.matching_targets(spec).next().is_some())
+        };
+        let active = self.health.probe_list_entries(|target| self.is_withdrawn(&self.plan, target));
+        let active = active.filter(|entry| self.fleet.probe_shares.should_probe(&entry.spec.key));
+        targets.extend(active.filter(|entry| !is_in_pending(&entry.spec)));
+        ProbeList { targets, isolation_config: distrust.clone() }
+    }
+
+    /// Returns whether a static or runtime override takes the target's node out of rotation.
+    fn is_withdrawn(&self, plan: &Plan, target: &ProbeTarget) -> bool {
+        let cluster = plan.inventory.cluster(target.cluster);
+        let effective = self.overrides.effective_override(cluster, &cluster.nodes[usize::from(target.node)]);
+        effective.is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
+    }
+
+    /// Returns the health of all targets.
+    pub fn health_table(&self) -> &HealthTable {
+        &self.health
+    }
+
+    /// Once a second, reconciles failback state with the fleet and marks status details that do not affect
+    /// answers for publication.
+    fn refresh_status(&mut self, now: Instant) {
+        if now < self.next_status_refresh {
+            return;
+        }
+        self.next_status_refresh = now + STATUS_REFRESH_INTERVAL;
+        self.reconcile_failbacks(now);
+        self.dirty.append(&mut self.status_dirty);
+        self.needs_publish |= !self.dirty.is_empty();
+    }
+
+    /// Sets or clears a runtime override, and marks the affected clusters dirty.
+    fn apply_override_change(&mut self, change: OverrideChange, now: Instant) {
+        // Let clients return to the cleared clusters. Other fleet members follow: see
+        // `FailbackTracker::sync_with_peers`.
+        if let OverrideChange::Clear(target, ClearScope::All) = &change {
+            self.release_failback(target, now);
+        }
+        let before = self.changes.overrides.len();
+        self.overrides.apply_change(change, &mut self.changes.overrides);
+        self.invalidate_overridden_clusters(before);
+    }
+
+    /// Applies a reranking, unless a reload has replaced the plan it was computed for.
+    fn apply_reranking(&mut self, plan: &Arc<Plan>, reranking: Arc<RankAdjustments>) {
+        if Arc::ptr_eq(plan, &self.plan) {
+            self.reranking = reranking;
+            self.needs_publish = true;
+        }
+    }
+
+    /// Runs everything that is due: expires ACME challenge records, starts and ends overrides, advances slow
+    /// starts, and ends the wait of recovered clusters for the others.
+    fn run_timers(&mut self, now: Instant) {
+        if self.acme_challenges.has_expired_tokens(now) {
+            self.expire_acme_challenges(now);
+        }
+        let before = self.changes.overrides.len();
+        self.overrides.advance_time(now, &mut self.changes.overrides);
+        self.invalidate_overridden_clusters(before);
+        let due: Vec<_> =
+            self.next_steps.iter().filter(|(_, due_time)| **due_time <= now).map(|(id, _)| *id).collect();
+        self.needs_publish |= !due.is_empty() || self.recovery_deadlines.values().any(|until| *until <= now);
+        self.needs_publish |= self.replacements.values().any(|replacement| replacement.deadline <= now);
+        self.recovery_deadlines.retain(|_, until| *until > now);
+        self.dirty.extend(due);
+    }
+
+    /// Marks as dirty the clusters affected by the override events from index `first_index` on.
+    fn invalidate_overridden_clusters(&mut self, first_index: usize) {
+        for event in &self.changes.overrides[first_index..] {
+            let is_affected =
+                |id: &ClusterId| event.runtime.target.matches_cluster(self.plan.inventory.cluster(*id));
+            self.dirty.extend(self.plan.inventory.ids().filter(is_affected));
+            self.needs_publish = true;
+        }
+    }
+
+    /// Ends the warm-up once all first probe results have arrived or the deadline has passed.
+    fn check_warmup(&mut self, now: Instant) {
+        let Some(deadline) = self.warmup_deadline else { return };
+        // Targets that cannot be probed from here never get a result, so they are not awaited.
+        let is_waiting = self.health.target_ids().any(|id| self.health.status(id).is_awaiting_first_result());
+        if !is_waiting || now >= deadline {
+            self.warmup_deadline = None;
+            self.needs_publish = true;
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! A reload that must wait because it gives a cluster in rotation only new addresses, none of which has been
+//! probed. The old plan stays active until the first probe results arrive.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::WARMUP_MAX;
+use crate::authority::dynamic::DynamicZones;
+use crate::authority::plan::Plan;
+use crate::health::quorum::ProbeAssignment;
+use crate::health::state_table::HealthTable;
+use crate::health::target::TargetId;
+use crate::health::verdict::Verdict;
+use crate::topology::cluster::{Cluster, ClusterId};
+
+/// A plan that is waiting for its first probe results.
+#[derive(Debug)]
+pub(super) struct PendingReload {
+    pub(super) plan: Arc<Plan>,
+    /// The dynamic zone records, as this plan serves them.
+    pub(super) dynamic: Arc<DynamicZones>,
+    /// The current health of the plan's targets.
+    pub(super) health: HealthTable,
+    /// Which of the plan's targets this nameserver probes.
+    pub(super) probe_shares: ProbeAssignment,
+    /// The latest time at which the plan is activated.
+    deadline: Instant,
+}
+
+impl PendingReload {
+    pub(super) fn new(
+        plan: Arc<Plan>,
+        dynamic: Arc<DynamicZones>,
+        health: HealthTable,
+        probe_shares: ProbeAssignment,
+        now: Instant,
+    ) -> PendingReload {
+        PendingReload { plan, dynamic, health, probe_shares, deadline: now + WARMUP_MAX }
+    }
+
+    /// Returns whether the reload would replace a cluster that is in rotation with one that has no probe
+    /// results and has the same key or location.
+    pub(super) fn would_replace_healthy_cluster(
+        &self,
+        active_plan: &Plan,
+        active_health: &HealthTable,
+    ) -> bool {
+        let unprobed =
+            clusters_matching(&self.health, |id| self.health.status(id).effective == Verdict::Unknown);
+        if unprobed.is_empty() {
+            return false;
+        }
+        let healthy =
+            clusters_matching(active_health, |id| active_health.status(id).up_or_down() == Some(Verdict::Up));
+        let replaces_healthy = |id: &ClusterId| {
+            let new = self.plan.inventory.cluster(*id);
+            let is_same_site = |old: &Cluster| old.key == new.key || old.location == new.location;
+            healthy.iter().any(|old| is_same_site(active_plan.inventory.cluster(*old)))
+        };
+        let probed =
+            clusters_matching(&self.health, |id| self.health.status(id).effective != Verdict::Unknown);
+        unprobed.iter().filter(|id| !probed.contains(id)).any(replaces_healthy)
+    }
+
+    /// Returns whether the plan can be activated: every target that this nameserver probes has a result, or
+    /// the deadline has passed.
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        let is_probed_here =
+            |id: &TargetId| self.probe_shares.should_probe(&self.health.target(*id).spec.key);
+        now >= self.deadline
+            || !self
+                .health
+                .target_ids()
+                .filter(is_probed_here)
+                .any(|id| self.health.status(id).is_awaiting_first_result())
+    }
+}
+
+/// Returns the clusters that have a target that satisfies `predicate`.
+fn clusters_matching(health: &HealthTable, predicate: impl Fn(TargetId) -> bool) -> BTreeSet<ClusterId> {
+    health.target_ids().filter(|id| predicate(*id)).map(|id| health.target(id).cluster).collect()
+}

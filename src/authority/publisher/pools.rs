@@ -1,0 +1,276 @@
+//! Builds the current pools of one cluster from verdicts and overrides.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::failback::manual_failback_pool;
+use super::spare_capacity::SpareCapacity;
+use crate::authority::plan::{Plan, PoolKind};
+use crate::authority::snapshot::{ClusterPools, PoolSnapshot, TargetState};
+use crate::health::check::leaf_checks;
+use crate::health::failback::{FailbackTracker, PoolName, PoolSufficiency};
+use crate::health::overrides::{EffectiveOverride, OverrideStore};
+use crate::health::quorum::ProbeAssignment;
+use crate::health::state_table::{HealthTable, MemberVerdict};
+use crate::health::target::{ProbeTarget, TargetId};
+use crate::health::verdict::Verdict;
+use crate::steering::address_sets::SlotAddressSets;
+use crate::steering::choose::{PoolAvailability, PoolStatus};
+use crate::steering::pool::{MemberMasks, PoolHealth};
+use crate::steering::slow_start::SlowStart;
+use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
+
+/// The inputs for building pools.
+pub(super) struct PoolInputs<'w> {
+    pub(super) plan: &'w Plan,
+    pub(super) health_table: &'w HealthTable,
+    pub(super) overrides: &'w OverrideStore,
+    pub(super) failbacks: &'w FailbackTracker,
+    /// Which targets this nameserver probes.
+    pub(super) probe_shares: &'w ProbeAssignment,
+    /// Whether other clusters can take over clients.
+    pub(super) spare_capacity: SpareCapacity<'w>,
+    /// The vantage region to build the pools for. `None` means all regions that agree with the majority about
+    /// which nodes are up.
+    pub(super) region: Option<u8>,
+    pub(super) now: Instant,
+}
+
+/// A cluster's pools and the byproducts of building them.
+pub(super) struct BuiltPools {
+    pub(super) pools: ClusterPools,
+    /// When the next slow start step changes the pools, or `None` if no slow start is in progress.
+    pub(super) next_step: Option<Instant>,
+    /// The strengths of the pools with manual failback.
+    pub(super) strengths: Vec<(PoolName, PoolSufficiency)>,
+}
+
+/// Builds all pools of a cluster, and the status of its `targets`.
+pub(super) fn build_cluster_pools(
+    input: &PoolInputs<'_>,
+    id: ClusterId,
+    targets: impl Iterator<Item = TargetId>,
+) -> BuiltPools {
+    let PoolInputs { plan, health_table, overrides, now, .. } = *input;
+    let cluster = plan.inventory.cluster(id);
+    let effective: Vec<Option<EffectiveOverride>> =
+        cluster.nodes.iter().map(|node| overrides.effective_override(cluster, node)).collect();
+    let members = IpFamily::ALL.map(|family| PoolMembers::new(cluster, family, &effective));
+    let (mut next, mut strengths) = (None, Vec::new());
+    let pools = plan.pool_kinds.iter().enumerate().map(|(kind_index, kind)| {
+        let members = &members[kind.family as usize];
+        let (pool, step, strength) = build_pool(input, id, kind_index, kind, members);
+        next = [next, step].into_iter().flatten().min();
+        strengths.extend(strength);
+        pool
+    });
+    let pools: Vec<PoolSnapshot> = pools.collect();
+    let states = targets.map(|id| {
+        let (target, state) = (health_table.target(id), health_table.status(id));
+        let (flaps, held_until) = state.tracker.flap_state();
+        let member = health_table.target_verdict(id);
+        // A node in hold-down that is in rotation because its cluster needs it is not shown as down.
+        let is_needed = member.verdict == Verdict::Down
+            && member.without_hold_down != Verdict::Down
+            && is_in_rotation(plan, cluster, &pools, target);
+        TargetState {
+            target: target.clone(),
+            local_verdict: state.tracker.dated_verdict(),
+            effective_verdict: if is_needed { member.without_hold_down } else { member.verdict },
+            is_needed,
+            vote: health_table.local_vote(id),
+            is_probed_by_peers: !input.probe_shares.should_probe(&target.spec.key),
+            flap_count: flaps,
+            hold_down_until: held_until.filter(|until| *until > now),
+            certificate: health_table.certificate(id),
+            self_report: health_table.self_report(id).clone(),
+        }
+    });
+    let targets = states.collect();
+    BuiltPools { pools: ClusterPools { pools, targets, overrides: effective }, next_step: next, strengths }
+}
+
+/// Returns whether the target's node is in rotation in any pool that depends on the target's check.
+fn is_in_rotation(plan: &Plan, cluster: &Cluster, pools: &[PoolSnapshot], target: &ProbeTarget) -> bool {
+    plan.pool_kinds.iter().zip(pools).any(|(kind, pool)| {
+        kind.family == target.family()
+            && pool.slots.get(usize::from(target.node)).is_some_and(|slots| *slots > 0)
+            && kind
+                .effective_check(cluster)
+                .is_some_and(|check| leaf_checks(&plan.checks, check).contains(&target.check))
+    })
+}
+
+/// The members of a cluster's pools for one family, with their overrides.
+struct PoolMembers {
+    /// The index of each member's node in the cluster.
+    nodes: Vec<u16>,
+    overrides: OverrideMasks,
+}
+
+impl PoolMembers {
+    /// Collects a cluster's addresses of `family`. `overrides` has one entry per node.
+    fn new(cluster: &Cluster, family: IpFamily, overrides: &[Option<EffectiveOverride>]) -> PoolMembers {
+        let mut members = PoolMembers { nodes: Vec::new(), overrides: OverrideMasks::default() };
+        for ((node, node_override), index) in cluster.nodes.iter().zip(overrides).zip(0u16..) {
+            for _ in node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == family) {
+                if members.nodes.len() == FAMILY_ADDRESSES_MAX {
+                    return members;
+                }
+                members.overrides.push(node_override.as_ref().map(|node_override| node_override.kind));
+                members.nodes.push(index);
+            }
+        }
+        members
+    }
+}
+
+/// Builds one pool of a cluster. Also returns the time of its next slow start step and, for manual failback,
+/// its name and strength.
+fn build_pool(
+    input: &PoolInputs<'_>,
+    id: ClusterId,
+    kind_index: usize,
+    kind: &PoolKind,
+    members: &PoolMembers,
+) -> (PoolSnapshot, Option<Instant>, Option<(PoolName, PoolSufficiency)>) {
+    let PoolInputs { plan, health_table, failbacks, region, now, .. } = *input;
+    let cluster = plan.inventory.cluster(id);
+    let assignment = &plan.assignments[usize::from(id.0)][kind.family as usize];
+    // The answers for when all nodes are down, if runtime overrides make them differ from the configuration.
+    let last_resort =
+        (members.overrides.eligible_members() != assignment.overrides.eligible_members()).then(|| {
+            let table = assignment
+                .node_assignment
+                .build_slot_table(kind.answers, |_| members.overrides.eligible_members());
+            Arc::new(SlotAddressSets::new(&table, &assignment.addresses, |_| None))
+        });
+    let configured_sets = || plan.serve_all[usize::from(id.0)][kind_index].clone();
+    let Some(check) = kind.effective_check(cluster) else {
+        let pool = PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn };
+        let slots = vec![0; cluster.nodes.len()].into();
+        let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
+        return (
+            PoolSnapshot {
+                pool,
+                sets: configured_sets(),
+                fail_open_sets: last_resort,
+                slots,
+                failback_pending: held_back,
+                is_mostly_failing,
+                is_forced_up,
+                health: None,
+            },
+            None,
+            None,
+        );
+    };
+    let verdicts = health_table.pool_verdicts(&plan.checks, id, check, kind.family);
+    let (checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
+    let name = manual_failback_pool(plan, cluster, kind);
+    let released_at = name.as_ref().and_then(|name| failbacks.cleared_at(name));
+    let may_start = (checked.up | checked.held_down) & overrides.eligible_members() & !overrides.forced_up;
+    let (slow_starts, next_step) =
+        compute_slow_starts(&verdicts, may_start, cluster.slow_start, released_at, now);
+    let suspects = zip_member_bits(&verdicts).filter_map(|(member, bit)| match member.without_hold_down {
+        Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
+        _ => None,
+    });
+    let health = PoolHealth {
+        nodes: members.nodes.clone(),
+        check_results: checked,
+        overrides,
+        slow_starts,
+        suspects: suspects.collect(),
+        min_nodes: cluster.min_nodes,
+        failed_at: name.as_ref().and_then(|name| failbacks.failed_at(name)),
+    };
+    let mut state = health.state_for_all_members();
+    if state.is_mostly_failing && input.spare_capacity.can_take_over(id, kind_index) {
+        state.close();
+    }
+    let strength = name.map(|name| (name, classify_pool_strength(&health, state.working)));
+    let table = assignment
+        .node_assignment
+        .build_slot_table(kind.answers, |slot| health.eligible_members(&state, slot));
+    let pool = PoolSnapshot {
+        pool: state.availability,
+        sets: SlotAddressSets::new(&table, &assignment.addresses, |member| {
+            health.earliest_verdict_due(1 << member)
+        }),
+        fail_open_sets: last_resort,
+        slots: PoolSnapshot::slots_per_node(cluster, kind.family, |member| health.slot_count(&state, member)),
+        failback_pending: state.awaiting_failback,
+        is_mostly_failing: state.is_mostly_failing,
+        is_forced_up: state.is_forced_up,
+        health: cluster.writer.is_some().then(|| Arc::new(health)),
+    };
+    (pool, next_step, strength)
+}
+
+/// Classifies whether a pool has failed, for manual failback. `working` is the mask of members that count as
+/// up.
+fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
+    let (eligible, checked) = (health.overrides.eligible_members(), &health.check_results);
+    let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
+    match working | checked.drilled & eligible {
+        usable if is_enough(usable) => PoolSufficiency::Enough,
+        _ if !is_enough(eligible) => PoolSufficiency::Withdrawn,
+        usable if is_enough(usable | checked.unknown & eligible) => PoolSufficiency::Unknown,
+        _ => PoolSufficiency::TooFew,
+    }
+}
+
+/// Pairs each member's verdict with the member's mask bit.
+fn zip_member_bits(verdicts: &[MemberVerdict]) -> impl Iterator<Item = (&MemberVerdict, u128)> {
+    verdicts.iter().zip((0..FAMILY_ADDRESSES_MAX).map(|member| 1 << member))
+}
+
+/// Converts member verdicts to bitmasks, as seen by the clients of `region`.
+fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
+    let mut masks = MemberMasks::default();
+    for (member, bit) in zip_member_bits(verdicts) {
+        masks.draining |= if member.is_draining { bit } else { 0 };
+        masks.drilled |= if member.is_drilled { bit } else { 0 };
+        if region.is_some_and(|region| member.dissenting_regions >> region & 1 == 1) {
+            let mask = if member.without_hold_down == Verdict::Down {
+                &mut masks.regionally_up
+            } else {
+                &mut masks.regionally_down
+            };
+            *mask |= bit;
+            continue;
+        }
+        match member.verdict {
+            Verdict::Up | Verdict::Suspect { .. } => masks.up |= bit,
+            Verdict::Unknown => masks.unknown |= bit,
+            Verdict::Down if matches!(member.without_hold_down, Verdict::Up | Verdict::Suspect { .. }) => {
+                masks.held_down |= bit;
+                masks.mostly_failing |= if member.is_mostly_failing { bit } else { 0 };
+            }
+            Verdict::Down => {}
+        }
+    }
+    masks
+}
+
+/// Returns the [slow starts](PoolHealth::slow_starts) in progress among the members in `up`, and when the
+/// next one gains a slot. `released_at` is when an operator released the whole pool for failback.
+fn compute_slow_starts(
+    verdicts: &[MemberVerdict],
+    up: u128,
+    duration: Duration,
+    released_at: Option<Instant>,
+    now: Instant,
+) -> (Vec<(u128, u8)>, Option<Instant>) {
+    let (mut in_progress, mut next_step) = (Vec::new(), None);
+    for (member, bit) in zip_member_bits(verdicts).filter(|(_, bit)| !duration.is_zero() && up & bit != 0) {
+        let Some(since) = member.recovered_at.max(released_at) else { continue };
+        let slow_start = SlowStart { started_at: since, duration };
+        if let Some(next) = slow_start.next_step_at(now) {
+            in_progress.push((bit, slow_start.slots_at(now)));
+            next_step = Some(next_step.map_or(next, |next_step: Instant| next_step.min(next)));
+        }
+    }
+    (in_progress, next_step)
+}

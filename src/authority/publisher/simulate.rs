@@ -1,0 +1,130 @@
+//! Simulates outages: computes the answers with given targets down, using the same code as for real outages.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::Publisher;
+use super::all_down::is_group_down;
+use super::pools::{PoolInputs, build_cluster_pools};
+use super::spare_capacity::{SpareCapacity, mostly_failing_clusters};
+use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::health::state_table::HealthTable;
+use crate::health::target::{ProbeTarget, TargetId};
+use crate::health::verdict::Verdict;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::ClusterId;
+
+impl Publisher {
+    /// Creates a publisher in which every target of `plan` is up, except those that match `is_down`.
+    pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
+        let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
+        for id in publisher.health.target_ids() {
+            let verdict = if is_down(publisher.health.target(id)) { Verdict::Down } else { Verdict::Up };
+            publisher.health.simulate_verdict(id, verdict, now);
+        }
+        publisher
+    }
+
+    /// Returns the groups that are all down, and the clusters that are below `min_nodes`, in `after` but not
+    /// now. `after` comes from [`Publisher::simulate_failure`].
+    pub fn find_new_outages(&self, after: &Snapshot) -> (Vec<&ServiceGroup>, Vec<ClusterId>) {
+        let newly_down =
+            self.all_down.iter().zip(&after.all_down).map(|(was_down, is_down)| !was_down && *is_down);
+        let groups = self
+            .plan
+            .groups
+            .iter()
+            .zip(newly_down)
+            .filter(|(_, newly_down)| *newly_down)
+            .map(|(group, _)| group);
+        let is_short = |pools: &ClusterPools| {
+            pools.pools.iter().any(|pool| pool.pool.status == PoolStatus::BelowMinNodes)
+        };
+        let short = |id: &ClusterId| {
+            let index = usize::from(id.0);
+            is_short(&after.pools[index]) && !is_short(&self.pools[index])
+        };
+        (groups.collect(), self.plan.inventory.ids().filter(short).collect())
+    }
+
+    /// Returns the snapshot that would result if the targets that match `is_down` also failed. Does not
+    /// modify the publisher.
+    pub fn simulate_failure(&self, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Snapshot {
+        let all: Vec<ClusterId> = self.plan.inventory.ids().collect();
+        self.simulate_failure_in_clusters(&mut self.health.clone(), &all, is_down, now)
+    }
+
+    /// Returns the snapshot that would result if the targets in `clusters` that match `is_down` also failed.
+    ///
+    /// `health` must be a copy of the publisher's health table. It is restored afterward, so thousands of
+    /// simulations can share one copy.
+    pub fn simulate_failure_in_clusters(
+        &self,
+        health: &mut HealthTable,
+        clusters: &[ClusterId],
+        is_down: impl Fn(&ProbeTarget) -> bool,
+        now: Instant,
+    ) -> Snapshot {
+        let mut touched: BTreeSet<_> = self.dirty.clone();
+        let mut undo = Vec::new();
+        for id in clusters.iter().flat_map(|id| self.target_ranges[usize::from(id.0)].clone()).map(TargetId) {
+            let target = self.health.target(id);
+            if is_down(target) {
+                touched.insert(target.cluster);
+                undo.push(health.simulate_verdict(id, Verdict::Down, now));
+            }
+        }
+        let mut pools = self.pools.clone();
+        let (plan, overrides, failbacks) = (&self.plan, &self.overrides, &self.failbacks);
+        let shares = &self.fleet.probe_shares;
+        let rebuild = |pools: &[Arc<ClusterPools>], cluster: ClusterId| {
+            let spare_capacity =
+                SpareCapacity { inventory: &plan.inventory, pools, reranking: &self.reranking };
+            let input = PoolInputs {
+                plan,
+                health_table: &*health,
+                overrides,
+                failbacks,
+                probe_shares: shares,
+                spare_capacity,
+                region: None,
+                now,
+            };
+            let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
+            Arc::new(build_cluster_pools(&input, cluster, targets).pools)
+        };
+        for cluster in touched {
+            pools[usize::from(cluster.0)] = rebuild(&pools, cluster);
+        }
+        for cluster in mostly_failing_clusters(&pools) {
+            pools[usize::from(cluster.0)] = rebuild(&pools, cluster);
+        }
+        // Undo in reverse order, because a target may have been forced down twice.
+        undo.into_iter().rev().for_each(|undo| health.undo_simulation(undo));
+        let all_down = self.plan.groups.iter().map(|group| is_group_down(group, &pools)).collect();
+        Snapshot {
+            plan: Arc::clone(&self.plan),
+            commit: self.commit.clone(),
+            pools,
+            regional_pools: Vec::new(),
+            quorum: Arc::default(),
+            failbacks: Arc::default(),
+            is_warming_up: false,
+            all_down,
+            recovering: Vec::new(),
+            zone_versions: self.zone_versions.clone(),
+            overrides: self.overrides.active_overrides().cloned().collect(),
+            isolated_since: self.isolated_since,
+            connectivity_loss: self.connectivity_loss.clone(),
+            isolated: self.isolated_families(),
+            rank_adjustments: Arc::clone(&self.reranking),
+            acme_challenges: Arc::clone(&self.acme_challenges),
+            dynamic: Arc::clone(&self.dynamic),
+            scheduled: Vec::new(),
+            expired: Vec::new(),
+            signing: Arc::clone(&self.signing),
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Predicts what a running server answers after a failure, by running the real load balancer until it has
+//! redistributed clients over the remaining clusters.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::Publisher;
+use crate::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use crate::authority::plan::Plan;
+use crate::authority::rerank::{RerankMeasurements, Reranker};
+use crate::authority::snapshot::Snapshot;
+use crate::health::check::{CheckKind, HttpCheck};
+use crate::health::quality::ReportedLoad;
+use crate::health::target::ProbeTarget;
+use crate::steering::balance::input::UTILIZATION_MAX;
+use crate::steering::balance::settings::BalanceConfig;
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::location_table::LocationTable;
+
+/// Maximum number of steps before the failure, and again after it. Each step can move up to an eighth of a
+/// full cluster's load, so a balancer that converges does so much earlier.
+const STEPS_MAX: usize = 120;
+/// Number of steps without a change after which the balancer is considered converged.
+const STABLE_STEPS: usize = 3;
+/// A cluster's demand counts as unchanged if it changes by less than this fraction of its capacity.
+const DEMAND_TOLERANCE: f64 = 1e-3;
+
+/// Predicts a server's snapshot a few minutes after the targets that match `is_down` failed, with all others
+/// up. If clusters report load, the busiest one is assumed to have been at `peak_utilization` of its
+/// capacity.
+pub fn predict_snapshot(
+    plan: &Arc<Plan>,
+    is_down: impl Fn(&ProbeTarget) -> bool,
+    locations: &LocationTable,
+    peak_utilization: f64,
+    now: Instant,
+) -> Snapshot {
+    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
+    let before = publisher.publish(now).0.unwrap_or_default();
+    let after = publisher.simulate_failure(is_down, now);
+    if !is_load_known(plan) {
+        return after; // The balancer never moves clients based on assumed load.
+    }
+    let baseline = ImpactBaseline::new(&before, locations, &DemandModel::AddressSpace, peak_utilization);
+    simulate_rebalance(&baseline, &before, &after, now).unwrap_or(after)
+}
+
+/// Returns whether load balancing is enabled and any cluster is configured to report load.
+pub fn is_load_known(plan: &Plan) -> bool {
+    plan.balance.is_some() && load_reporting_clusters(plan).contains(&true)
+}
+
+/// Describes how many clusters report load, or returns `None` if load balancing is disabled.
+pub fn describe_load_reporting(plan: &Plan) -> Option<String> {
+    plan.balance?;
+    let reporting = load_reporting_clusters(plan);
+    let count = reporting.iter().filter(|reports| **reports).count();
+    Some(match count {
+        0 => "no cluster tells its load, so nobody moves because of it".into(),
+        _ => format!("load is balanced, {count} of {} clusters tell theirs", reporting.len()),
+    })
+}
+
+/// Returns, for each cluster, whether it is configured to report load, either through its checks or with a
+/// push token.
+fn load_reporting_clusters(plan: &Plan) -> Vec<bool> {
+    let reports = |id: ClusterId| {
+        let mut targets = plan.targets.iter().filter(|target| target.cluster == id);
+        plan.settings.access.has_push_token() || targets.any(|target| pulls_load(&target.spec.check.kind))
+    };
+    plan.inventory.ids().map(reports).collect()
+}
+
+/// Returns whether a check is configured to read a node's load. Nodes may also send load unprompted in a
+/// header, which the configuration cannot show.
+fn pulls_load(kind: &CheckKind) -> bool {
+    match kind {
+        CheckKind::Http(HttpCheck { load, .. }) | CheckKind::Https(HttpCheck { load, .. }, _) => {
+            load.is_some()
+        }
+        CheckKind::Exec(_) | CheckKind::Agent => true,
+        _ => false,
+    }
+}
+
+/// Returns the snapshot `after` a failure once the balancer has converged again, or `None` if load balancing
+/// is disabled. See [`SimulatedBalancer`].
+pub fn simulate_rebalance(
+    baseline: &ImpactBaseline<'_>,
+    before: &Snapshot,
+    after: &Snapshot,
+    now: Instant,
+) -> Option<Snapshot> {
+    Some(SimulatedBalancer::new(baseline, before, now)?.rebalance_snapshot(baseline, after))
+}
+
+/// A converged load balancer that has learned client demand from the loads that the baseline computes.
+///
+/// Each step lasts as long as a slot is held, so all clients have followed it and clusters report its effect
+/// before the next step.
+#[derive(Clone, Debug)]
+pub struct SimulatedBalancer {
+    settings: BalanceConfig,
+    reporting: Vec<bool>,
+    reranker: Reranker,
+    now: Instant,
+}
+
+impl SimulatedBalancer {
+    /// Runs a balancer to convergence on the snapshot `before`. Returns `None` if load balancing is disabled.
+    pub fn new(baseline: &ImpactBaseline<'_>, before: &Snapshot, now: Instant) -> Option<SimulatedBalancer> {
+        let settings = before.plan.balance?;
+        let mut balancer = SimulatedBalancer {
+            settings,
+            reporting: load_reporting_clusters(&before.plan),
+            reranker: Reranker::default(),
+            now,
+        };
+        balancer.run_to_convergence(baseline, before);
+        Some(balancer)
+    }
+
+    /// Returns `after`, another snapshot of the same plan, with its load rebalanced. Does not modify `self`.
+    pub fn rebalance_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
+        self.clone().run_to_convergence(baseline, after)
+    }
+
+    /// Steps the balancer until nothing moves, and returns the resulting snapshot.
+    fn run_to_convergence(&mut self, baseline: &ImpactBaseline<'_>, snapshot: &Snapshot) -> Snapshot {
+        let mut snapshot = snapshot.clone();
+        let clusters = &snapshot.plan.inventory.clusters;
+        let mut capacities: Vec<f64> =
+            clusters.iter().map(|cluster| cluster.capacity.unwrap_or(1) as f64).collect();
+        let mut stable_steps = 0;
+        for _ in 0..STEPS_MAX {
+            let loads =
+                self.simulate_load_reports(&snapshot, &baseline.cluster_loads(&snapshot), &capacities);
+            let measurements = RerankMeasurements {
+                paths: vec![[None; 2]; capacities.len()],
+                regional_paths: Vec::new(),
+                loads,
+            };
+            let reranking = self.reranker.rerank_lists(&snapshot, &measurements, self.now);
+            self.now += self.settings.hold_time.max(self.settings.follow_time).max(Duration::from_secs(1));
+            let last = &snapshot.rank_adjustments.cluster_balances;
+            let is_demand_stable = last.len() == reranking.cluster_balances.len()
+                && last.iter().zip(&reranking.cluster_balances).all(|(last, share)| {
+                    (last.home_demand - share.home_demand).abs() <= DEMAND_TOLERANCE * share.capacity
+                });
+            stable_steps = if is_demand_stable && reranking.groups == snapshot.rank_adjustments.groups {
+                stable_steps + 1
+            } else {
+                0
+            };
+            // The capacities of the nodes that are up.
+            capacities = reranking.cluster_balances.iter().map(|share| share.capacity).collect();
+            snapshot.rank_adjustments = Arc::new(reranking);
+            if stable_steps == STABLE_STEPS || capacities.is_empty() {
+                break;
+            }
+        }
+        snapshot
+    }
+
+    /// Generates the load reports that nodes would send, for the clusters that report load.
+    fn simulate_load_reports(
+        &self,
+        snapshot: &Snapshot,
+        cluster_loads: &[f64],
+        capacities: &[f64],
+    ) -> Vec<ReportedLoad> {
+        let clusters = snapshot.plan.inventory.clusters.iter().zip(cluster_loads.iter().zip(capacities));
+        let reporting = clusters.zip(&self.reporting).filter(|(_, reports)| **reports);
+        let loads = reporting.flat_map(|((cluster, (load, capacity)), _)| {
+            let used = (load / capacity).min(UTILIZATION_MAX);
+            cluster.nodes.iter().map(move |node| ReportedLoad {
+                cluster: Arc::clone(&cluster.key),
+                node: Arc::clone(&node.key),
+                used,
+                reported_at: self.now,
+            })
+        });
+        loads.collect()
+    }
+}

@@ -1,0 +1,435 @@
+//! Reranks the ranked lists of a whole plan: applies penalties for degraded paths, and balances clients
+//! across clusters by load.
+//!
+//! Runs once a second with the current snapshot and the latest measurements, outside the publisher thread.
+
+mod capacity;
+mod remap;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use self::capacity::{aggregate_load_reports, compute_availability};
+use self::remap::PlanRemap;
+pub use self::remap::remap_reranking;
+use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::snapshot::Snapshot;
+use crate::health::quality::{PathQualityByFamily, ReportedLoad};
+use crate::steering::balance::balancer::{LearnedDemand, LoadBalancer, PreviousList};
+use crate::steering::balance::input::{BalanceInput, ClusterCapacity, RANKS_MAX, WeightedList};
+use crate::steering::balance::output::{
+    BalanceRole, BalanceSummary, ClusterBalance, StartRanks, share_if_modified,
+};
+use crate::steering::balance::settings::BalanceConfig;
+use crate::steering::choose::PoolStatus;
+use crate::steering::client_classes::RankedList;
+use crate::steering::rerank::{PathPenalty, RankAdjustments, RerankedGroup, RerankedList, rerank};
+use crate::steering::rules::Policy;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{Cluster, ClusterId};
+
+/// Computes the current order of the ranked lists, and holds the history that dampens changes.
+#[derive(Clone, Debug, Default)]
+pub struct Reranker {
+    plan: Arc<Plan>,
+    balancer: Option<LoadBalancer>,
+    last_step: Option<Instant>,
+    /// The penalty of each cluster, by group.
+    penalties: Vec<Vec<PathPenalty>>,
+    /// In a fleet, the penalties for the clients of each vantage region, indexed by region, group and
+    /// cluster.
+    regional_penalties: Vec<Vec<Vec<PathPenalty>>>,
+    /// The weight of each list's clients, by group.
+    weights: Vec<Vec<f64>>,
+    /// A reload that the next step passes on to the balancer.
+    pending_remap: Option<BalancerRemap>,
+    /// Cluster demand that a previous run learned, by cluster key. Held until the first plan is loaded.
+    restored_demand: HashMap<Arc<str>, LearnedDemand>,
+}
+
+/// The list in the old plan that a list corresponds to after a reload.
+#[derive(Clone, Copy, Debug)]
+struct ListOrigin {
+    /// The old list's row in the balancer's table.
+    row: usize,
+    group: usize,
+    list: usize,
+    /// The old weight of the list's group divided by its new weight. Weights are shares of total demand, so
+    /// they change when other services are added or removed, even if this group's demand does not.
+    weight_ratio: f64,
+}
+
+/// How the lists and clusters of the new plan correspond to those of the old plan.
+#[derive(Clone, Debug)]
+struct BalancerRemap {
+    settings: BalanceConfig,
+    old_plan: Arc<Plan>,
+    /// For each row of the balancer's new table, the corresponding old list.
+    lists: Vec<Option<ListOrigin>>,
+    clusters: Vec<Option<ClusterId>>,
+}
+
+/// Path and load measurements at one point in time.
+#[derive(Clone, Debug, Default)]
+pub struct RerankMeasurements {
+    /// Path measurements by cluster. Clusters beyond the end of this list have none.
+    pub paths: Vec<PathQualityByFamily>,
+    /// In a fleet, the measurements of each region's vantage points, by region and cluster. If empty, `paths`
+    /// applies to all clients.
+    pub regional_paths: Vec<Vec<PathQualityByFamily>>,
+    /// The loads that nodes reported.
+    pub loads: Vec<ReportedLoad>,
+}
+
+impl Reranker {
+    /// Creates a reranker that starts from the cluster demand that a previous run learned.
+    pub fn from_learned_demand(learned: HashMap<Arc<str>, LearnedDemand>) -> Reranker {
+        Reranker { restored_demand: learned, ..Reranker::default() }
+    }
+
+    /// Updates the penalties, advances the load balancer by one step, and returns the resulting list orders.
+    pub fn rerank_lists(
+        &mut self,
+        snapshot: &Snapshot,
+        measurements: &RerankMeasurements,
+        now: Instant,
+    ) -> RankAdjustments {
+        if !Arc::ptr_eq(&self.plan, &snapshot.plan) {
+            self.switch_plan(&snapshot.plan);
+        }
+        let plan = Arc::clone(&self.plan);
+        let mut state = std::mem::take(&mut self.penalties);
+        let penalties =
+            update_penalties(&plan, &mut state, &measurements.paths, snapshot.isolated_since.is_some(), now);
+        // A new region starts with the fleet-wide penalties.
+        self.regional_penalties.resize(measurements.regional_paths.len(), state.clone());
+        self.penalties = state;
+        let regional = self.regional_penalties.iter_mut().zip(&measurements.regional_paths);
+        let regional: Vec<_> =
+            regional.map(|(state, paths)| update_penalties(&plan, state, paths, false, now)).collect();
+        let is_all_zero = |group_penalties: &Vec<f32>| group_penalties.iter().all(|ms| *ms == 0.0);
+        let mut reranking =
+            RankAdjustments { penalties, vantage_penalties: regional, ..RankAdjustments::default() };
+        let mut ranks = vec![0; plan.inventory.clusters.len()];
+        let lists: Vec<Vec<PenalizedList>> = plan
+            .groups
+            .iter()
+            .enumerate()
+            .map(|(index, group)| {
+                let policy_map = &plan.maps[usize::from(group.map)].policy_map;
+                let is_unpenalized = is_all_zero(&reranking.penalties[index]);
+                let unpenalized_regions: Vec<bool> = reranking
+                    .vantage_penalties
+                    .iter()
+                    .map(|regional| is_all_zero(&regional[index]))
+                    .collect();
+                let penalize = |(list, list_index)| {
+                    let vantage = policy_map.vantage_for_list(list_index);
+                    let is_region_unpenalized =
+                        vantage.and_then(|vantage| unpenalized_regions.get(usize::from(vantage)));
+                    if *is_region_unpenalized.unwrap_or(&is_unpenalized) {
+                        return PenalizedList::default();
+                    }
+                    let group_penalties = &reranking.penalties_for(vantage)[index];
+                    PenalizedList::new(list, |id| group_penalties[usize::from(id.0)], &mut ranks)
+                };
+                policy_map.lists.iter().zip(0..).map(penalize).collect()
+            })
+            .collect();
+        let summary = self.balance_load(snapshot, &lists, &measurements.loads, now);
+        let groups = self.build_reranked_groups(&plan, lists);
+        if reranking.penalties.iter().all(is_all_zero) {
+            reranking.penalties = Vec::new();
+        }
+        if reranking.vantage_penalties.iter().flatten().all(is_all_zero) && reranking.penalties.is_empty() {
+            reranking.vantage_penalties = Vec::new();
+        }
+        let BalanceSummary { clusters, shortage: short, .. } = summary.unwrap_or_default();
+        RankAdjustments { groups, cluster_balances: clusters, shortage: short, ..reranking }
+    }
+
+    /// Switches to a new plan. Preserves the state of lists and clusters that an operator would consider
+    /// unchanged.
+    fn switch_plan(&mut self, plan: &Arc<Plan>) {
+        let weights = match plan.balance {
+            Some(_) => compute_list_weights(plan),
+            None => Vec::new(),
+        };
+        let remap = PlanRemap::new(&self.plan, plan);
+        self.penalties = remap.remap_penalties(&self.penalties);
+        self.regional_penalties.iter_mut().for_each(|regional| *regional = remap.remap_penalties(regional));
+        self.pending_remap = plan.balance.filter(|_| self.balancer.is_some()).map(|settings| BalancerRemap {
+            settings,
+            lists: find_list_origins(&remap, (&self.plan, &self.weights), (plan, &weights)),
+            clusters: remap.clusters,
+            old_plan: Arc::clone(&self.plan),
+        });
+        if self.pending_remap.is_none() {
+            self.balancer = plan.balance.map(LoadBalancer::new);
+            let restored = std::mem::take(&mut self.restored_demand);
+            if let Some(balancer) = self.balancer.as_mut().filter(|_| !restored.is_empty()) {
+                let clusters = plan.inventory.clusters.iter();
+                balancer
+                    .restore_demand(clusters.map(|cluster| restored.get(&cluster.key).copied()).collect());
+            }
+        }
+        self.weights = weights;
+        self.plan = Arc::clone(plan);
+    }
+
+    /// Distributes clients across clusters by capacity. Returns `None` if load balancing is disabled.
+    fn balance_load(
+        &mut self,
+        snapshot: &Snapshot,
+        penalized: &[Vec<PenalizedList>],
+        loads: &[ReportedLoad],
+        now: Instant,
+    ) -> Option<BalanceSummary> {
+        let plan = &*self.plan;
+        let balancer = self.balancer.as_mut()?;
+        let availability = compute_availability(snapshot);
+        let reports = aggregate_load_reports(plan, &availability, loads, plan.balance?.report_expiry, now);
+        let open_slots: Vec<Vec<u64>> = snapshot
+            .pools
+            .iter()
+            .map(|pools| {
+                let open = |pool: &crate::authority::snapshot::PoolSnapshot| match pool.pool.status {
+                    PoolStatus::Up => pool.pool.open_slots,
+                    _ => 0,
+                };
+                pools.pools.iter().map(open).collect()
+            })
+            .collect();
+        let clusters: Vec<ClusterCapacity<'_>> = plan
+            .inventory
+            .clusters
+            .iter()
+            .zip(&open_slots)
+            .zip(availability.iter().zip(reports))
+            .map(|((cluster, open), (availability, report))| {
+                Some(
+                    ClusterCapacity::new(cluster.capacity? as f64, open, report)?
+                        .with_available_fraction(availability.share),
+                )
+            })
+            .collect::<Option<_>>()?;
+        let mut lists = Vec::new();
+        for ((group, penalized), weights) in plan.groups.iter().zip(penalized).zip(&self.weights) {
+            for ((list, penalized), weight) in group_lists(plan, group).iter().zip(penalized).zip(weights) {
+                let base_list =
+                    WeightedList::new(&list.clusters, &list.costs_ms, *weight, usize::from(group.kind))?;
+                lists.push(match &penalized.current {
+                    Some(current) => base_list.with_current_costs(&current.costs_ms, &current.order)?,
+                    None => base_list,
+                });
+            }
+        }
+        let input = BalanceInput::new(&lists, &clusters)?;
+        if let Some(remap) = self.pending_remap.take() {
+            let origin = |origin: &Option<ListOrigin>| {
+                let ListOrigin { row, group, list, weight_ratio } = (*origin)?;
+                let clusters = &group_lists(&remap.old_plan, &remap.old_plan.groups[group])[list].clusters;
+                Some(PreviousList { index: row, clusters, demand_scale: weight_ratio })
+            };
+            let lists: Vec<_> = remap.lists.iter().map(origin).collect();
+            balancer.migrate(remap.settings, &input, &lists, &remap.clusters);
+        }
+        let elapsed = self.last_step.map(|last| now.saturating_duration_since(last)).unwrap_or_default();
+        self.last_step = Some(now);
+        Some(balancer.step(&input, elapsed))
+    }
+
+    /// Combines the penalized lists and the balancer's table into the form that the query path reads.
+    fn build_reranked_groups(&self, plan: &Plan, penalized: Vec<Vec<PenalizedList>>) -> Vec<RerankedGroup> {
+        let table = self.balancer.as_ref().map(LoadBalancer::table);
+        let mut row = 0;
+        let group = |(group, penalized): (&ServiceGroup, Vec<PenalizedList>)| {
+            let lists = group_lists(plan, group).iter().zip(penalized).map(|(list, penalized)| {
+                let table_row = table.and_then(|table| table.start_ranks(row));
+                row += 1;
+                let first = match (&penalized.current, table) {
+                    (Some(current), Some(_)) if penalized.order.is_some() => {
+                        current.translate_row(table_row.map(|row| &**row))
+                    }
+                    _ => table_row.cloned(),
+                };
+                if penalized.order.is_none() && first.is_none() {
+                    return None;
+                }
+                let costs_ms = penalized.costs_ms.unwrap_or_else(|| list.costs_ms.clone());
+                Some(RerankedList { clusters: penalized.order, costs_ms, start_ranks: first })
+            });
+            let lists: Vec<_> = lists.collect();
+            RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
+        };
+        let groups: Vec<_> = plan.groups.iter().zip(penalized).map(group).collect();
+        if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups }
+    }
+}
+
+/// Updates the penalties from path measurements and returns them in ms, by group and cluster. They are frozen
+/// while the server is isolated.
+fn update_penalties(
+    plan: &Plan,
+    penalties: &mut [Vec<PathPenalty>],
+    paths: &[PathQualityByFamily],
+    is_isolated: bool,
+    now: Instant,
+) -> Vec<Vec<f32>> {
+    let update_group = |(group, penalties): (&ServiceGroup, &mut Vec<PathPenalty>)| {
+        let quality = group_policy(plan, group).quality;
+        let family = plan.pool_kinds[usize::from(group.kind)].family as usize;
+        let update_one = |(index, penalty): (usize, &mut PathPenalty)| {
+            let path = paths.get(index).and_then(|paths| paths[family]);
+            match quality {
+                // A policy without `quality` drops its penalties.
+                None => *penalty = PathPenalty::default(),
+                Some(_) if is_isolated => penalty.reset_pending(),
+                Some(quality) => penalty.update(path.map(|path| path.rise_ms), quality, now),
+            }
+            penalty.ms
+        };
+        penalties.iter_mut().enumerate().map(update_one).collect()
+    };
+    plan.groups.iter().zip(penalties).map(update_group).collect()
+}
+
+/// Returns the cluster demand to persist for the next run. Includes only clusters that are up and whose nodes
+/// report load.
+pub fn collect_learned_demand(plan: &Plan, reranking: &RankAdjustments) -> Vec<(Arc<str>, LearnedDemand)> {
+    let clusters = plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
+    let reporting = clusters.filter(|(_, share)| share.is_load_known && share.role != BalanceRole::Down);
+    let to_entry = |(cluster, share): (&Cluster, &ClusterBalance)| {
+        let demand = share.home_demand / cluster.capacity? as f64;
+        let is_valid = demand.is_finite() && demand > 0.0;
+        is_valid.then(|| (Arc::clone(&cluster.key), LearnedDemand { demand, age: Duration::ZERO }))
+    };
+    reporting.filter_map(to_entry).collect()
+}
+
+/// A ranked list with the current penalties applied.
+#[derive(Default)]
+struct PenalizedList {
+    order: Option<Box<[ClusterId]>>,
+    /// Costs in the current order.
+    costs_ms: Option<Box<[f32]>>,
+    /// Costs and ranks for the balancer, or `None` if nothing changed.
+    current: Option<CurrentCosts>,
+}
+
+/// Current costs, indexed by the list's static ranks. The balancer needs this form because penalties do not
+/// change a client's home cluster.
+struct CurrentCosts {
+    /// Costs by static rank.
+    costs_ms: Box<[f32]>,
+    /// The static ranks, cheapest first.
+    order: Box<[u8]>,
+}
+
+impl PenalizedList {
+    /// Applies penalties to `list`. `ranks` is scratch space with one entry per cluster.
+    fn new(list: &RankedList, penalty_ms: impl Fn(ClusterId) -> f32, ranks: &mut [usize]) -> PenalizedList {
+        let costs_ms = list.clusters.iter().zip(&list.costs_ms).take(RANKS_MAX);
+        let costs_ms = costs_ms.map(|(id, cost)| cost + penalty_ms(*id)).collect();
+        let (order, sorted_ms) = rerank(list, penalty_ms);
+        list.clusters.iter().enumerate().for_each(|(rank, id)| ranks[usize::from(id.0)] = rank);
+        let sorted = order.as_deref().unwrap_or(&list.clusters).iter();
+        let by_cost = sorted.filter_map(|id| u8::try_from(ranks[usize::from(id.0)]).ok()).collect();
+        PenalizedList {
+            order,
+            costs_ms: Some(sorted_ms),
+            current: Some(CurrentCosts { costs_ms, order: by_cost }),
+        }
+    }
+}
+
+impl CurrentCosts {
+    /// Translates a row of the balancer's table from static to current ranks. Returns `None` if every slot
+    /// starts at the first rank.
+    fn translate_row(&self, row: Option<&StartRanks>) -> Option<Arc<StartRanks>> {
+        let mut current_ranks = [0; RANKS_MAX];
+        self.order
+            .iter()
+            .zip(0u8..=u8::MAX)
+            .for_each(|(rank, current)| current_ranks[usize::from(*rank)] = current);
+        let current =
+            row.copied().unwrap_or([0; SLOTS as usize]).map(|rank| current_ranks[usize::from(rank)]);
+        share_if_modified(&current)
+    }
+}
+
+/// For each row of the balancer's table, finds the corresponding list in the old plan. `old` and `new` pair a
+/// plan with its list weights.
+fn find_list_origins(
+    remap: &PlanRemap,
+    old: (&Plan, &[Vec<f64>]),
+    new: (&Plan, &[Vec<f64>]),
+) -> Vec<Option<ListOrigin>> {
+    let ((old, old_weights), (new, new_weights)) = (old, new);
+    let mut rows = Vec::new();
+    let mut next = 0;
+    for group in &old.groups {
+        rows.push(next);
+        next += group_lists(old, group).len();
+    }
+    let group_weight =
+        |weights: &[Vec<f64>], index: usize| weights.get(index).map_or(0.0, |lists| lists.iter().sum());
+    let mut origins = Vec::new();
+    for (index, new_group) in new.groups.iter().enumerate() {
+        let weight_ratio = remap.groups[index]
+            .map(|old_index| group_weight(old_weights, old_index) / group_weight(new_weights, index));
+        let weight_ratio = weight_ratio
+            .filter(|weight_ratio: &f64| weight_ratio.is_finite() && *weight_ratio > 0.0)
+            .unwrap_or(1.0);
+        for list_index in 0..group_lists(new, new_group).len() {
+            let list = remap.lists[index].get(list_index).copied().flatten();
+            let old_index = remap.groups[index].zip(list);
+            origins.push(old_index.map(|(group, list)| ListOrigin {
+                row: rows[group] + list,
+                group,
+                list,
+                weight_ratio,
+            }));
+        }
+    }
+    origins
+}
+
+/// Returns the policy that all services of a group share.
+fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
+    let service = &plan.services[group.services[0].0 as usize];
+    &plan.policies[usize::from(service.policy.0)]
+}
+
+/// Returns the ranked lists of a group's clients.
+fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
+    &plan.maps[usize::from(group.map)].policy_map.lists
+}
+
+/// Returns whether two plans have the same service groups, ranked lists and clusters.
+pub fn has_same_lists(a: &Plan, b: &Plan) -> bool {
+    let (clusters, others) = (&a.inventory.clusters, &b.inventory.clusters);
+    let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {
+        let kinds = |plan: &Plan, group: &ServiceGroup| plan.pool_kinds[usize::from(group.kind)];
+        group_policy(a, group).key == group_policy(b, other_group).key
+            && kinds(a, group) == kinds(b, other_group)
+            && group_lists(a, group) == group_lists(b, other_group)
+    };
+    clusters.iter().map(|cluster| &cluster.key).eq(others.iter().map(|cluster| &cluster.key))
+        && a.groups.len() == b.groups.len()
+        && a.groups.iter().zip(&b.groups).all(is_same)
+}
+
+/// Computes the weight of each list, by group: the list's share of all clients times its group's share of
+/// demand. The weights add up to 1.
+fn compute_list_weights(plan: &Plan) -> Vec<Vec<f64>> {
+    let total: f64 = plan.groups.iter().map(|group| group.demand).sum();
+    let group_weights = |group: &ServiceGroup| {
+        // The load on dynamic names is unknown.
+        let is_dynamic = group.candidates.iter().any(|id| plan.inventory.cluster(*id).writer.is_some());
+        let demand = if total > 0.0 && !is_dynamic { group.demand / total } else { 0.0 };
+        group.list_shares.iter().map(|share| share * demand).collect()
+    };
+    plan.groups.iter().map(group_weights).collect()
+}

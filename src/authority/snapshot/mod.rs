@@ -1,0 +1,502 @@
+//! The Snapshot: a Plan combined with the health status at one instant.
+
+pub mod name_groups;
+mod outage;
+pub mod view;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+
+use self::outage::OutageContext;
+use crate::authority::dynamic::DynamicZones;
+use crate::authority::dynamic::nodes::NodeSet;
+use crate::authority::dynamic::zone::DynamicZone;
+use crate::authority::plan::input::GitCommit;
+use crate::authority::plan::{ClientMapping, Plan, RouteRole, ServiceRoute};
+use crate::dns::dnssec::signer::SigningState;
+use crate::dns::zone::acme_challenge::ChallengeStore;
+use crate::dns::zone::version::ZoneVersion;
+use crate::health::certificate::CertificateExpiry;
+use crate::health::failback::FailbackRecords;
+use crate::health::isolation_detector::ConnectivityLoss;
+use crate::health::overrides::{EffectiveOverride, RuntimeOverride};
+use crate::health::probe_details::SelfReport;
+use crate::health::quorum::{Quorum, TargetVote};
+use crate::health::target::ProbeTarget;
+use crate::health::verdict::{DatedVerdict, Verdict};
+use crate::steering::address_sets::{AddressSet, SlotAddressSets};
+use crate::steering::choose::{
+    self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus,
+};
+use crate::steering::client::AddressSource;
+use crate::steering::client_classes::RankedList;
+use crate::steering::pool::PoolHealth;
+use crate::steering::rerank::RankAdjustments;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, Node};
+
+/// The pools of one cluster at one instant, by kind.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterPools {
+    /// The pools, indexed like [`Plan::pool_kinds`].
+    pub pools: Vec<PoolSnapshot>,
+    /// The state of each of the cluster's probe targets.
+    pub targets: Vec<TargetState>,
+    /// For each node, the active override; `None` if its verdict applies.
+    pub overrides: Vec<Option<EffectiveOverride>>,
+}
+
+/// The state of one pool at one instant.
+#[derive(Clone, Debug)]
+pub struct PoolSnapshot {
+    /// The slots that the pool accepts, and how usable it is.
+    pub pool: PoolAvailability,
+    /// The addresses that each slot gets: those that are up; if none are, those never probed; otherwise the
+    /// drained ones.
+    pub sets: SlotAddressSets,
+    /// The addresses of each slot when all nodes are down, if overrides make them differ from
+    /// [`Plan::serve_all`].
+    pub fail_open_sets: Option<Arc<SlotAddressSets>>,
+    /// For each node, how many of the 64 slots it may serve: fewer during slow start, and 0 while it is down,
+    /// draining or excluded, or while other clusters take over the pool's clients.
+    pub slots: Box<[u8]>,
+    /// When the pool failed, if it has recovered and awaits manual failback. Until then it is served only if
+    /// no other cluster is up.
+    pub failback_pending: Option<Instant>,
+    /// Whether all usable nodes fail most of their probes. If so, the pool is served only if no other cluster
+    /// can take its clients.
+    pub is_mostly_failing: bool,
+    /// Whether the pool is up only because of an override `up`: none of its addresses in rotation passes its
+    /// check.
+    pub is_forced_up: bool,
+    /// The health of each member, if the cluster's nodes are dynamic addresses: each name uses only some of
+    /// them.
+    pub health: Option<Arc<PoolHealth>>,
+}
+
+impl ClusterPools {
+    /// Returns the members in `family` that have a probe target matching `predicate`, as a mask in which bit
+    /// n is member n.
+    pub fn member_mask_where(&self, family: IpFamily, predicate: impl Fn(&TargetState) -> bool) -> u128 {
+        let matching =
+            self.targets.iter().filter(|state| state.target.family() == family && predicate(state));
+        matching.fold(0, |mask, state| mask | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
+    }
+
+    /// Returns the earliest failure time among the cluster's pools that [await manual
+    /// failback](PoolSnapshot::failback_pending), or `None` if none does.
+    pub fn failback_pending_since(&self) -> Option<Instant> {
+        self.pools.iter().filter_map(|pool| pool.failback_pending).min()
+    }
+}
+
+impl PoolSnapshot {
+    /// Returns, for each node of a cluster, the maximum of `member_value` over its addresses in `family`.
+    pub fn slots_per_node(
+        cluster: &Cluster,
+        family: IpFamily,
+        member_value: impl Fn(usize) -> u8,
+    ) -> Box<[u8]> {
+        let mut members = 0..FAMILY_ADDRESSES_MAX;
+        let node_value = |node: &Node| {
+            let addresses =
+                node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == family);
+            addresses.zip(members.by_ref()).map(|(_, member)| member_value(member)).max().unwrap_or(0)
+        };
+        cluster.nodes.iter().map(node_value).collect()
+    }
+}
+
+/// The state of one probe target, in a form that stays valid after this Snapshot.
+#[derive(Clone, Debug)]
+pub struct TargetState {
+    /// The probe target.
+    pub target: ProbeTarget,
+    /// This nameserver's own verdict on the target, with its age and cause.
+    pub local_verdict: DatedVerdict,
+    /// The verdict that responses use. It differs from `local_verdict` if a fleet decides, while verdicts are
+    /// frozen, until probes confirm a verdict after a restart or a changed check, and if the cluster needs
+    /// the target (`is_needed`).
+    pub effective_verdict: Verdict,
+    /// Whether the target stays in rotation despite hold-down or partial failure, because too few other nodes
+    /// of its cluster are up.
+    pub is_needed: bool,
+    /// This nameserver's vote in a fleet.
+    pub vote: TargetVote,
+    /// Whether other nameservers of the fleet probe the target instead of this one.
+    pub is_probed_by_peers: bool,
+    /// How many times in a row the target went down soon after recovering.
+    pub flap_count: u32,
+    /// When the target's hold-down for flapping ends; `None` if it is not held down.
+    pub hold_down_until: Option<Instant>,
+    /// The last certificate that the target presented, if any.
+    pub certificate: Option<CertificateExpiry>,
+    /// What the node last reported about itself.
+    pub self_report: SelfReport,
+}
+
+impl TargetState {
+    /// Returns whether the target counts as up, regardless of overrides.
+    pub fn is_up(&self) -> bool {
+        matches!(self.effective_verdict, Verdict::Up | Verdict::Suspect { .. })
+    }
+}
+
+/// The immutable state that queries are answered from: a Plan with the health status at one instant.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// The compiled configuration.
+    pub plan: Arc<Plan>,
+    /// The commit of the configuration, as currently known; `None` if unknown.
+    pub commit: Option<GitCommit>,
+    /// The pools of each cluster.
+    pub pools: Vec<Arc<ClusterPools>>,
+    /// For each vantage region whose clients get different nodes, the pools of all clusters for those
+    /// clients; an empty list for other regions. Empty if no region differs.
+    pub regional_pools: Vec<Vec<Arc<ClusterPools>>>,
+    /// The votes of the other nameservers in a fleet.
+    pub quorum: Arc<Quorum>,
+    /// This nameserver's state for clusters with manual failback, shared with the rest of its fleet.
+    pub failbacks: Arc<FailbackRecords>,
+    /// Whether the first probes are still running. Steered answers wait for them.
+    pub is_warming_up: bool,
+    /// For each group of the Plan, whether all of its clusters are down.
+    pub all_down: Vec<bool>,
+    /// For each group, whether all of its clusters were down until just now, so that recovered clusters wait
+    /// for the others. Empty if no group is waiting.
+    pub recovering: Vec<bool>,
+    /// The version of each zone that secondaries get; `None` if the zone is not transferable or its keys are
+    /// unusable.
+    pub zone_versions: Vec<Option<Arc<ZoneVersion>>>,
+    /// The current adjustments to ranked lists.
+    pub rank_adjustments: Arc<RankAdjustments>,
+    /// The TXT values of ACME challenge names.
+    pub acme_challenges: Arc<ChallengeStore>,
+    /// The records of dynamic zones. Empty if only the configuration is being evaluated.
+    pub dynamic: Arc<DynamicZones>,
+    /// Since when the server has considered itself isolated. Verdicts are frozen meanwhile.
+    pub isolated_since: Option<Instant>,
+    /// Why probes cannot leave this server, if that is the reason for its isolation.
+    pub connectivity_loss: Option<Arc<ConnectivityLoss>>,
+    /// For each address family, whether this server may have lost its own connectivity to the nodes, so that
+    /// its health checks prove nothing about them.
+    pub isolated: [bool; 2],
+    /// Active overrides, newest last.
+    pub overrides: Vec<Arc<RuntimeOverride>>,
+    /// Overrides that start later, earliest first.
+    pub scheduled: Vec<Arc<RuntimeOverride>>,
+    /// Overrides that expired recently.
+    pub expired: Vec<Arc<RuntimeOverride>>,
+    /// The DNSSEC keys and signatures for responses.
+    pub signing: Arc<SigningState>,
+}
+
+impl Snapshot {
+    /// Creates a Snapshot in which every node is up, except those that overrides exclude.
+    pub fn all_up(plan: Arc<Plan>) -> Snapshot {
+        let clusters = plan.inventory.clusters.iter().zip(&plan.assignments).zip(&plan.serve_all);
+        let pools = clusters.map(|((cluster, assignments), sets_by_kind)| {
+            let pools = plan.pool_kinds.iter().zip(sets_by_kind).map(|(kind, sets)| {
+                let assignment = &assignments[kind.family as usize];
+                let admitted = assignment.overrides.eligible_members();
+                let slot_count = |member: usize| if admitted >> member & 1 == 1 { SLOTS } else { 0 };
+                let slots = PoolSnapshot::slots_per_node(cluster, kind.family, slot_count);
+                let (status, sets) = match (admitted, assignment.overrides.drained) {
+                    (0, 0) => (PoolStatus::Withdrawn, sets.clone()),
+                    (0, drained) => {
+                        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| drained);
+                        (PoolStatus::Drained, SlotAddressSets::new(&table, &assignment.addresses, |_| None))
+                    }
+                    _ => (PoolStatus::Up, sets.clone()),
+                };
+                PoolSnapshot {
+                    pool: PoolAvailability { open_slots: u64::MAX, status },
+                    sets,
+                    fail_open_sets: None,
+                    slots,
+                    failback_pending: None,
+                    is_mostly_failing: false,
+                    is_forced_up: false,
+                    health: cluster.writer.as_ref().map(|_| {
+                        Arc::new(PoolHealth::all_up(assignment.addresses.len(), assignment.overrides))
+                    }),
+                }
+            });
+            Arc::new(ClusterPools { pools: pools.collect(), targets: Vec::new(), overrides: Vec::new() })
+        });
+        let (pools, all_down) = (pools.collect(), vec![false; plan.groups.len()]);
+        let (zone_versions, signing) = (plan.zone_versions.clone(), Arc::clone(&plan.signing));
+        Snapshot { plan, pools, all_down, zone_versions, signing, ..Snapshot::default() }
+    }
+
+    /// Returns the dynamic records of the zone with this index, or `None` if the zone is not dynamic.
+    #[inline]
+    pub fn dynamic_zone(&self, zone: u32) -> Option<&DynamicZone> {
+        let served = self.plan.served_zones.get(zone as usize).filter(|served| served.dynamic.is_some())?;
+        self.dynamic.zone(&served.origin)
+    }
+
+    /// Returns the version of a zone that its secondaries get.
+    pub fn zone_version(&self, zone: u32) -> Option<&Arc<ZoneVersion>> {
+        self.zone_versions.get(zone as usize)?.as_ref()
+    }
+
+    /// Returns a zone's serial: that of its current version, or else the zone file's, increased by each
+    /// change to a dynamic zone.
+    pub fn serial(&self, zone: u32) -> u32 {
+        let changes = || self.dynamic_zone(zone).map_or(0, |dynamic_zone| dynamic_zone.journal_head() as u32);
+        let served = &self.plan.served_zones[zone as usize];
+        let file_serial = || served.initial_serial.unwrap_or_else(|| served.serial.wrapping_add(changes()));
+        self.zone_version(zone).map_or_else(file_serial, |version| version.serial())
+    }
+
+    /// Chooses the cluster that serves a client.
+    ///
+    /// # Errors
+    /// The client gets no address.
+    #[inline]
+    pub fn choose_cluster(
+        &self,
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        self.choose_cluster_in_pools(self.pools_for_client(route, mapping), route, mapping)
+    }
+
+    /// Like [`Snapshot::choose_cluster`], given the client's pools from [`Snapshot::pools_for_client`].
+    ///
+    /// # Errors
+    /// The client gets no address.
+    #[inline]
+    pub fn choose_cluster_in_pools(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        self.choose_cluster_with_lookup(route, None, mapping, move |route, id| lookup_pool(pools, route, id))
+    }
+
+    /// Chooses a cluster. `pool` returns a cluster's pool on this route or on that of the other family.
+    /// `nodes` is set for a dynamic name.
+    #[inline(always)]
+    fn choose_cluster_with_lookup(
+        &self,
+        route: &ServiceRoute,
+        nodes: Option<&NodeSet>,
+        mapping: &ClientMapping<'_>,
+        pool: impl Fn(&ServiceRoute, ClusterId) -> PoolAvailability + Copy,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        let (list, first) = self.current_ranking(route, mapping);
+        match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
+            Some(choice) if self.recovering.is_empty() => Ok(choice),
+            choice => self.choose_during_outage(pool, route, nodes, mapping.list, list, choice),
+        }
+    }
+
+    /// Handles the rare cases of [`Snapshot::choose_cluster_in_pools`]: none of the client's clusters is
+    /// usable, or some service has just recovered.
+    #[cold]
+    fn choose_during_outage(
+        &self,
+        pool: impl Fn(&ServiceRoute, ClusterId) -> PoolAvailability,
+        route: &ServiceRoute,
+        nodes: Option<&NodeSet>,
+        ranked: &RankedList,
+        list: &[ClusterId],
+        normal_choice: Option<ClusterChoice>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        let outage = OutageContext { snapshot: self, route, nodes, ranked, list, pool };
+        match normal_choice {
+            Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
+            None if route.role == RouteRole::Alias => outage.choose_for_alias(),
+            None => outage.choose_for_addresses(),
+        }
+    }
+
+    /// Like [`Snapshot::choose_cluster_in_pools`], for a name that may have been generated for
+    /// `home_cluster`. Chooses that cluster while it is up, and otherwise the client's next cluster with its
+    /// own nodes, because a cached CNAME may still lead to the name.
+    ///
+    /// # Errors
+    /// The client gets no address.
+    pub fn choose_cluster_preferring_home(
+        &self,
+        home_cluster: Option<ClusterId>,
+        pools: &[Arc<ClusterPools>],
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        let Some(home_cluster) = home_cluster else {
+            return self.choose_cluster_in_pools(pools, route, mapping);
+        };
+        let pool = |route: &ServiceRoute, id: ClusterId| match self.plan.inventory.cluster(id).target {
+            Some(_) => PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn },
+            None => lookup_pool(pools, route, id),
+        };
+        if pool(route, home_cluster).status == PoolStatus::Up {
+            return Ok(ClusterChoice { cluster: home_cluster, reason: ChoiceReason::First });
+        }
+        let (list, first) = self.current_ranking(route, mapping);
+        match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
+            Some(choice) => Ok(choice),
+            None => OutageContext { snapshot: self, route, nodes: None, ranked: mapping.list, list, pool }
+                .choose_for_addresses(),
+        }
+    }
+
+    /// Returns whether a cluster has its own nodes, is up, and is open for the client's slot.
+    pub fn accepts_client(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+        cluster: ClusterId,
+    ) -> bool {
+        let pool = pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool;
+        self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(mapping.slot)
+    }
+
+    /// Returns the client's clusters in their current order, best first, and the rank at which the choice
+    /// starts.
+    #[inline]
+    pub fn current_ranking<'s>(
+        &'s self,
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'s>,
+    ) -> (&'s [ClusterId], u8) {
+        match self.rank_adjustments.reranked_list(route.group, mapping.list_index) {
+            None => (&mapping.list.clusters, 0),
+            Some(reranked) => {
+                let first =
+                    reranked.start_ranks.as_ref().map_or(0, |first| first[usize::from(mapping.slot & 63)]);
+                (reranked.clusters.as_deref().unwrap_or(&mapping.list.clusters), first)
+            }
+        }
+    }
+
+    /// Like [`Snapshot::addresses_in_pools`], but looks up the client's pools.
+    pub fn addresses_for_client(
+        &self,
+        route: &ServiceRoute,
+        choice: &ClusterChoice,
+        mapping: &ClientMapping<'_>,
+        address_source: AddressSource,
+        rotation: u32,
+    ) -> AddressSet<'_> {
+        self.addresses_in_pools(
+            self.pools_for_client(route, mapping),
+            route,
+            choice,
+            (mapping.slot, address_source, rotation),
+        )
+    }
+
+    /// Like [`Snapshot::addresses_in_pools`], for a client in no vantage region.
+    pub fn addresses_for_slot(
+        &self,
+        route: &ServiceRoute,
+        choice: &ClusterChoice,
+        slot: u8,
+        address_source: AddressSource,
+        rotation: u32,
+    ) -> AddressSet<'_> {
+        self.addresses_in_pools(&self.pools, route, choice, (slot, address_source, rotation))
+    }
+
+    /// Returns the addresses of the chosen cluster, given the client's pools from
+    /// [`Snapshot::pools_for_client`]. Without a client subnet they change with `rotation`, unless the route
+    /// is sticky.
+    #[inline]
+    pub fn addresses_in_pools<'s>(
+        &'s self,
+        pools: &'s [Arc<ClusterPools>],
+        route: &ServiceRoute,
+        choice: &ClusterChoice,
+        (slot, address_source, rotation): (u8, AddressSource, u32),
+    ) -> AddressSet<'s> {
+        let slot = rotate_slot(route, slot, address_source, rotation);
+        let pool = &pools[usize::from(choice.cluster.0)].pools[usize::from(route.kind)];
+        match choice.reason {
+            ChoiceReason::ServeAll => match &pool.fail_open_sets {
+                Some(fail_open_sets) => fail_open_sets.get(slot),
+                None => self.plan.serve_all[usize::from(choice.cluster.0)][usize::from(route.kind)].get(slot),
+            },
+            _ => pool.sets.get(slot),
+        }
+    }
+
+    /// Returns the pools of all clusters for a client: those of its vantage region, if that region sees
+    /// different nodes as up.
+    #[inline]
+    pub fn pools_for_client(
+        &self,
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+    ) -> &[Arc<ClusterPools>] {
+        if self.regional_pools.is_empty() {
+            &self.pools
+        } else {
+            self.pools_for_list(route, mapping.list_index)
+        }
+    }
+
+    /// Iterates over the default pools of all clusters, then over those of each vantage region that differs.
+    pub fn all_regional_pools(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
+        let regional = self.regional_pools.iter().filter(|pools| !pools.is_empty());
+        std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
+    }
+
+    /// Returns the pools for the vantage region of the ranked list `list_index`, or the default pools if that
+    /// region does not differ.
+    #[cold]
+    fn pools_for_list(&self, route: &ServiceRoute, list_index: u32) -> &[Arc<ClusterPools>] {
+        let region = self.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(list_index);
+        let region_pools = region.and_then(|region| self.regional_pools.get(usize::from(region)));
+        region_pools.filter(|pools| !pools.is_empty()).unwrap_or(&self.pools)
+    }
+
+    /// Returns a cluster's pool for a route.
+    #[inline]
+    pub fn pool(&self, cluster: ClusterId, route: &ServiceRoute) -> &PoolSnapshot {
+        &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]
+    }
+}
+
+/// Returns the slot whose addresses a client gets. Without a client subnet it advances with `rotation`,
+/// unless the route is sticky.
+#[inline(always)]
+fn rotate_slot(route: &ServiceRoute, slot: u8, address_source: AddressSource, rotation: u32) -> u8 {
+    let rotates = !route.sticky && !matches!(address_source, AddressSource::Subnet { .. });
+    if rotates { slot.wrapping_add(rotation as u8) } else { slot }
+}
+
+/// Returns the status and open slots of a cluster's pool on a route.
+#[inline]
+fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: ClusterId) -> PoolAvailability {
+    pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool
+}
+
+/// Holds the current Snapshot. One thread writes it, and readers never block.
+#[derive(Debug, Default)]
+pub struct SnapshotCell(ArcSwap<Snapshot>);
+
+impl SnapshotCell {
+    /// Creates the cell with an initial Snapshot.
+    pub fn new(snapshot: Snapshot) -> SnapshotCell {
+        SnapshotCell(ArcSwap::from_pointee(snapshot))
+    }
+
+    /// Returns the current Snapshot. Load it once per batch and pass it along.
+    pub fn load(&self) -> arc_swap::Guard<Arc<Snapshot>> {
+        self.0.load()
+    }
+
+    /// Publishes a new Snapshot and returns the previous one, so that the caller can drop it off the query
+    /// path.
+    pub fn replace(&self, snapshot: Arc<Snapshot>) -> Arc<Snapshot> {
+        self.0.swap(snapshot)
+    }
+}

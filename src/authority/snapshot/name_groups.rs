@@ -1,0 +1,223 @@
+//! Groups the names of dynamic zones by the state of their clusters, so that each group can be evaluated like
+//! one service.
+//!
+//! The work grows with the number of footprints, and with the number of distinct node sets that contain an
+//! impaired node. It does not depend on the number of names.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Snapshot;
+use super::view::{ClusterState, ServiceView};
+use crate::authority::dynamic::index::NameIndex;
+use crate::authority::dynamic::nodes::{ClusterFootprint, NodeEndpoint, NodeSet};
+use crate::authority::plan::ServiceRoute;
+use crate::authority::plan::dynamic::{DynamicService, DynamicZoneConfig};
+use crate::dns::wire::name::Name;
+use crate::topology::cluster::{ClusterId, IpFamily};
+
+/// Number of names that a group lists; the rest are only counted.
+pub const LISTED_NAMES_MAX: usize = 3;
+
+/// Dynamic names that send their clients to the same clusters in one address family.
+#[derive(Clone, Debug)]
+pub struct NameGroup {
+    /// The route of the names.
+    pub route: ServiceRoute,
+    /// The nodes of one representative name.
+    pub nodes: Arc<NodeSet>,
+    /// Up to [`LISTED_NAMES_MAX`] of the names, sorted; at least one.
+    pub names: Vec<Name>,
+    /// The total number of names.
+    pub count: usize,
+    /// Whether any node of the names is impaired: see
+    /// [`PoolHealth::impaired_members`](crate::steering::pool::PoolHealth::impaired_members).
+    pub is_impaired: bool,
+}
+
+impl NameGroup {
+    /// Returns the group as a service in `snapshot`.
+    pub fn service_view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
+        ServiceView { snapshot, route: &self.route, nodes: Some(&self.nodes) }
+    }
+}
+
+/// Returns the first name in `groups` and the number of other names, or `None` if there are no groups.
+pub fn first_name_and_remainder<'g>(
+    groups: impl IntoIterator<Item = &'g NameGroup>,
+) -> Option<(&'g Name, usize)> {
+    let firsts = groups.into_iter().filter_map(|group| Some((group.names.first()?, group.count)));
+    let (first, count) =
+        firsts.reduce(|(first, count), (name, group_count)| (first.min(name), count + group_count))?;
+    Some((first, count - 1))
+}
+
+/// Groups all steered names of dynamic zones. The names in a group behave the same in each of `snapshots`,
+/// which must share one Plan and the same records.
+pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
+    let mut groups = Vec::new();
+    for zone in zone_groupers(snapshots) {
+        let impaired =
+            zone.find_node_sets(None, |service, id, endpoint| zone.is_impaired(service, id, endpoint));
+        let mut counts: BTreeMap<ClusterFootprint, usize> = BTreeMap::new();
+        for ((footprint, _), merged_names) in zone.merge_by_state(&impaired) {
+            *counts.entry(footprint).or_default() += merged_names.count;
+            groups.extend(zone.build_groups(&merged_names, true));
+        }
+        for (footprint, sets, count) in zone.index.footprints() {
+            let mut healthy =
+                sets.filter(|nodes| !impaired.contains(nodes)).take(LISTED_NAMES_MAX).peekable();
+            let Some(mut merged_names) = healthy.peek().map(|nodes| EquivalentNames::new(nodes)) else {
+                continue;
+            };
+            healthy.for_each(|nodes| merged_names.add_names(nodes, zone.index));
+            merged_names.count = count - counts.get(footprint).copied().unwrap_or(0);
+            groups.extend(zone.build_groups(&merged_names, false));
+        }
+    }
+    groups
+}
+
+/// Groups the dynamic names that use a given node of a cluster, in the node's address family.
+pub fn name_groups_using_node(
+    snapshot: &Snapshot,
+    cluster: ClusterId,
+    node: &NodeEndpoint,
+) -> Vec<NameGroup> {
+    let mut groups = Vec::new();
+    for zone in zone_groupers(&[snapshot]) {
+        let sets = zone.find_node_sets(Some(cluster), |_, _, endpoint| endpoint == node);
+        groups.extend(
+            zone.merge_by_state(&sets)
+                .values()
+                .flat_map(|merged_names| zone.build_groups(merged_names, true)),
+        );
+    }
+    groups.retain(|group| group.route.family == node.family());
+    groups
+}
+
+/// The steered names of one dynamic zone, as seen in one or more Snapshots.
+struct ZoneNameGrouper<'s> {
+    /// Never empty.
+    snapshots: &'s [&'s Snapshot],
+    config: &'s DynamicZoneConfig,
+    index: &'s NameIndex,
+}
+
+/// Returns a grouper for each dynamic zone of the first Snapshot.
+fn zone_groupers<'s>(snapshots: &'s [&'s Snapshot]) -> impl Iterator<Item = ZoneNameGrouper<'s>> {
+    snapshots.first().into_iter().flat_map(move |first| {
+        (0..first.plan.served_zones.len() as u32).filter_map(move |zone| {
+            Some(ZoneNameGrouper {
+                snapshots,
+                config: first.plan.dynamic_config(zone)?,
+                index: first.dynamic_zone(zone)?.index(),
+            })
+        })
+    })
+}
+
+/// Names that behave the same in both address families.
+struct EquivalentNames<'s> {
+    nodes: &'s Arc<NodeSet>,
+    names: BTreeSet<&'s Name>,
+    count: usize,
+}
+
+impl<'s> EquivalentNames<'s> {
+    fn new(nodes: &'s Arc<NodeSet>) -> EquivalentNames<'s> {
+        EquivalentNames { nodes, names: BTreeSet::new(), count: 0 }
+    }
+
+    /// Adds the names that have these nodes.
+    fn add_names(&mut self, nodes: &NodeSet, index: &'s NameIndex) {
+        let (names, count) = index.names_with_nodes(nodes);
+        self.names.extend(names.take(LISTED_NAMES_MAX));
+        while self.names.len() > LISTED_NAMES_MAX {
+            self.names.pop_last();
+        }
+        self.count += count;
+    }
+}
+
+impl<'s> ZoneNameGrouper<'s> {
+    /// Returns the node sets with an endpoint that matches `predicate`, in one cluster or in any.
+    fn find_node_sets(
+        &self,
+        cluster: Option<ClusterId>,
+        predicate: impl Fn(&DynamicService, ClusterId, &NodeEndpoint) -> bool,
+    ) -> BTreeSet<&'s Arc<NodeSet>> {
+        let mut found = BTreeSet::new();
+        for (index, service) in self.config.services.iter().enumerate() {
+            for (key, id) in service.clusters.iter().filter(|(_, id)| cluster.is_none_or(|only| only == *id))
+            {
+                let matching = self
+                    .index
+                    .service_endpoints(index, key)
+                    .filter(|(endpoint, _)| predicate(service, *id, endpoint));
+                found.extend(matching.flat_map(|(_, sets)| sets));
+            }
+        }
+        found
+    }
+
+    /// Returns whether an endpoint is impaired for any client, or did not become a node because its pool is
+    /// full.
+    fn is_impaired(&self, service: &DynamicService, id: ClusterId, endpoint: &NodeEndpoint) -> bool {
+        let member = endpoint.member_index(self.snapshots[0].plan.inventory.cluster(id));
+        let (Some(member), Some(route)) = (member, self.service_route(service, endpoint.family())) else {
+            return true;
+        };
+        self.snapshots.iter().flat_map(|snapshot| snapshot.all_regional_pools()).any(|pools| {
+            let health = pools[usize::from(id.0)].pools[usize::from(route.kind)].health.as_ref();
+            health.is_none_or(|health| health.impaired_members() >> member & 1 == 1)
+        })
+    }
+
+    /// Merges sets that have the same footprint, and the same state in each of its pools.
+    fn merge_by_state(
+        &self,
+        sets: &BTreeSet<&'s Arc<NodeSet>>,
+    ) -> BTreeMap<(ClusterFootprint, Vec<ClusterState>), EquivalentNames<'s>> {
+        let mut merged = BTreeMap::new();
+        for &nodes in sets {
+            let (footprint, mut states) = (nodes.footprint(), Vec::new());
+            let service = &self.config.services[nodes.service];
+            for (key, family) in &footprint.pools {
+                let (Some(id), Some(route)) =
+                    (service.cluster_for_writer(key), self.service_route(service, *family))
+                else {
+                    continue;
+                };
+                for snapshot in self.snapshots {
+                    let view = ServiceView { snapshot, route, nodes: Some(nodes) };
+                    states.extend(snapshot.all_regional_pools().map(|pools| view.cluster_state(pools, id)));
+                }
+            }
+            merged
+                .entry((footprint, states))
+                .or_insert_with(|| EquivalentNames::new(nodes))
+                .add_names(nodes, self.index);
+        }
+        merged
+    }
+
+    /// Builds one group for each address family that the names have.
+    fn build_groups(&self, merged_names: &EquivalentNames<'_>, is_impaired: bool) -> Vec<NameGroup> {
+        let service = &self.config.services[merged_names.nodes.service];
+        let families = IpFamily::ALL.into_iter().filter(|family| merged_names.nodes.has_family(*family));
+        let group = |route: &ServiceRoute| NameGroup {
+            route: *route,
+            nodes: Arc::clone(merged_names.nodes),
+            names: merged_names.names.iter().copied().cloned().collect(),
+            count: merged_names.count,
+            is_impaired,
+        };
+        families.filter_map(|family| self.service_route(service, family)).map(group).collect()
+    }
+
+    fn service_route(&self, service: &DynamicService, family: IpFamily) -> Option<&'s ServiceRoute> {
+        Some(self.snapshots[0].plan.route(service.routes[family as usize]?))
+    }
+}

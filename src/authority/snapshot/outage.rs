@@ -1,0 +1,146 @@
+//! Decides what a client gets when none of its clusters is usable in the queried address family.
+//!
+//! | the other family | response |
+//! | --- | --- |
+//! | works for this client | NODATA, so that the client uses that family |
+//! | works, but this server may have lost its own connectivity in the queried family | the addresses, as if they were up |
+//! | is down too, was never reached, or does not exist | what the service's `all_down` specifies |
+
+use super::Snapshot;
+use super::view::ServiceView;
+use crate::authority::dynamic::nodes::NodeSet;
+use crate::authority::plan::ServiceRoute;
+use crate::steering::choose::{
+    ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus, choose_last_resort,
+};
+use crate::steering::client_classes::{AllowedClusters, RankedList};
+use crate::steering::rules::RuleOrder;
+use crate::steering::service::AllDownAction;
+use crate::topology::cluster::{ClusterId, IpFamily};
+
+/// One client's view of a service during an outage.
+pub(super) struct OutageContext<'s, P> {
+    pub(super) snapshot: &'s Snapshot,
+    /// The route of the queried family.
+    pub(super) route: &'s ServiceRoute,
+    /// The nodes of a dynamic name.
+    pub(super) nodes: Option<&'s NodeSet>,
+    /// The client's ranked list as compiled.
+    pub(super) ranked: &'s RankedList,
+    /// The clusters of that list in their current order.
+    pub(super) list: &'s [ClusterId],
+    /// Returns the pool of a cluster on either route of the service.
+    pub(super) pool: P,
+}
+
+impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
+    /// Chooses the cluster for an A or AAAA response.
+    #[cold]
+    pub(super) fn choose_for_addresses(&self) -> Result<ClusterChoice, NoClusterReason> {
+        let OutageContext { snapshot, route, .. } = *self;
+        let last_resort_choice = self.choose_last_resort(route.all_down);
+        let is_isolated = snapshot.isolated[route.family as usize];
+        let policy_works = self.policy_works_in_other_family();
+        // Most clients have only IPv4, so a working fallback is better for them than NODATA. An AAAA answer
+        // would instead draw all dual-stack clients to the fallback, away from healthy clusters.
+        let needs_fallback = !policy_works || is_isolated || route.family == IpFamily::V4;
+        if let Some(fallback) =
+            last_resort_choice.filter(|choice| choice.reason == ChoiceReason::Fallback && needs_fallback)
+        {
+            return Ok(fallback);
+        }
+        if policy_works || route.all_down.fallback_cluster().is_some_and(|id| self.works_in_other_family(id))
+        {
+            let unverified =
+                if is_isolated { self.choose_last_resort(AllDownAction::ServeAll) } else { None };
+            return unverified.ok_or(NoClusterReason::FamilyDown);
+        }
+        // If overrides exclude this whole family, SERVFAIL would also break clients that could try the other
+        // one.
+        let other_fails_open = || {
+            self.other_family_route().filter(|_| route.all_down != AllDownAction::ServFail).is_some_and(
+                |other| {
+                    self.allowed_clusters(other)
+                        .iter()
+                        .any(|id| (self.pool)(other, *id).status != PoolStatus::Withdrawn)
+                },
+            )
+        };
+        last_resort_choice.ok_or_else(|| {
+            if other_fails_open() { NoClusterReason::FamilyDown } else { NoClusterReason::AllDown }
+        })
+    }
+
+    /// Chooses the cluster for a service's CNAME, which is based on IPv4 but serves both families: a working
+    /// fallback, else a cluster that still works over IPv6, else what `all_down` specifies.
+    pub(super) fn choose_for_alias(&self) -> Result<ClusterChoice, NoClusterReason> {
+        let last_resort_choice = self.choose_last_resort(self.route.all_down);
+        let over_ipv6 = || {
+            let cluster = self.list.iter().copied().find(|id| self.works_in_other_family(*id))?;
+            Some(ClusterChoice { cluster, reason: ChoiceReason::Next })
+        };
+        let fallback = last_resort_choice.filter(|choice| choice.reason == ChoiceReason::Fallback);
+        fallback.or_else(over_ipv6).or(last_resort_choice).ok_or(NoClusterReason::AllDown)
+    }
+
+    /// Returns the outage-time choice while the first clusters to recover from a total outage wait for the
+    /// others. Returns `None` if the normal choice applies.
+    pub(super) fn choice_during_recovery(&self) -> Option<ClusterChoice> {
+        let is_waiting = self.is_recovering(self.route) && !self.policy_works_in_other_family();
+        if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }
+    }
+
+    /// Applies an `all_down` setting to the client's ranked list.
+    fn choose_last_resort(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
+        choose_last_resort(self.list, all_down, |id| (self.pool)(self.route, id))
+    }
+
+    fn other_family_route(&self) -> Option<&ServiceRoute> {
+        self.route.other_family.map(|id| self.snapshot.plan.route(id))
+    }
+
+    /// Returns whether any policy cluster that the client may use works in the other family.
+    fn policy_works_in_other_family(&self) -> bool {
+        self.other_family_route().is_some_and(|other| {
+            self.allowed_clusters(other).iter().any(|id| self.works_in_other_family(*id))
+        })
+    }
+
+    /// Returns whether health checks show that a cluster works in the other family. They show nothing while
+    /// an operator overrides them, or while this server may be isolated in that family. Also, after a total
+    /// outage, the family that recovers first must not take the other one out of DNS.
+    fn works_in_other_family(&self, id: ClusterId) -> bool {
+        self.other_family_route().is_some_and(|other| {
+            let service = ServiceView { snapshot: self.snapshot, route: other, nodes: self.nodes };
+            matches!(
+                (self.pool)(other, id).status,
+                PoolStatus::Up | PoolStatus::BelowMinNodes | PoolStatus::Drained
+            ) && !service.cluster_state(&self.snapshot.pools, id).is_forced_up
+                && !self.snapshot.isolated[other.family as usize]
+                && !self.is_recovering(other)
+        })
+    }
+
+    /// Returns whether a route still gives the responses of an outage that has just ended. SERVFAIL is never
+    /// prolonged.
+    fn is_recovering(&self, route: &ServiceRoute) -> bool {
+        route.all_down != AllDownAction::ServFail
+            && self.snapshot.recovering.get(usize::from(route.group)) == Some(&true)
+    }
+
+    /// Returns the clusters that the client may use on `other`, the route of the other family.
+    fn allowed_clusters(&self, other: &ServiceRoute) -> &[ClusterId] {
+        let plan = &*self.snapshot.plan;
+        match self.ranked.allowed {
+            AllowedClusters::Policy => &plan.maps[usize::from(other.map)].candidates,
+            AllowedClusters::Listed => self.list,
+            AllowedClusters::Rule(index) => {
+                let policy = &plan.policies[usize::from(plan.services[other.service.0 as usize].policy.0)];
+                match policy.rules.get(index as usize).map(|rule| &rule.order) {
+                    Some(RuleOrder::Only(named)) => named,
+                    Some(RuleOrder::Prefer(_)) | None => self.list,
+                }
+            }
+        }
+    }
+}

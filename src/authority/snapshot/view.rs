@@ -1,0 +1,271 @@
+//! A view of one service in one Snapshot: its route, and the pool members that it uses.
+//!
+//! Responses, explanations, alerts, history and predictions all go through [`ServiceView`], so they treat
+//! configured services and dynamic names the same way.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::{ClusterPools, Snapshot};
+use crate::authority::dynamic::name_entry::NameEntry;
+use crate::authority::dynamic::nodes::NodeSet;
+use crate::authority::plan::{ClientMapping, ServiceRoute};
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::steering::address_sets::AddressSet;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus};
+use crate::steering::client::AddressSource;
+use crate::steering::node_assignment::member_indices;
+use crate::steering::pool::PoolHealth;
+use crate::topology::cluster::{ClusterId, IpFamily};
+
+/// Maximum number of addresses in a response, which is the upper limit of `answers`.
+const ANSWERS_MAX: usize = 64;
+
+/// Space for the addresses of a response that the Snapshot has not precomputed. Starts as `None`.
+pub type AddressBuffer = Option<[u8; 16 * ANSWERS_MAX]>;
+
+/// A service in one address family.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceView<'s> {
+    /// The Snapshot.
+    pub snapshot: &'s Snapshot,
+    /// The route.
+    pub route: &'s ServiceRoute,
+    /// The nodes of a dynamic name; `None` means all nodes of the route's clusters.
+    pub nodes: Option<&'s NodeSet>,
+}
+
+/// The state of a cluster for a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClusterState {
+    /// The slots that the cluster accepts, and how usable it is.
+    pub pool: PoolAvailability,
+    /// See [`PoolSnapshot::failback_pending`](super::PoolSnapshot::failback_pending).
+    pub failback_pending: Option<Instant>,
+    /// See [`PoolSnapshot::is_mostly_failing`](super::PoolSnapshot::is_mostly_failing).
+    pub is_mostly_failing: bool,
+    /// See [`PoolSnapshot::is_forced_up`](super::PoolSnapshot::is_forced_up).
+    pub is_forced_up: bool,
+}
+
+impl Snapshot {
+    /// Returns the view of a route's service, with all nodes of its clusters.
+    #[inline(always)]
+    pub fn service_view<'s>(&'s self, route: &'s ServiceRoute) -> ServiceView<'s> {
+        ServiceView { snapshot: self, route, nodes: None }
+    }
+
+    /// Returns the service that answers `qtype` at a name of a dynamic zone, or `None` if that answer is not
+    /// steered.
+    pub fn dynamic_service_view<'s>(
+        &'s self,
+        zone: u32,
+        entry: &'s NameEntry,
+        qtype: u16,
+    ) -> Option<ServiceView<'s>> {
+        let nodes = entry.nodes.as_deref()?;
+        let family = match qtype {
+            // RFC 4035 §2.5: RRSIG and NSEC coexist with a CNAME.
+            rtype::RRSIG | rtype::NSEC => return None,
+            _ if entry.is_steered(rtype::CNAME) => IpFamily::V4,
+            rtype::A if entry.is_steered(qtype) => IpFamily::V4,
+            rtype::AAAA if entry.is_steered(qtype) => IpFamily::V6,
+            _ => return None,
+        };
+        let route = self.plan.dynamic_route(zone, nodes.service, family)?;
+        Some(ServiceView { snapshot: self, route, nodes: Some(nodes) })
+    }
+
+    /// Returns the service that answers `name` in `family`. In a dynamic zone, a name pattern represents all
+    /// names that it matches, unless a cluster wrote that exact name.
+    ///
+    /// # Errors
+    /// A message that explains why the name is not steered.
+    pub fn find_service(&self, name: &Name, family: IpFamily) -> Result<ServiceView<'_>, String> {
+        let route = self.plan.find_route(name, family);
+        let zone = self.plan.find_dynamic_zone(name).and_then(|zone| Some((zone, self.dynamic_zone(zone)?)));
+        let Some((zone_index, zone)) = zone else { return Ok(self.service_view(route?)) };
+        let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
+        let entry = zone.lookup(name.as_wire()).entry;
+        if let Some(view) = entry.and_then(|entry| self.dynamic_service_view(zone_index, entry, qtype)) {
+            return Ok(view);
+        }
+        let (route, type_name) = (route?, family.rtype());
+        Err(match entry {
+            _ if name.is_wildcard() && *name == self.plan.services[route.service.0 as usize].owner => {
+                return Ok(self.service_view(route));
+            }
+            Some(entry) if entry.unsteered_rrset(rtype::CNAME).is_some() => {
+                format!("`{name}` is not steered: it has a CNAME, which all clients get")
+            }
+            Some(entry) if entry.unsteered_rrset(qtype).is_some() => {
+                format!("`{name}` is not steered: an ordinary key wrote its {type_name}")
+            }
+            Some(_) => format!("no cluster wrote an {type_name} at `{name}`"),
+            None => format!("`{name}` does not exist: `steerdns records` lists what was written"),
+        })
+    }
+}
+
+impl<'s> ServiceView<'s> {
+    /// Returns the name of the record type that the service chooses.
+    pub fn rtype_name(&self) -> &'static str {
+        if self.nodes.is_some_and(NodeSet::is_alias) { "CNAME" } else { self.route.rtype_name() }
+    }
+
+    /// Returns whether a cluster in the service's ranked lists has nodes for it. A cluster whose nodes arrive
+    /// at run time is in these lists even while it has none.
+    pub fn has_nodes(&self, id: ClusterId) -> bool {
+        let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
+        match self.nodes {
+            Some(nodes) => nodes.pool_endpoints(cluster, family).next().is_some(),
+            None => cluster.writer.is_none() || cluster.has_family(family),
+        }
+    }
+
+    /// Returns the members of a cluster's pool that the service uses, as a mask in which bit n is member n.
+    pub fn member_mask(&self, id: ClusterId) -> u128 {
+        let cluster = self.snapshot.plan.inventory.cluster(id);
+        self.nodes.map_or(u128::MAX, |nodes| nodes.member_mask(cluster, self.route.family))
+    }
+
+    /// Returns the state of a cluster, given the client's pools from [`Snapshot::pools_for_client`].
+    pub fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
+        let pool_snapshot = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
+        let (pool, failback_pending, is_mostly_failing, is_forced_up) =
+            match (self.nodes, &pool_snapshot.health) {
+                (None, _) => (
+                    pool_snapshot.pool,
+                    pool_snapshot.failback_pending,
+                    pool_snapshot.is_mostly_failing,
+                    pool_snapshot.is_forced_up,
+                ),
+                (Some(_), None) => {
+                    (PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn }, None, false, false)
+                }
+                (Some(_), Some(health)) => {
+                    let state = health.state_for_members(self.member_mask(id));
+                    (state.availability, state.awaiting_failback, state.is_mostly_failing, state.is_forced_up)
+                }
+            };
+        ClusterState { pool, failback_pending, is_mostly_failing, is_forced_up }
+    }
+
+    /// Chooses the cluster that serves a client.
+    ///
+    /// # Errors
+    /// The client gets no address.
+    pub fn choose_cluster(&self, mapping: &ClientMapping<'_>) -> Result<ClusterChoice, NoClusterReason> {
+        self.choose_cluster_in_pools(self.snapshot.pools_for_client(self.route, mapping), mapping)
+    }
+
+    /// Like [`ServiceView::choose_cluster`], given the client's pools.
+    ///
+    /// # Errors
+    /// The client gets no address.
+    #[inline(always)]
+    pub fn choose_cluster_in_pools(
+        self,
+        pools: &[Arc<ClusterPools>],
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        let ServiceView { snapshot, route, nodes } = self;
+        if nodes.is_none() {
+            return snapshot.choose_cluster_in_pools(pools, route, mapping);
+        }
+        snapshot.choose_cluster_with_lookup(route, nodes, mapping, |route, id| {
+            ServiceView { snapshot, route, nodes }.cluster_state(pools, id).pool
+        })
+    }
+
+    /// Returns the addresses of the chosen cluster, like [`Snapshot::addresses_in_pools`]. `client` holds the
+    /// slot, the address source and the rotation. A dynamic name's addresses are written to `buffer`.
+    #[inline(always)]
+    pub fn select_addresses<'b>(
+        self,
+        pools: &'b [Arc<ClusterPools>],
+        choice: &ClusterChoice,
+        client: (u8, AddressSource, u32),
+        buffer: &'b mut AddressBuffer,
+    ) -> AddressSet<'b>
+    where
+        's: 'b,
+    {
+        match self.nodes {
+            None => self.snapshot.addresses_in_pools(pools, self.route, choice, client),
+            Some(_) => self.write_addresses(pools, choice, client, buffer.insert([0; _])),
+        }
+    }
+
+    /// Returns the CNAME target for the chosen cluster, or `None` if the service answers with addresses.
+    pub fn cname_target(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        choice: &ClusterChoice,
+        slot: u8,
+    ) -> Option<&'s Name> {
+        let plan = &*self.snapshot.plan;
+        if self.nodes.is_none() {
+            return plan.find_service_alias(self.route.service)?.cname_target(choice.cluster);
+        }
+        let member = member_indices(self.serving_members(pools, choice, slot)?.0).next()?;
+        let mut cluster_members = plan.inventory.cluster(choice.cluster).members(self.route.family);
+        cluster_members.nth(member.into())?.1.target.as_ref()
+    }
+
+    /// Writes a dynamic name's addresses in the chosen cluster into `bytes`, and returns them.
+    fn write_addresses<'b>(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        choice: &ClusterChoice,
+        (slot, address_source, rotation): (u8, AddressSource, u32),
+        bytes: &'b mut [u8; 16 * ANSWERS_MAX],
+    ) -> AddressSet<'b> {
+        let slot = super::rotate_slot(self.route, slot, address_source, rotation);
+        let Some((member_mask, health)) = self.serving_members(pools, choice, slot) else {
+            return AddressSet::new(&[], None);
+        };
+        let assignment =
+            &self.snapshot.plan.assignments[usize::from(choice.cluster.0)][self.route.family as usize];
+        let mut len = 0;
+        let mut add = |address: &[u8]| {
+            bytes[len..len + address.len()].copy_from_slice(address);
+            len += address.len();
+        };
+        // A node that is reached by host name has only a placeholder address.
+        let count = if self.nodes.is_some_and(NodeSet::is_alias) { 0 } else { ANSWERS_MAX };
+        for address in member_indices(member_mask)
+            .take(count)
+            .filter_map(|member| assignment.addresses.get(usize::from(member)))
+        {
+            match address {
+                IpAddr::V4(v4) => add(&v4.octets()),
+                IpAddr::V6(v6) => add(&v6.octets()),
+            }
+        }
+        AddressSet::new(
+            &bytes[..len],
+            health.earliest_verdict_due(member_mask).filter(|_| choice.reason != ChoiceReason::ServeAll),
+        )
+    }
+
+    /// Returns the mask of members that serve a slot of a dynamic name, and the health of their pool.
+    fn serving_members<'p>(
+        &self,
+        pools: &'p [Arc<ClusterPools>],
+        choice: &ClusterChoice,
+        slot: u8,
+    ) -> Option<(u128, &'p PoolHealth)> {
+        let (plan, cluster_index) = (&self.snapshot.plan, usize::from(choice.cluster.0));
+        let health = pools[cluster_index].pools[usize::from(self.route.kind)].health.as_deref()?;
+        let selected = self.member_mask(choice.cluster);
+        let usable = match choice.reason {
+            ChoiceReason::ServeAll => health.overrides.eligible_members() & selected,
+            _ => health.eligible_members(&health.state_for_members(selected), slot & 63),
+        };
+        let node_assignment = &plan.assignments[cluster_index][self.route.family as usize].node_assignment;
+        Some((node_assignment.select_members(slot, plan.pool_kind(self.route).answers, usable), health))
+    }
+}

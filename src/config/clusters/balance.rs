@@ -1,0 +1,46 @@
+//! Parses `[balance]` in clusters.toml: capacity-based load balancing between clusters.
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::TableReader;
+use crate::steering::balance::settings::{BalanceConfig, LoadWatermarks};
+
+/// The parsed `[balance]` table.
+#[derive(Clone, Debug)]
+pub struct BalanceSection {
+    /// The span of `[balance]`, if present.
+    pub span: Option<SourceSpan>,
+    /// Whether `enabled` is false.
+    pub is_disabled: bool,
+    /// The load balancing parameters.
+    pub settings: BalanceConfig,
+}
+
+/// Takes `[balance]` from the root table of clusters.toml and parses it.
+pub fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> BalanceSection {
+    let is_present = root.peek("balance").is_some();
+    let mut table = root.take_table_or_default("balance", diagnostics);
+    let span = is_present.then(|| table.span().clone());
+    let is_disabled = !table.take_bool("enabled", diagnostics);
+    let raw_watermark = table.peek("low").or_else(|| table.peek("high"));
+    let (low, high) = (table.take_number("low", diagnostics), table.take_number("high", diagnostics));
+    let watermarks = LoadWatermarks::new(low, high);
+    if let (None, Some(value)) = (watermarks, raw_watermark) {
+        let message = format!("`low` is {low}, and `high` is {high}");
+        diagnostics.push(Diagnostic::error(value.span, message).with_hint("`low` must not exceed `high`"));
+    }
+    let settings = BalanceConfig {
+        watermarks: watermarks.unwrap_or_default(),
+        assumed_utilization: table.take_number("assumed", diagnostics),
+        hold_time: table.take_duration("hold", diagnostics),
+        follow_time: table.take_duration("follow", diagnostics),
+        damping: table.take_duration("damping", diagnostics),
+        report_expiry: table.take_duration("expiry", diagnostics),
+        demand_retention: table.take_duration("memory", diagnostics),
+    };
+    if settings.hold_time < settings.follow_time {
+        let diagnostic = Diagnostic::error(table.span().clone(), "`hold` is shorter than `follow`");
+        diagnostics.push(diagnostic.with_hint("clients must be able to follow before a slot moves again"));
+    }
+    table.finish(diagnostics);
+    BalanceSection { span, is_disabled, settings }
+}

@@ -1,0 +1,98 @@
+//! Parses composite checks, which combine other checks: `all`, `any` and `at-least`.
+
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{SpannedValue, TableReader};
+use crate::config::text::wording::format_list;
+
+/// Maximum number of checks in `of`.
+const MEMBERS_MAX: usize = 16;
+/// Keys that apply only to checks that send probes. They are rejected in composite checks.
+const PROBE_ONLY_KEYS: [&str; 6] = ["interval", "timeout", "fall", "rise", "hold_down", "hold_down_max"];
+
+/// How many of the checks in `of` must be up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CompositeMode {
+    /// `all`: every member.
+    All,
+    /// `any`: at least one member.
+    Any,
+    /// `at-least`: the number set by `least`.
+    AtLeast,
+}
+
+/// A parsed composite check whose members are still names.
+#[derive(Clone, Debug)]
+pub struct RawComposite {
+    /// The names of the member checks, lowest layer first.
+    pub members: Vec<SpannedValue<Arc<str>>>,
+    /// How many members must be up, from 1 to all of them.
+    pub min_up: u8,
+    /// Whether the check has a `port` of its own.
+    pub has_port: bool,
+    /// The span of `of`.
+    pub span: SourceSpan,
+}
+
+/// Parses the settings of a composite check.
+pub(super) fn parse_composite_check(
+    table: &mut TableReader<'_>,
+    mode: CompositeMode,
+    has_port: bool,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> RawComposite {
+    let list = table.take_required("of", diagnostics);
+    let span = list.as_ref().map_or_else(|| table.span().clone(), |value| value.span.clone());
+    let elements = list.map(|value| value.parse_list(diagnostics));
+    let elements = elements.unwrap_or_default();
+    if elements.len() > MEMBERS_MAX {
+        diagnostics.push(
+            Diagnostic::error(span.clone(), format!("`of` names {} checks", elements.len()))
+                .with_hint(format!("at most {MEMBERS_MAX}")),
+        );
+    }
+    let mut members: Vec<SpannedValue<Arc<str>>> = Vec::new();
+    let references: Vec<_> = elements.iter().filter_map(|value| value.parse_reference(diagnostics)).collect();
+    for reference in references {
+        match members.iter().find(|member| member.value == reference.value) {
+            Some(first) => {
+                let diagnostic =
+                    Diagnostic::error(reference.span, format!("`{}` stands in `of` twice", reference.value));
+                diagnostics.push(diagnostic.with_related(first.span.clone(), "first here"));
+            }
+            None => members.push(reference),
+        }
+    }
+    let member_count = u8::try_from(members.len().min(MEMBERS_MAX)).unwrap_or(u8::MAX).max(1);
+    let raw_least = match mode {
+        CompositeMode::AtLeast => table.take_required("least", diagnostics),
+        CompositeMode::All | CompositeMode::Any => {
+            let message = "`least` is a key of checks of kind `at-least` alone";
+            table.reject_key("least", message, "write `kind = \"at-least\"`, or leave it out", diagnostics);
+            None
+        }
+    };
+    let count = raw_least.and_then(|value| {
+        let count = value.parse_integer::<u8>(diagnostics)?;
+        if count > member_count {
+            diagnostics.push(value.invalid_value_error(&format!("an integer from 1 to {member_count}")));
+        }
+        Some(count)
+    });
+    let min_up = match mode {
+        CompositeMode::All => member_count,
+        CompositeMode::Any => 1,
+        CompositeMode::AtLeast => count.unwrap_or(1),
+    };
+    for probe_key in PROBE_ONLY_KEYS {
+        let message = format!("`{probe_key}` is not a key of a check that is made of others");
+        let names: Vec<&str> = members.iter().map(|key| &*key.value).collect();
+        let hint = match names.is_empty() {
+            true => "it belongs to the checks that `of` names".into(),
+            false => format!("it belongs to {}", format_list(&names, "and")),
+        };
+        table.reject_key(probe_key, &message, &hint, diagnostics);
+    }
+    RawComposite { members, min_up, has_port, span }
+}

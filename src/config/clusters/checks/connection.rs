@@ -1,0 +1,78 @@
+//! Parses the keys that identify a probe to the server: `proxy_protocol`, `client_certificate` and
+//! `client_key`.
+
+use std::path::PathBuf;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::health::check::{CheckKind, ProxyProtocol};
+
+/// The values of `proxy_protocol`.
+const VERSIONS: [(&str, ProxyProtocol); 2] = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];
+
+/// The files of a client certificate.
+#[derive(Clone, Debug)]
+pub struct ClientIdentityFiles {
+    /// The certificate and its chain.
+    pub certificate: SpannedValue<PathBuf>,
+    /// The private key: the certificate's file if `client_key` is not set.
+    pub key: SpannedValue<PathBuf>,
+}
+
+/// Parses `proxy_protocol`, which is allowed only for checks that use TCP.
+pub(super) fn parse_proxy_protocol(
+    table: &mut TableReader<'_>,
+    kind: &CheckKind,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ProxyProtocol> {
+    const NAME: &str = "proxy_protocol";
+    if !kind.uses_tcp() {
+        let (reason, hint) = match kind {
+            CheckKind::Composite(_) => {
+                ("a combined check opens no connection".into(), "set it on the checks in `of`")
+            }
+            CheckKind::Dns(_) => ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove it"),
+            _ => (format!("a check of kind `{}` opens none", kind.as_str()), "remove it"),
+        };
+        table.reject_key(NAME, &format!("`{NAME}` needs a TCP connection, but {reason}"), hint, diagnostics);
+        if !matches!(kind, CheckKind::Dns(_)) {
+            return None;
+        }
+    }
+    table.take(NAME)?.parse_enum(&VERSIONS, diagnostics)
+}
+
+/// Parses `client_certificate` and `client_key` for check kinds that support TLS.
+pub(super) fn parse_client_identity(
+    table: &mut TableReader<'_>,
+    kind: &CheckKind,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ClientIdentityFiles> {
+    let is_web =
+        matches!(kind, CheckKind::Hls(_) | CheckKind::Flv(_) | CheckKind::Whip(_) | CheckKind::Grpc(_));
+    if kind.tls().is_none() && !is_web {
+        return None;
+    }
+    let (certificate, key) = (table.take("client_certificate"), table.take("client_key"));
+    if certificate.is_none() && key.is_some() {
+        table.report_missing("client_certificate", diagnostics);
+    }
+    let certificate = certificate.and_then(|value| parse_pem_path(&value, diagnostics));
+    let key = key.map_or_else(|| certificate.clone(), |value| parse_pem_path(&value, diagnostics));
+    Some(ClientIdentityFiles { certificate: certificate?, key: key? })
+}
+
+/// Parses the path of a PEM file. Rejects pasted PEM text here, because a "file not found" error would echo
+/// it.
+fn parse_pem_path(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<PathBuf>> {
+    if value.as_str().is_some_and(|text| text.contains("-----BEGIN")) {
+        let diagnostic =
+            Diagnostic::error(value.span.clone(), format!("`{}` must be a path, not PEM text", value.key));
+        diagnostics.push(diagnostic.with_hint("save the text in a file, and name that file here"));
+        return None;
+    }
+    value.parse_path(diagnostics)
+}

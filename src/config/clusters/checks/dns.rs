@@ -1,0 +1,48 @@
+//! Parses the settings of `dns` checks.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, TableReader};
+use crate::config::zonefile::rdata;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::query::rcode;
+use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
+
+pub(super) fn parse_dns_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> DnsCheck {
+    let name = table.take_required("name", diagnostics);
+    let name = name.and_then(|value| parse_domain_name(&value, diagnostics)).unwrap_or_else(Name::root);
+    let rtype = table.take("type").and_then(|value| parse_record_type(&value, diagnostics));
+    let rtype = rtype.unwrap_or_else(|| table.default_value("type", rdata::parse_rtype));
+    let transport =
+        if table.take_bool("tcp", diagnostics) { DnsCheckTransport::Tcp } else { DnsCheckTransport::Udp };
+    let rcode = table.take_enum("rcode", &RCODES, diagnostics);
+    let has_answers = table.peek("answers").is_some();
+    let answers = table.take_integer("answers", diagnostics);
+    // The default applies only to NOERROR; responses with other RCODEs have no answers.
+    let answers = if has_answers || rcode == rcode::NOERROR { answers } else { 0 };
+    let authoritative = table.take_bool("aa", diagnostics);
+    DnsCheck { name, rtype, transport, rcode, min_answers: answers, authoritative }
+}
+
+/// Parses a domain name, which is absolute even without a trailing dot.
+fn parse_domain_name(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
+    let text = value.parse_string(diagnostics)?;
+    let name = Name::parse(text, Some(&Name::root()));
+    name.map_err(|error| {
+        diagnostics.push(value.invalid_value_error("a domain name").with_hint(error.to_string()))
+    })
+    .ok()
+}
+
+/// Parses a record type, such as `A` or `TYPE65280`. Rejects meta types.
+fn parse_record_type(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u16> {
+    let text = value.parse_string(diagnostics)?;
+    let rtype = rdata::parse_rtype(text).filter(|rtype| !rdata::is_meta_type(*rtype));
+    if rtype.is_none() {
+        diagnostics.push(
+            value
+                .invalid_value_error("a type of records")
+                .with_hint("e.g. `\"A\"`, `\"SOA\"` or `\"TYPE65280\"`"),
+        );
+    }
+    rtype
+}

@@ -1,0 +1,87 @@
+//! Parses the settings of `exec` checks.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, TableReader};
+use crate::config::text::wording::{closest_match, format_list};
+use crate::health::check::{EXEC_VARIABLES, ExecCheck};
+
+/// Maximum number of elements in `command`, including the program.
+const ARGS_MAX: usize = 64;
+
+pub(super) fn parse_exec_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ExecCheck {
+    let command = table
+        .take_required("command", diagnostics)
+        .map(|value| parse_command(&value, diagnostics))
+        .unwrap_or_default();
+    let load = table.take_string("load", diagnostics).value.into();
+    let unknown_fails = table.take_enum("unknown", &[("stands", false), ("fails", true)], diagnostics);
+    ExecCheck { command, load_label: load, unknown_is_failure: unknown_fails }
+}
+
+/// Parses `command` into the program path followed by its arguments.
+fn parse_command(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<String> {
+    let args = command_elements(value, diagnostics);
+    let args = args.iter().enumerate();
+    args.filter_map(|(index, arg)| {
+        if index == 0 { parse_program_path(arg, diagnostics) } else { parse_argument(arg, diagnostics) }
+    })
+    .collect()
+}
+
+/// Returns the elements of `command`. Reports and truncates a list that is too long.
+pub(in crate::config) fn command_elements<'d>(
+    value: &ConfigValue<'d>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ConfigValue<'d>> {
+    let mut args = value.parse_list(diagnostics);
+    if args.len() > ARGS_MAX {
+        diagnostics.push(Diagnostic::error(value.span.clone(), "`command` has more than 64 words"));
+    }
+    args.truncate(ARGS_MAX);
+    args
+}
+
+/// Parses the program path. It must be absolute, so that neither PATH nor the working directory matters.
+pub(in crate::config) fn parse_program_path(
+    arg: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let text = arg.parse_non_empty_string(diagnostics)?;
+    if text.starts_with('/') && !text.ends_with('/') {
+        return Some(text.into());
+    }
+    let hint = match text.contains(' ') {
+        true => "one word each: `[\"/bin/sh\", \"-c\", \"…\"]`",
+        false => "write where it is, from `/` on",
+    };
+    diagnostics.push(arg.invalid_value_error("a program by its absolute path").with_hint(hint));
+    None
+}
+
+/// Parses an argument and validates its `${NAME}` variables, which expand to properties of the probe target.
+fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = arg.parse_string(diagnostics)?;
+    for part in text.split("${").skip(1) {
+        let Some((name, _)) = part.split_once('}') else {
+            diagnostics.push(Diagnostic::warning(arg.span.clone(), "a `${` has no `}`: it stays as it is"));
+            break;
+        };
+        if !EXEC_VARIABLES.contains(&name) {
+            let hint = match closest_match(name, EXEC_VARIABLES) {
+                Some(suggestion) => format!("there is `${{{suggestion}}}`"),
+                None => format!(
+                    "there is {}",
+                    format_list(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and")
+                ),
+            };
+            diagnostics.push(Diagnostic::error(arg.span.clone(), "a `${…}` is not known").with_hint(hint));
+            return None;
+        }
+    }
+    if let Some(name) = EXEC_VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
+        let diagnostic = Diagnostic::error(arg.span.clone(), format!("no shell replaces `${name}`"));
+        diagnostics.push(diagnostic.with_hint(format!("write `${{{name}}}`")));
+        return None;
+    }
+    Some(text.into())
+}

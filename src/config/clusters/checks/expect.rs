@@ -1,0 +1,172 @@
+//! Parses `expect` and `load` of HTTP(S) checks: the required response, and where it reports the node's load.
+
+use super::request::parse_header;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, TableReader};
+use crate::config::text::wording::format_value;
+use crate::health::check::{ExpectedJsonValue, HttpMethod};
+use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+
+/// The response that a probe requires.
+pub(super) struct ExpectedResponse {
+    pub(super) status: Vec<(u16, u16)>,
+    pub(super) body: Option<String>,
+    pub(super) headers: Vec<(String, String)>,
+    pub(super) json: Vec<(String, ExpectedJsonValue)>,
+}
+
+/// Parses the `expect` table of an HTTP(S) check that uses `method`.
+pub(super) fn parse_expected_response(
+    mut table: TableReader<'_>,
+    method: HttpMethod,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ExpectedResponse {
+    let status = table.take("status").map(|value| parse_status_ranges(&value, diagnostics));
+    let body_value = table.take("body");
+    let body =
+        body_value.as_ref().and_then(|value| value.parse_non_empty_string(diagnostics)).map(String::from);
+    let headers = table.take("header").map(|value| value.parse_entries(diagnostics)).unwrap_or_default();
+    let headers = headers.iter().filter_map(|entry| parse_header(entry, diagnostics)).collect();
+    let json_value = table.take("json");
+    let json =
+        json_value.as_ref().map(|value| parse_json_expectations(value, diagnostics)).unwrap_or_default();
+    let status = status
+        .unwrap_or_else(|| table.default_value("status", |default| Some(vec![parse_status_range(default)?])));
+    table.finish(diagnostics);
+    for value in [body_value, json_value].into_iter().flatten() {
+        reject_body_key_for_head(&value.key_span, value.key, method, diagnostics);
+    }
+    ExpectedResponse { status, body, headers, json }
+}
+
+/// Reports `key`, which inspects the response body, if `method` is HEAD: responses to HEAD have no body.
+fn reject_body_key_for_head(
+    span: &SourceSpan,
+    key: &str,
+    method: HttpMethod,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    if method == HttpMethod::Head {
+        let diagnostic = Diagnostic::error(span.clone(), "nothing answers `HEAD` with a body");
+        diagnostics.push(diagnostic.with_hint(format!("write `method = \"GET\"`, or leave `{key}` out")));
+    }
+}
+
+/// Parses a table that maps JSON pointers to their expected values.
+pub(in crate::config) fn parse_json_expectations(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<(String, ExpectedJsonValue)> {
+    let entries = value.parse_entries(diagnostics);
+    let entry = |entry: &ConfigValue<'_>| {
+        validate_json_pointer(entry.key, &entry.key_span, diagnostics)?;
+        let expected = if entry.is_bool() {
+            ExpectedJsonValue::Boolean(entry.parse_bool(diagnostics)?)
+        } else if entry.is_number() {
+            ExpectedJsonValue::Number(entry.parse_number(diagnostics)?)
+        } else if let Some(text) = entry.as_str() {
+            ExpectedJsonValue::String(text.into())
+        } else {
+            diagnostics.push(entry.invalid_value_error("a string, a number, true or false"));
+            return None;
+        };
+        Some((entry.key.into(), expected))
+    };
+    entries.iter().filter_map(entry).collect()
+}
+
+/// Validates a JSON pointer (RFC 6901 §3): empty, or `/` before each token, with `~` escaped as `~0` and `/`
+/// as `~1`. Returns `None` if it is invalid.
+fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
+    if !text.is_empty() && !text.starts_with('/') {
+        let diagnostic =
+            Diagnostic::error(span.clone(), format!("`{}` is no JSON pointer", format_value(text)));
+        diagnostics
+            .push(diagnostic.with_hint(format!("write `\"/{}\"`", format_value(&text.replace('.', "/")))));
+        return None;
+    }
+    if text.split('~').skip(1).any(|rest| !rest.starts_with(['0', '1'])) {
+        let diagnostic =
+            Diagnostic::error(span.clone(), format!("`{}` is no JSON pointer", format_value(text)));
+        diagnostics.push(diagnostic.with_hint("write `~` as `~0`, and `/` within a name as `~1`"));
+        return None;
+    }
+    Some(())
+}
+
+/// Parses `load`, which locates the node's load in the response body.
+pub(super) fn parse_load_source(
+    value: &ConfigValue<'_>,
+    method: HttpMethod,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<LoadSource> {
+    let mut table = value.parse_table("`load`", diagnostics)?;
+    reject_body_key_for_head(&value.key_span, value.key, method, diagnostics);
+    let json = table.take("json");
+    let prometheus = table.take("prometheus");
+    let max = table.take_required("max", diagnostics).and_then(|value| value.parse_number(diagnostics));
+    let rate = table.take_bool("rate", diagnostics);
+    let metric = match (json, prometheus) {
+        (Some(json), None) => json.parse_string(diagnostics).and_then(|text| {
+            validate_json_pointer(text, &json.span, diagnostics)?;
+            Some(LoadMetric::Json(text.into()))
+        }),
+        (None, Some(prometheus)) => prometheus.parse_string(diagnostics).and_then(|text| {
+            let series = PrometheusSeries::parse(text).map(LoadMetric::Prometheus);
+            if series.is_none() {
+                let diagnostic = prometheus.invalid_value_error("a metric, with labels or without");
+                diagnostics.push(
+                    diagnostic.with_hint("e.g. `'node_network_transmit_bytes_total{device=\"eth0\"}'`"),
+                );
+            }
+            series
+        }),
+        (None, None) => {
+            table.report_missing("json", diagnostics);
+            None
+        }
+        (Some(_), Some(prometheus)) => {
+            let diagnostic = Diagnostic::error(
+                prometheus.key_span,
+                "`load` is read in `json` or in `prometheus`, not in both",
+            );
+            diagnostics.push(diagnostic.with_hint("leave one of them out"));
+            None
+        }
+    };
+    table.finish(diagnostics);
+    Some(LoadSource { metric: metric?, max: max?, is_rate: rate })
+}
+
+/// Parses `200`, `"200-299"` or a list of these into inclusive ranges of status codes.
+pub(in crate::config) fn parse_status_ranges(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<(u16, u16)> {
+    let elements = if value.is_list() { value.parse_list(diagnostics) } else { vec![value.clone()] };
+    elements.iter().filter_map(|element| parse_status_element(element, diagnostics)).collect()
+}
+
+/// Parses one status code or range into inclusive bounds.
+fn parse_status_element(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<(u16, u16)> {
+    let range = match (value.as_integer(), value.as_str()) {
+        (Some(code), _) => parse_status_range(&code.to_string()),
+        (None, text) => text.and_then(parse_status_range),
+    };
+    if range.is_none() {
+        let diagnostic = value.invalid_value_error("a status from 100 to 599, or a range of them");
+        diagnostics.push(diagnostic.with_hint("e.g. `\"200-299\"` or `[200, \"301-302\"]`"));
+    }
+    range
+}
+
+/// Parses `200`, `200-299` or `any` into the first and last status code.
+pub(in crate::config) fn parse_status_range(text: &str) -> Option<(u16, u16)> {
+    if text == "any" {
+        // Some servers use codes above 599.
+        return Some((100, 999));
+    }
+    let code = |text: &str| text.trim().parse::<u16>().ok().filter(|code| (100..=599).contains(code));
+    let (from, to) = text.split_once('-').unwrap_or((text, text));
+    code(from).zip(code(to)).filter(|(from, to)| from <= to)
+}

@@ -1,0 +1,76 @@
+//! Parses the settings of `http` and `https` checks, and the TLS settings of all checks.
+
+use std::path::PathBuf;
+
+use super::expect::{parse_expected_response, parse_load_source};
+use super::request::{parse_request_headers, parse_request_host, parse_request_path};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::health::check::{CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
+
+/// The values of `http`.
+const VERSIONS: [(&str, HttpVersion); 3] =
+    [("1.1", HttpVersion::Http1), ("2", HttpVersion::Http2), ("any", HttpVersion::Any)];
+/// The values of `method`.
+const METHODS: [(&str, HttpMethod); 2] = [("GET", HttpMethod::Get), ("HEAD", HttpMethod::Head)];
+
+/// Parses an `http` or `https` check, except for its TLS settings.
+pub(super) fn parse_http_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> HttpCheck {
+    let method = table.take_enum("method", &METHODS, diagnostics);
+    let path = table.take("path").and_then(|value| parse_request_path(&value, diagnostics));
+    let expect =
+        parse_expected_response(table.take_table_or_default("expect", diagnostics), method, diagnostics);
+    HttpCheck {
+        version: table.take_enum("http", &VERSIONS, diagnostics),
+        method,
+        path: path.unwrap_or_else(|| table.default_value("path", |default| Some(default.into()))),
+        host: table.take("host").and_then(|value| parse_request_host(&value, diagnostics)),
+        headers: table
+            .take("headers")
+            .map(|value| parse_request_headers(&value, diagnostics))
+            .unwrap_or_default(),
+        status: expect.status,
+        body: expect.body,
+        expect_headers: expect.headers,
+        json: expect.json,
+        load: table.take("load").and_then(|value| parse_load_source(&value, method, diagnostics)),
+    }
+}
+
+/// Parses a check's TLS settings, and stores the path of its root certificate file in `roots`.
+pub(super) fn parse_tls_settings(
+    table: &mut TableReader<'_>,
+    roots: &mut Option<SpannedValue<PathBuf>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> CheckTlsConfig {
+    let sni = table.take("sni").and_then(|value| parse_request_host(&value, diagnostics));
+    let verify = table.take_bool("verify", diagnostics);
+    *roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
+    if let Some(roots) = roots.as_ref().filter(|_| !verify) {
+        let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` do nothing where `verify` is false");
+        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+    }
+    CheckTlsConfig {
+        sni,
+        verify,
+        roots: None,
+        expires_within: table.take_duration("expires_within", diagnostics),
+    }
+}
+
+/// Parses the ALPN protocols that a `tls` check offers (RFC 7301 §3.1: 1 to 255 bytes each).
+pub(super) fn parse_alpn_protocols(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<String> {
+    let elements = value.parse_list(diagnostics);
+    let protocol = |element: &ConfigValue<'_>| {
+        let text = element.parse_non_empty_string(diagnostics)?;
+        if text.len() > 255 {
+            diagnostics.push(element.invalid_value_error("a protocol of at most 255 octets"));
+            return None;
+        }
+        Some(text.to_owned())
+    };
+    elements.iter().filter_map(protocol).collect()
+}

@@ -1,0 +1,16 @@
+//! Parses the settings of `icmp` checks.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::TableReader;
+use crate::health::check::{IcmpCheck, IcmpLossLimit};
+
+pub(super) fn parse_icmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> IcmpCheck {
+    let raw_loss_max = table.take("loss_max");
+    let max = raw_loss_max.as_ref().and_then(|value| value.parse_number(diagnostics));
+    if let Some(value) = table.peek("window").filter(|_| raw_loss_max.is_none()) {
+        let diagnostic = Diagnostic::error(value.key_span, "without a `loss_max` there is no `window`");
+        diagnostics.push(diagnostic.with_hint("write `loss_max = 0.2`, or leave `window` out"));
+    }
+    let window = table.take_integer("window", diagnostics);
+    IcmpCheck { loss: max.map(|max| IcmpLossLimit { max, window }) }
+}

@@ -1,0 +1,107 @@
+//! Parses the settings of `hls`, `flv`, `whip` and `grpc` checks.
+
+use std::path::PathBuf;
+
+use super::http::parse_tls_settings;
+use super::request::{parse_request_headers, parse_request_host, parse_request_path};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
+
+/// The keys that have no effect without TLS.
+const TLS_KEYS: [&str; 6] = ["sni", "verify", "roots", "expires_within", "client_certificate", "client_key"];
+/// The request path of the gRPC health checking protocol.
+const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
+
+/// Output parameter for the path of a check's root certificate file.
+type RootsPath = Option<SpannedValue<PathBuf>>;
+
+pub(super) fn parse_hls_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> HlsCheck {
+    let path = parse_required_path(table, diagnostics);
+    let resource = parse_http_resource(table, path, roots, diagnostics);
+    let live = table.take_bool("live", diagnostics);
+    let max_age_value = table.take("max_age");
+    let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration(diagnostics));
+    if let Some(value) = max_age_value.filter(|_| !live) {
+        let diagnostic = Diagnostic::error(value.key_span, "`max_age` does nothing where `live` is false");
+        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+    }
+    HlsCheck { resource, live, max_age }
+}
+
+pub(super) fn parse_flv_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> FlvCheck {
+    let path = parse_required_path(table, diagnostics);
+    FlvCheck {
+        resource: parse_http_resource(table, path, roots, diagnostics),
+        min_tags: table.take_integer("tags", diagnostics),
+    }
+}
+
+pub(super) fn parse_whip_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> WhipCheck {
+    let path = parse_required_path(table, diagnostics);
+    let resource = parse_http_resource(table, path, roots, diagnostics);
+    let post = table.take_bool("post", diagnostics);
+    let token = table.take("token").and_then(|value| parse_bearer_token(&value, diagnostics));
+    WhipCheck { resource, post, token }
+}
+
+pub(super) fn parse_grpc_check(
+    table: &mut TableReader<'_>,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> GrpcCheck {
+    let resource = parse_http_resource(table, GRPC_PATH.into(), roots, diagnostics);
+    let service = table.take("service").and_then(|value| value.parse_string(diagnostics)).unwrap_or_default();
+    GrpcCheck { resource, service: service.into() }
+}
+
+fn parse_required_path(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> String {
+    table
+        .take_required("path", diagnostics)
+        .and_then(|value| parse_request_path(&value, diagnostics))
+        .unwrap_or_default()
+}
+
+/// Parses the host, headers and TLS settings for requests to `path`. Stores the path of the root certificate
+/// file in `roots`.
+fn parse_http_resource(
+    table: &mut TableReader<'_>,
+    path: String,
+    roots: &mut RootsPath,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> HttpResource {
+    let host = table.take("host").and_then(|value| parse_request_host(&value, diagnostics));
+    let headers =
+        table.take("headers").map(|value| parse_request_headers(&value, diagnostics)).unwrap_or_default();
+    let uses_tls = table.take_bool("tls", diagnostics);
+    if !uses_tls {
+        for key in TLS_KEYS {
+            let message = format!("`{key}` does nothing without TLS");
+            table.reject_key(key, &message, "write `tls = true`, or leave it out", diagnostics);
+        }
+    }
+    let tls = parse_tls_settings(table, roots, diagnostics);
+    HttpResource { path, host, headers, tls: uses_tls.then_some(tls) }
+}
+
+/// Parses a bearer token (RFC 6750 §2.1).
+fn parse_bearer_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte)) {
+        diagnostics.push(value.invalid_value_error("a bearer token: letters, digits and `-._~+/=`"));
+        return None;
+    }
+    Some(text.into())
+}

@@ -1,0 +1,237 @@
+//! Parses health check definitions: `[check.…]` in clusters.toml.
+
+mod composite;
+mod connection;
+mod dns;
+pub(in crate::config) mod exec;
+pub(in crate::config) mod expect;
+mod http;
+mod icmp;
+mod media;
+mod publish;
+mod request;
+mod rtmp;
+mod secrets;
+mod srt;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use self::composite::parse_composite_check;
+pub use self::composite::{CompositeMode, RawComposite};
+pub use self::connection::ClientIdentityFiles;
+use self::connection::parse_proxy_protocol;
+use self::dns::parse_dns_check;
+use self::exec::parse_exec_check;
+use self::http::{parse_alpn_protocols, parse_http_check, parse_tls_settings};
+use self::icmp::parse_icmp_check;
+use self::media::{parse_flv_check, parse_grpc_check, parse_hls_check, parse_whip_check};
+use self::publish::read_timing_key;
+use self::rtmp::parse_rtmp_check;
+pub use self::secrets::CheckSecretFiles;
+use self::secrets::parse_secret_files;
+use self::srt::parse_srt_check;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::text::duration::format_duration;
+use crate::health::check::{
+    CheckKind, CheckSecrets, CompositeCheck, HealthCheck, HoldDown, PUBLISH_INTERVAL, PUBLISH_RISE,
+    PUBLISH_TIMEOUT,
+};
+use crate::health::http_resource::HttpResource;
+
+/// Placeholder port for check kinds that do not use one.
+const NO_PORT: u16 = 0;
+
+/// A parsed check whose files and references are not yet resolved.
+#[derive(Clone, Debug)]
+pub struct RawCheck {
+    /// The name of the check.
+    pub key: SpannedValue<Arc<str>>,
+    /// The check, without its root certificates, secrets and member checks.
+    pub check: HealthCheck,
+    /// The file with the root certificates that probes trust.
+    pub roots: Option<SpannedValue<PathBuf>>,
+    /// The files with the check's key, passphrase and client certificate.
+    pub secrets: CheckSecretFiles,
+    /// The members of a composite check; `None` for a check that sends its own probes.
+    pub composite: Option<RawComposite>,
+}
+
+/// The value of a check's `kind` key.
+#[derive(Clone, Copy, PartialEq)]
+enum CheckKindTag {
+    Tcp,
+    Http,
+    Https,
+    Rtmp,
+    Rtmps,
+    Srt,
+    Stun,
+    Dns,
+    Icmp,
+    Exec,
+    Agent,
+    Tls,
+    Hls,
+    Flv,
+    Whip,
+    Grpc,
+    /// `all`, `any` and `at-least`: a combination of other checks.
+    Composite(CompositeMode),
+}
+
+/// The values of `kind`.
+const KINDS: &[(&str, CheckKindTag)] = &[
+    ("tcp", CheckKindTag::Tcp),
+    ("http", CheckKindTag::Http),
+    ("https", CheckKindTag::Https),
+    ("rtmp", CheckKindTag::Rtmp),
+    ("rtmps", CheckKindTag::Rtmps),
+    ("srt", CheckKindTag::Srt),
+    ("stun", CheckKindTag::Stun),
+    ("dns", CheckKindTag::Dns),
+    ("icmp", CheckKindTag::Icmp),
+    ("exec", CheckKindTag::Exec),
+    ("agent", CheckKindTag::Agent),
+    ("tls", CheckKindTag::Tls),
+    ("hls", CheckKindTag::Hls),
+    ("flv", CheckKindTag::Flv),
+    ("whip", CheckKindTag::Whip),
+    ("grpc", CheckKindTag::Grpc),
+    ("all", CheckKindTag::Composite(CompositeMode::All)),
+    ("any", CheckKindTag::Composite(CompositeMode::Any)),
+    ("at-least", CheckKindTag::Composite(CompositeMode::AtLeast)),
+];
+
+/// Parses one `[check.…]` entry.
+pub fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCheck> {
+    let key = value.parse_key_as_label("check", diagnostics);
+    let mut table = value.parse_named_table("check", diagnostics)?;
+    let kind_tag = table.take_kind(KINDS, diagnostics);
+    let port = parse_port(&mut table, kind_tag, diagnostics);
+    let (mut roots, mut composite) = (None, None);
+    let kind = match kind_tag {
+        Some(CheckKindTag::Tcp) | None => CheckKind::Tcp,
+        Some(CheckKindTag::Http) => CheckKind::Http(parse_http_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Https) => CheckKind::Https(
+            parse_http_check(&mut table, diagnostics),
+            parse_tls_settings(&mut table, &mut roots, diagnostics),
+        ),
+        Some(CheckKindTag::Rtmp) => CheckKind::Rtmp(parse_rtmp_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Rtmps) => CheckKind::Rtmps(
+            parse_rtmp_check(&mut table, diagnostics),
+            parse_tls_settings(&mut table, &mut roots, diagnostics),
+        ),
+        Some(CheckKindTag::Srt) => CheckKind::Srt(parse_srt_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Stun) => CheckKind::Stun,
+        Some(CheckKindTag::Dns) => CheckKind::Dns(parse_dns_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Icmp) => CheckKind::Icmp(parse_icmp_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Exec) => CheckKind::Exec(parse_exec_check(&mut table, diagnostics)),
+        Some(CheckKindTag::Agent) => CheckKind::Agent,
+        Some(CheckKindTag::Tls) => {
+            let protocols =
+                table.take("alpn").map(|value| parse_alpn_protocols(&value, diagnostics)).unwrap_or_default();
+            CheckKind::Tls(parse_tls_settings(&mut table, &mut roots, diagnostics), protocols)
+        }
+        Some(CheckKindTag::Hls) => CheckKind::Hls(parse_hls_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Flv) => CheckKind::Flv(parse_flv_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Whip) => CheckKind::Whip(parse_whip_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Grpc) => CheckKind::Grpc(parse_grpc_check(&mut table, &mut roots, diagnostics)),
+        Some(CheckKindTag::Composite(mode)) => {
+            let members = parse_composite_check(&mut table, mode, port.is_some(), diagnostics);
+            let min_up = members.min_up;
+            composite = Some(members);
+            // Member IDs are resolved after all files have been read.
+            CheckKind::Composite(CompositeCheck { min_up, components: Vec::new() })
+        }
+    };
+    let default_port = match &kind {
+        CheckKind::Hls(hls) => default_http_port(&hls.resource),
+        CheckKind::Flv(flv) => default_http_port(&flv.resource),
+        CheckKind::Whip(whip) => default_http_port(&whip.resource),
+        _ => NO_PORT,
+    };
+    let (secrets, publishes) = (parse_secret_files(&mut table, &kind, diagnostics), kind.publishes_stream());
+    let proxy_protocol = parse_proxy_protocol(&mut table, &kind, diagnostics);
+    // A composite check has no timing keys. It gets the defaults, which are never used.
+    let mut empty_table = value.empty_table();
+    let timing = if composite.is_some() { &mut empty_table } else { &mut table };
+    let check = HealthCheck {
+        key: key.value.clone(),
+        kind,
+        port: port.unwrap_or(default_port),
+        interval: read_timing_key(
+            timing,
+            "interval",
+            publishes.then_some(PUBLISH_INTERVAL),
+            |timing, key| timing.take_duration(key, diagnostics),
+        ),
+        timeout: read_timing_key(timing, "timeout", publishes.then_some(PUBLISH_TIMEOUT), |timing, key| {
+            timing.take_duration(key, diagnostics)
+        }),
+        fall: timing.take_integer("fall", diagnostics),
+        rise: read_timing_key(timing, "rise", publishes.then_some(PUBLISH_RISE), |timing, key| {
+            timing.take_integer(key, diagnostics)
+        }),
+        hold_down: if composite.is_some() {
+            HoldDown::default()
+        } else {
+            parse_hold_down(timing, diagnostics)
+        },
+        proxy_protocol,
+        secrets: CheckSecrets::default(),
+    };
+    table.finish(diagnostics);
+    Some(RawCheck { key, check, roots, secrets, composite })
+}
+
+/// Returns the configured port, or the default for the kind. Returns `None` if there is neither, or if the
+/// default depends on other keys.
+fn parse_port(
+    table: &mut TableReader<'_>,
+    kind_tag: Option<CheckKindTag>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<u16> {
+    match kind_tag? {
+        CheckKindTag::Icmp => {
+            table.reject_key("port", "an echo has no `port`", "leave it out", diagnostics);
+            None
+        }
+        CheckKindTag::Tcp | CheckKindTag::Srt | CheckKindTag::Grpc | CheckKindTag::Agent => {
+            table.take_required("port", diagnostics).and_then(|value| value.parse_integer(diagnostics))
+        }
+        CheckKindTag::Http
+        | CheckKindTag::Https
+        | CheckKindTag::Tls
+        | CheckKindTag::Rtmp
+        | CheckKindTag::Rtmps
+        | CheckKindTag::Stun
+        | CheckKindTag::Dns => Some(table.take_integer("port", diagnostics)),
+        CheckKindTag::Hls
+        | CheckKindTag::Flv
+        | CheckKindTag::Whip
+        | CheckKindTag::Exec
+        | CheckKindTag::Composite(_) => table.take("port").and_then(|value| value.parse_integer(diagnostics)),
+    }
+}
+
+/// Parses `hold_down` and `hold_down_max`. An explicit `hold_down` above the maximum is an error; the default
+/// is clamped.
+fn parse_hold_down(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> HoldDown {
+    let raw = table.peek("hold_down");
+    let (initial, max) =
+        (table.take_duration("hold_down", diagnostics), table.take_duration("hold_down_max", diagnostics));
+    let Some(value) = raw else { return HoldDown { initial: initial.min(max), max } };
+    if initial > max {
+        let message = format!("`hold_down` is longer than `hold_down_max`, {}", format_duration(max));
+        diagnostics
+            .push(Diagnostic::error(value.span, message).with_hint("the first hold is the shortest one"));
+    }
+    HoldDown { initial, max }
+}
+
+/// Returns the default port for an HTTP resource: 443 with TLS, otherwise 80.
+fn default_http_port(resource: &HttpResource) -> u16 {
+    if resource.tls.is_some() { 443 } else { 80 }
+}

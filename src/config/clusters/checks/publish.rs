@@ -1,0 +1,40 @@
+//! Parses `publish` of `rtmp`, `rtmps` and `srt` checks, and applies the timing defaults of publishing
+//! checks.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, TableReader};
+
+/// Maximum length of `publish`, in bytes.
+const PUBLISH_BYTES_MAX: usize = 400;
+
+/// Parses `publish`: the prefix of the probes' stream names, with an optional query string.
+pub(super) fn parse_publish_name(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let name = text.split('?').next().unwrap_or_default();
+    let expected = if name.is_empty() || name.contains("://") || text.contains(char::is_whitespace) {
+        "the name of a stream, without scheme, host and spaces"
+    } else if text.len() > PUBLISH_BYTES_MAX {
+        "at most 400 octets long"
+    } else {
+        return Some(text.into());
+    };
+    diagnostics
+        .push(value.invalid_value_error(expected).with_hint("e.g. `\"probe\"` or `\"probe?key=${KEY}\"`"));
+    None
+}
+
+/// Reads the timing key `name` with `read`. If the key is absent, `publish_default` takes precedence over the
+/// schema's default.
+pub(super) fn read_timing_key<'d, T>(
+    table: &mut TableReader<'d>,
+    name: &'static str,
+    publish_default: Option<T>,
+    read: impl FnOnce(&mut TableReader<'d>, &'static str) -> T,
+) -> T {
+    let publish_default = publish_default.filter(|_| table.peek(name).is_none());
+    let value = read(table, name);
+    publish_default.unwrap_or(value)
+}

@@ -1,0 +1,77 @@
+//! Parses the host, path and headers of a probe's request.
+
+use crate::base::uri;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::ConfigValue;
+use crate::config::text::wording::{format_value, redact_query_string};
+
+/// Parses a host name or address for a Host header, SNI or an RTMP `tcUrl`.
+pub(super) fn parse_request_host(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    if !text.bytes().all(is_host_byte) {
+        diagnostics.push(
+            value
+                .invalid_value_error("a host name")
+                .with_hint("without scheme, path and spaces: `play.example.com`"),
+        );
+        return None;
+    }
+    Some(text.into())
+}
+
+/// Parses a request target, which must start with `/`, and percent-encodes it for the request line
+/// (RFC 9112 §3.2).
+pub(super) fn parse_request_path(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let text = value.parse_string(diagnostics)?;
+    if !text.starts_with('/') {
+        let diagnostic = value.invalid_value_error("a path that begins with `/`");
+        // For a full URL, suggest only its path: probes always go to the node's address.
+        let path = text
+            .split_once("://")
+            .map_or(text, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
+        diagnostics
+            .push(diagnostic.with_hint(format!("write `\"/{}\"`", format_value(&redact_query_string(path)))));
+        return None;
+    }
+    Some(uri::encode_target(text))
+}
+
+/// Parses request headers in file order. Rejects `Host`.
+pub(super) fn parse_request_headers(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<(String, String)> {
+    let mut headers = Vec::new();
+    for entry in value.parse_entries(diagnostics) {
+        if entry.key.eq_ignore_ascii_case("host") {
+            let diagnostic = Diagnostic::error(entry.key_span, "`Host` is not one of `headers`");
+            diagnostics.push(diagnostic.with_hint("write it as `host` of the check"));
+            continue;
+        }
+        headers.extend(parse_header(&entry, diagnostics));
+    }
+    headers
+}
+
+/// Parses a header's name and value (RFC 9110 §5.1, §5.5).
+pub(super) fn parse_header(
+    entry: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<(String, String)> {
+    let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    if entry.key.is_empty() || !entry.key.bytes().all(is_token_byte) {
+        // Do not echo the key: it may be a whole header line that includes a secret.
+        let message = "a key of `headers` is not the name of a header";
+        diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
+        return None;
+    }
+    let text = entry.parse_string(diagnostics)?;
+    Some((entry.key.into(), text.into()))
+}

@@ -1,0 +1,35 @@
+//! Parses the settings of `rtmp` and `rtmps` checks.
+
+use super::publish::parse_publish_name;
+use super::request::parse_request_host;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::TableReader;
+use crate::health::check::RtmpCheck;
+
+pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RtmpCheck {
+    let connects = table.take_bool("connect", diagnostics);
+    if !connects {
+        for key in ["app", "play", "publish"] {
+            let message = format!("`{key}` has no effect with `connect = false`");
+            table.reject_key(key, &message, "remove one of them", diagnostics);
+        }
+    }
+    let app = table.take_string("app", diagnostics).value;
+    let app = if connects { app.into() } else { String::new() };
+    let host = table.take("host").and_then(|value| parse_request_host(&value, diagnostics));
+    let play =
+        table.take("play").and_then(|value| value.parse_non_empty_string(diagnostics)).map(String::from);
+    let raw_publish = table.take("publish");
+    if let Some(value) = raw_publish.as_ref().filter(|_| play.is_some()) {
+        let diagnostic = Diagnostic::error(value.key_span.clone(), "a probe plays or publishes, not both");
+        diagnostics.push(
+            diagnostic.with_hint("write two checks, and a third with `kind = \"all\"` that is made of them"),
+        );
+    }
+    RtmpCheck {
+        app,
+        host,
+        play,
+        publish: raw_publish.and_then(|value| parse_publish_name(&value, diagnostics)),
+    }
+}

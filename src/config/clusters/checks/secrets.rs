@@ -1,0 +1,71 @@
+//! Parses `key_file` and `passphrase_file` of checks, and validates the use of `${KEY}`.
+
+use std::path::PathBuf;
+
+use super::connection::{ClientIdentityFiles, parse_client_identity};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{SpannedValue, TableReader};
+use crate::health::check::{CheckKind, KEY_PLACEHOLDER};
+
+/// The files that hold a check's secrets.
+#[derive(Clone, Debug, Default)]
+pub struct CheckSecretFiles {
+    /// The file with the secret that replaces `${KEY}`.
+    pub key: Option<SpannedValue<PathBuf>>,
+    /// The file with the SRT passphrase.
+    pub passphrase: Option<SpannedValue<PathBuf>>,
+    /// The files of the client certificate.
+    pub client_identity: Option<ClientIdentityFiles>,
+}
+
+impl CheckSecretFiles {
+    /// Returns the paths of all secret files. The client certificate is public, so only its key is included.
+    pub fn paths(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
+        self.key.iter().chain(&self.passphrase).chain(self.client_identity.iter().map(|files| &files.key))
+    }
+}
+
+/// Parses the secret file settings that `kind` supports.
+pub(super) fn parse_secret_files(
+    table: &mut TableReader<'_>,
+    kind: &CheckKind,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> CheckSecretFiles {
+    let client_identity = parse_client_identity(table, kind, diagnostics);
+    let (settings, allowed_keys): (Vec<&String>, _) = match kind {
+        CheckKind::Http(http) | CheckKind::Https(http, _) => {
+            let values = http.headers.iter().map(|(_, value)| value);
+            (values.chain([&http.path]).collect(), "`path` or a value of `headers`")
+        }
+        CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => {
+            (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
+        }
+        CheckKind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
+        _ => return CheckSecretFiles { client_identity, ..CheckSecretFiles::default() },
+    };
+    let is_used = settings.iter().any(|setting| setting.contains(KEY_PLACEHOLDER));
+    let key = table.take("key_file");
+    match &key {
+        Some(value) if !is_used => {
+            let diagnostic =
+                Diagnostic::error(value.key_span.clone(), "the key in `key_file` is used nowhere");
+            diagnostics.push(diagnostic.with_hint(format!("write `{KEY_PLACEHOLDER}` in {allowed_keys}")));
+        }
+        None if is_used && kind.publishes_stream() => table.report_missing("key_file", diagnostics),
+        // Only a note: the server may expect this literal text.
+        None if is_used => {
+            let diagnostic = Diagnostic::note(
+                table.span().clone(),
+                format!("`{KEY_PLACEHOLDER}` is sent as it is written"),
+            );
+            diagnostics.push(diagnostic.with_hint("name the file of the key in `key_file`"));
+        }
+        _ => {}
+    }
+    let passphrase = matches!(kind, CheckKind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
+    CheckSecretFiles {
+        key: key.and_then(|value| value.parse_path(diagnostics)),
+        passphrase: passphrase.and_then(|value| value.parse_path(diagnostics)),
+        client_identity,
+    }
+}

@@ -1,0 +1,97 @@
+//! Parses and formats the `place` of clusters and vantage points: coordinates or a city.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::ConfigValue;
+use crate::config::text::wording::{closest_match, format_list, format_value};
+use crate::topology::geo::cities::{self, DataCenterCity};
+use crate::topology::geo::location::GeoPoint;
+
+/// Parses `[latitude, longitude]`, a city name or an airport code.
+pub(in crate::config) fn parse_location(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<GeoPoint> {
+    if let Some(text) = value.as_str() {
+        let (message, hint) = match (resolve_city(text), parse_coordinates(text)) {
+            (Ok(city), _) => return Some(city.point()),
+            (_, Some((lat, lon))) => {
+                ("coordinates are a list, not a string".into(), format!("write `place = [{lat}, {lon}]`"))
+            }
+            (Err(error), None) => error,
+        };
+        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        return None;
+    }
+    let elements = value.parse_list(diagnostics);
+    let [lat, lon] = &elements[..] else {
+        if value.is_list() {
+            diagnostics.push(
+                value
+                    .invalid_value_error("latitude and longitude")
+                    .with_hint("e.g. `place = [1.35, 103.82]`"),
+            );
+        }
+        return None;
+    };
+    let (lat, lon) = lat.parse_number(diagnostics).zip(lon.parse_number(diagnostics))?;
+    let report = |(message, hint): (String, String)| {
+        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint))
+    };
+    validate_coordinates(lat, lon).map_err(report).ok()
+}
+
+/// Returns the point at these coordinates, or an error message and a hint if they are out of range.
+pub(in crate::config) fn validate_coordinates(lat: f64, lon: f64) -> Result<GeoPoint, (String, String)> {
+    GeoPoint::new(lat, lon).ok_or_else(|| {
+        let hint = match GeoPoint::new(lon, lat) {
+            Some(_) => format!("latitude comes first: `[{lon}, {lat}]`"),
+            None => "latitude is -90 to 90, longitude -180 to 180".into(),
+        };
+        (format!("latitude {lat}, longitude {lon} is not on the globe"), hint)
+    })
+}
+
+/// Returns the city that `text` names, or an error message and a hint if it is unknown or ambiguous.
+pub(in crate::config) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (String, String)> {
+    match &cities::find_by_name(text)[..] {
+        [city] => Ok(city),
+        [] => {
+            let hint = match suggest_city(text) {
+                Some(name) => format!("there is `{name}`; any other place needs its latitude and longitude"),
+                None => "name a large city nearby, or write latitude and longitude".into(),
+            };
+            Err((format!("steerdns knows no city or airport `{}`", format_value(text)), hint))
+        }
+        matches => {
+            let candidates = matches.iter().map(|city| format!("{}, {}", text.trim(), city.country()));
+            let hint = format!("write {}", format_list(&candidates.collect::<Vec<_>>(), "or"));
+            Err((format!("several cities are called `{}`", format_value(text)), hint))
+        }
+    }
+}
+
+/// Returns the city name that `text` may be a typo of. Airport codes get no suggestion, because almost any
+/// three letters have a close match.
+pub(in crate::config) fn suggest_city(text: &str) -> Option<&'static str> {
+    let names = cities::all_cities().filter_map(|city| city.name.split(',').next());
+    closest_match(text, names).filter(|_| text.chars().count() > 3)
+}
+
+/// Parses coordinates as copied from a map, such as `19.08, 72.88`, with or without brackets.
+pub(in crate::config) fn parse_coordinates(text: &str) -> Option<(f64, f64)> {
+    let (lat, lon) = text.trim().trim_matches(['[', ']']).split_once([',', '，'])?;
+    lat.trim().parse().ok().zip(lon.trim().parse().ok())
+}
+
+/// Formats a point as a TOML value for `place`.
+pub fn format_point(point: GeoPoint) -> String {
+    format!("[{}, {}]", point.lat(), point.lon())
+}
+
+/// Formats a city as a TOML value for `place`. Adds the country if the name is ambiguous.
+pub(in crate::config) fn format_city(city: &DataCenterCity) -> String {
+    match cities::find_by_name(city.name).len() {
+        1 => format!("\"{}\"", city.name),
+        _ => format!("\"{}, {}\"", city.name, city.country()),
+    }
+}

@@ -1,0 +1,473 @@
+//! Parses zones/clusters.toml: the clusters, nodes, checks and policies that all zones share.
+
+pub mod balance;
+pub mod checks;
+pub mod location;
+pub mod nodes;
+pub mod policies;
+pub mod selectors;
+pub mod shares;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::balance::{BalanceSection, parse_balance};
+use self::checks::{RawCheck, parse_check};
+use self::location::{format_city, parse_location};
+use self::nodes::{RawNode, parse_node, parse_override, parse_target_host};
+use self::policies::{RawPolicy, parse_policy};
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan, downgrade_errors, has_errors};
+use crate::config::document::{
+    ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, parse_document,
+    reject_case_collisions,
+};
+use crate::config::schema;
+use crate::config::server::fleet::{RawVantage, parse_vantage};
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::health::quorum::MAX_VANTAGES;
+use crate::topology::cluster::{
+    CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
+};
+use crate::topology::geo::cities;
+use crate::topology::geo::location::GeoPoint;
+
+/// Maximum number of checks; keeps check IDs small.
+pub const CHECKS_MAX: usize = 1024;
+/// The parsed clusters.toml. References are still names, not IDs.
+#[derive(Clone, Debug)]
+pub struct ClustersConfig {
+    /// The checks, in file order.
+    pub checks: Vec<RawCheck>,
+    /// The clusters, in file order.
+    pub clusters: Vec<RawCluster>,
+    /// The policies, in file order.
+    pub policies: Vec<RawPolicy>,
+    /// Load balancing settings.
+    pub balance: BalanceSection,
+    /// The vantage points (regions of the fleet's nameservers), in file order.
+    pub vantages: Vec<RawVantage>,
+    /// Whether clusters.toml exists.
+    pub exists: bool,
+    /// Whether the file parsed without syntax errors.
+    pub parse_status: ParseStatus,
+}
+
+/// A parsed `[cluster.…]` table with unresolved references.
+#[derive(Clone, Debug)]
+pub struct RawCluster {
+    /// The key of the cluster.
+    pub key: SpannedValue<Arc<str>>,
+    /// The location. `None` only for an external target whose location is unknown.
+    pub location: Option<GeoPoint>,
+    /// The span of `place`.
+    pub location_span: Option<SourceSpan>,
+    /// The host name of an external target, such as a CDN, which replaces nodes.
+    pub target: Option<Name>,
+    /// The operator-defined region of the cluster.
+    pub region: Option<Arc<str>>,
+    /// The capacity, in the unit that all clusters share.
+    pub capacity: Option<u64>,
+    /// The default check, for services that do not set one.
+    pub check: Option<SpannedValue<Arc<str>>>,
+    /// How many nodes must be up for the cluster to be up, counted per address family.
+    pub min_nodes: SpannedValue<u16>,
+    /// The slow start duration: how long the cluster, or one of its nodes, takes to regain its full share of
+    /// clients.
+    pub slow_start: Duration,
+    /// How traffic fails back after an outage of the whole cluster.
+    pub failback: FailbackMode,
+    /// The override for all nodes without one of their own.
+    pub static_override: Option<StaticOverride>,
+    /// The nodes, in file order.
+    pub nodes: Vec<RawNode>,
+    /// Set if the cluster has neither nodes nor a `target`: the errors to report unless the cluster updates a
+    /// dynamic zone.
+    pub missing_node_errors: Option<Vec<Diagnostic>>,
+    /// Whether the nodes parsed without errors. If not, nodes or addresses may be missing, and that is not
+    /// reported again.
+    pub has_valid_nodes: bool,
+    /// Whether the nodes have any diagnostics. Apart from errors, these are warnings about loopback and
+    /// link-local addresses. Release 0.1 did not validate such a cluster or its services further, so those
+    /// errors are downgraded to warnings.
+    pub has_node_diagnostics: bool,
+}
+
+impl RawCluster {
+    /// Returns whether any node has an address of `family`.
+    pub fn has_family(&self, family: IpFamily) -> bool {
+        let mut addresses = self.nodes.iter().flat_map(|node| &node.node.addresses);
+        addresses.any(|address| IpFamily::from_address(address.ip) == family)
+    }
+}
+
+/// Parses clusters.toml.
+pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
+    let (file, parse_status) = parse_document(source, &schema::CLUSTERS, diagnostics, parse_root_table);
+    ClustersConfig { parse_status, ..file }
+}
+
+/// Returns the empty configuration that is used when clusters.toml does not exist.
+pub fn missing_clusters_config() -> ClustersConfig {
+    let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
+    ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
+}
+
+fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
+    let checks = table.take_named_entries("check", diagnostics, parse_check);
+    let clusters = table.take_named_entries("cluster", diagnostics, parse_cluster);
+    let policies = table.take_named_entries("policy", diagnostics, parse_policy);
+    let balance = parse_balance(&mut table, diagnostics);
+    let vantages = table.take_named_entries("vantage", diagnostics, parse_vantage);
+    let span = table.span().clone();
+    table.finish(diagnostics);
+    reject_case_collisions(checks.iter().map(|check| &check.key), "check", diagnostics);
+    reject_case_collisions(clusters.iter().map(|cluster| &cluster.key), "cluster", diagnostics);
+    reject_case_collisions(policies.iter().map(|policy| &policy.key), "policy", diagnostics);
+    enforce_max_count(checks.len(), CHECKS_MAX, "checks", &span, diagnostics);
+    enforce_max_count(clusters.len(), CLUSTERS_MAX, "clusters", &span, diagnostics);
+    reject_case_collisions(vantages.iter().map(|vantage| &vantage.key), "vantage", diagnostics);
+    enforce_max_count(vantages.len(), MAX_VANTAGES, "vantages", &span, diagnostics);
+    let parse_status = ParseStatus::Complete;
+    ClustersConfig { checks, clusters, policies, balance, vantages, exists: true, parse_status }
+}
+
+/// Parses one `[cluster.…]` entry.
+fn parse_cluster(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCluster> {
+    let key = value.parse_key_as_label("cluster", diagnostics);
+    match value.parse_named_table("cluster", diagnostics) {
+        Some(table) => parse_cluster_table(key, table, diagnostics),
+        // Keep the cluster's key, so that policies that refer to it do not cause further errors.
+        None => {
+            let cluster = parse_cluster_table(key, value.empty_table(), &mut Vec::new())?;
+            Some(RawCluster {
+                missing_node_errors: None,
+                has_valid_nodes: false,
+                has_node_diagnostics: false,
+                ..cluster
+            })
+        }
+    }
+}
+
+/// Parses and validates the settings and nodes of the cluster named `key`.
+fn parse_cluster_table(
+    key: SpannedValue<Arc<str>>,
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawCluster> {
+    let target = table.take("target");
+    let start_index = diagnostics.len();
+    let location = match target {
+        Some(_) => table.take("place"),
+        None => table.take_required("place", diagnostics),
+    };
+    // Use the cluster's own city in the hint for a missing `place`, because users paste the example.
+    if let Some((missing, city)) = diagnostics
+        .get_mut(start_index)
+        .and_then(|diagnostic| Some((diagnostic, cities::find_by_cluster_key(&key.value)?)))
+    {
+        missing.hint = Some(format!("e.g. `place = {}`", format_city(city)));
+    }
+    let location_span = location.as_ref().map(|value| value.span.clone());
+    let location = location.and_then(|value| parse_location(&value, diagnostics));
+    // A missing location has already been reported; use a placeholder.
+    let location = if target.is_some() { location } else { location.or(GeoPoint::new(0.0, 0.0)) };
+    let region = table.take("region").and_then(|value| value.parse_label(diagnostics));
+    let capacity = table.take("capacity").and_then(|value| value.parse_integer(diagnostics));
+    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let min_nodes_span = table.peek("min_nodes").map_or_else(|| table.span().clone(), |value| value.span);
+    let min_nodes =
+        SpannedValue { value: table.take_integer("min_nodes", diagnostics), span: min_nodes_span };
+    let slow_start = table.take_duration("ramp", diagnostics);
+    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
+    let static_override = table.take("override").and_then(|value| parse_override(&value, diagnostics));
+    let start_index = diagnostics.len();
+    let node_span = table.peek("node").map(|value| value.key_span);
+    let mut nodes = table.take_named_entries("node", diagnostics, parse_node);
+    let name = target.as_ref().and_then(|target| parse_target_host(target, diagnostics));
+    let mut missing_node_errors = None;
+    match (&target, node_span) {
+        (Some(target), Some(node_span)) => {
+            let diagnostic = Diagnostic::error(node_span, "a cluster has nodes or a `target`, not both");
+            let diagnostic = diagnostic.with_related(target.key_span.clone(), "`target` is here");
+            diagnostics.push(diagnostic.with_hint("write a second cluster, and name both in the policy"));
+        }
+        (Some(target), None) => nodes.extend(name.as_ref().map(|name| {
+            let (node, span) = (Node::from_external_target(name), target.span.clone());
+            (
+                SpannedValue { value: node.key.clone(), span: span.clone() },
+                RawNode { node, address_spans: vec![span], probe_span: None, probe_checks: Vec::new() },
+            )
+        })),
+        (None, _) if nodes.is_empty() => table.report_missing("node", missing_node_errors.insert(Vec::new())),
+        _ => {}
+    }
+    let (has_valid_nodes, has_node_diagnostics) =
+        (!has_errors(&diagnostics[start_index..]), diagnostics.len() > start_index);
+    let span = table.span().clone();
+    table.finish(diagnostics);
+    reject_case_collisions(nodes.iter().map(|(key, _)| key), "node", diagnostics);
+    let nodes: Vec<RawNode> = nodes.into_iter().map(|(_, node)| node).collect();
+    if has_valid_nodes {
+        let start_index = diagnostics.len();
+        validate_min_nodes(&min_nodes, &key.value, &nodes, diagnostics);
+        if has_node_diagnostics {
+            downgrade_errors(&mut diagnostics[start_index..]);
+        }
+    }
+    for family in IpFamily::ALL {
+        let addresses = nodes.iter().flat_map(|node| &node.node.addresses);
+        let count = addresses.filter(|address| IpFamily::from_address(address.ip) == family).count();
+        enforce_max_count(
+            count,
+            FAMILY_ADDRESSES_MAX,
+            "addresses of one family in a cluster",
+            &span,
+            diagnostics,
+        );
+    }
+    Some(RawCluster {
+        key,
+        location,
+        location_span,
+        target: name,
+        region: region.map(|region| region.value),
+        capacity,
+        check,
+        min_nodes,
+        slow_start,
+        failback,
+        static_override,
+        nodes,
+        missing_node_errors,
+        has_valid_nodes,
+        has_node_diagnostics,
+    })
+}
+
+/// Reports each address family in which the cluster can never be up: some nodes have such an address, but
+/// fewer than `min_nodes`.
+fn validate_min_nodes(
+    min_nodes: &SpannedValue<u16>,
+    key: &str,
+    nodes: &[RawNode],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for family in IpFamily::ALL {
+        let has_family = |node: &&RawNode| {
+            node.node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == family)
+        };
+        let count = nodes.iter().filter(has_family).count();
+        if (1..usize::from(min_nodes.value)).contains(&count) {
+            let message = format!(
+                "`min_nodes` is {}, but `{}` has {count} with an {} address: it would never be up there",
+                min_nodes.value,
+                format_value(key),
+                family.name()
+            );
+            diagnostics.push(
+                Diagnostic::error(min_nodes.span.clone(), message).with_hint(format!("at most {count}")),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::check::{
+        CheckKind, DnsCheck, DnsCheckTransport, ExecCheck, ExpectedJsonValue, HttpMethod, HttpVersion,
+        IcmpCheck, IcmpLossLimit, SrtCheck, SrtRejectPolicy,
+    };
+    use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+    use crate::topology::cluster::OverrideKind;
+    use std::time::Duration;
+
+    fn parse_valid_config(text: &str) -> ClustersConfig {
+        let mut diagnostics = Vec::new();
+        let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
+        let file = parse_clusters_config(&source, &mut diagnostics);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        file
+    }
+
+    #[test]
+    fn clusters_preserve_file_order() {
+        let cluster_toml =
+            |key: &str| format!("[cluster.{key}]\nplace = [0, 0.5]\nnode = {{ n1 = [\"192.0.2.1\"] }}\n");
+        let keys: Vec<String> = ["sin", "bkk", "ams"].map(cluster_toml).into();
+        let file = parse_valid_config(&keys.concat());
+        let keys: Vec<&str> = file.clusters.iter().map(|cluster| &*cluster.key.value).collect();
+        assert_eq!(keys, ["sin", "bkk", "ams"]);
+    }
+
+    #[test]
+    fn node_can_have_separate_probe_addresses() {
+        let file = parse_valid_config(
+            "[cluster.sin]\nplace = [1.35, 103.82]\n[cluster.sin.node]\n\
+             sin-1 = [\"192.0.2.11\", \"2001:db8::11\"]\n\
+             sin-2 = { addresses = [\"192.0.2.12\", \"2001:db8::12\"], weight = 2, \
+             probe = [\"10.0.0.12\", \"[fd00::12]:8080\"], override = { verdict = \"drain\", why = \"disk\" } }",
+        );
+        let [first, second] = &file.clusters[0].nodes[..] else { panic!("two nodes") };
+        assert!(first.node.addresses.iter().all(|address| address.probe_ip == address.ip));
+        assert_eq!((first.node.weight, &first.node.static_override), (1, &None));
+        let probes: Vec<_> =
+            second.node.addresses.iter().map(|address| (address.probe_ip, address.probe_port)).collect();
+        assert_eq!(probes, [("10.0.0.12".parse().unwrap(), None), ("fd00::12".parse().unwrap(), Some(8080))]);
+        assert_eq!(
+            second.node.static_override,
+            Some(StaticOverride { kind: OverrideKind::Drain, reason: "disk".into() })
+        );
+        assert_eq!(second.node.weight, 2);
+    }
+
+    #[test]
+    fn check_port_defaults_by_kind() {
+        let file = parse_valid_config(
+            "check.t = { kind = \"tcp\", port = 8890 }\ncheck.h = { kind = \"http\" }\n\
+             check.s = { kind = \"https\" }\ncheck.r = { kind = \"rtmp\" }\ncheck.l = { kind = \"tls\" }",
+        );
+        let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
+        assert_eq!(ports, [8890, 80, 443, 1935, 443]);
+        let [_, http, https, rtmp, _] = &file.checks[..] else { panic!("five checks") };
+        assert!(
+            matches!(&http.check.kind, CheckKind::Http(http) if http.path == "/" && http.status == [(200, 299)])
+        );
+        assert!(matches!(&https.check.kind, CheckKind::Https(_, tls) if tls.verify));
+        let two_weeks = Duration::from_secs(14 * 86_400);
+        assert!(
+            file.checks
+                .iter()
+                .filter_map(|check| check.check.kind.tls())
+                .all(|tls| tls.expires_within == two_weeks)
+        );
+        assert!(matches!(&rtmp.check.kind, CheckKind::Rtmp(rtmp) if rtmp.app == "live"));
+        assert_eq!((http.check.fall, http.check.rise), (5, 5));
+    }
+
+    #[test]
+    fn non_http_checks_have_documented_defaults() {
+        let file = parse_valid_config(
+            "check.a = { kind = \"rtmps\", play = \"show\" }\ncheck.b = { kind = \"srt\", port = 9000 }\n\
+             check.c = { kind = \"stun\" }\ncheck.d = { kind = \"dns\", name = \"www.example.com\" }\n\
+             check.e = { kind = \"icmp\", loss_max = 0.2 }\n\
+             check.f = { kind = \"exec\", command = [\"/bin/true\", \"${NODE}\"] }\n\
+             check.g = { kind = \"agent\", port = 9999 }",
+        );
+        let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
+        assert_eq!(ports, [443, 9000, 3478, 53, 0, 0, 9999]);
+        let kinds: Vec<_> = file.checks.into_iter().map(|check| check.check.kind).collect();
+        let [rtmps, srt, stun, dns, icmp, exec, agent] = &kinds[..] else { panic!("seven checks") };
+        let CheckKind::Rtmps(rtmp, tls) = rtmps else { panic!("{rtmps:?}") };
+        assert_eq!((rtmp.play.as_deref(), tls.verify), (Some("show"), true));
+        assert_eq!(
+            srt,
+            &CheckKind::Srt(SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None })
+        );
+        let name = Name::parse("www.example.com.", None).unwrap();
+        let expected = DnsCheck {
+            name,
+            rtype: 1,
+            transport: DnsCheckTransport::Udp,
+            rcode: 0,
+            min_answers: 1,
+            authoritative: false,
+        };
+        assert_eq!(dns, &CheckKind::Dns(expected));
+        assert_eq!(icmp, &CheckKind::Icmp(IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window: 20 }) }));
+        let command = vec!["/bin/true".into(), "${NODE}".into()];
+        assert_eq!(
+            exec,
+            &CheckKind::Exec(ExecCheck { command, load_label: "load".into(), unknown_is_failure: false })
+        );
+        assert_eq!((stun, agent), (&CheckKind::Stun, &CheckKind::Agent));
+    }
+
+    #[test]
+    fn dns_check_with_error_rcode_expects_no_answers() {
+        let file = parse_valid_config(
+            "check.d = { kind = \"dns\", name = \".\", rcode = \"REFUSED\", type = \"SOA\", tcp = true }",
+        );
+        let CheckKind::Dns(dns) = &file.checks[0].check.kind else { panic!("dns") };
+        assert_eq!((dns.rcode, dns.min_answers, dns.rtype, dns.transport), (5, 0, 6, DnsCheckTransport::Tcp));
+    }
+
+    #[test]
+    fn parses_http_check_request_and_expected_response() {
+        let file = parse_valid_config(
+            "[check.edge]\nkind = \"https\"\nport = 8443\nmethod = \"GET\"\npath = \"/live?x=1\"\n\
+             host = \"play.example.com\"\nheaders = { X-Probe = \"1\" }\nsni = \"edge.example.com\"\nroots = \"own.pem\"\n\
+             expect = { status = [200, \"301-302\"], body = \"ok\", header = { Server = \"nginx\" } }",
+        );
+        let CheckKind::Https(http, tls) = &file.checks[0].check.kind else { panic!("https") };
+        assert_eq!((http.method, &*http.path), (HttpMethod::Get, "/live?x=1"));
+        assert_eq!(http.host.as_deref(), Some("play.example.com"));
+        assert_eq!(http.headers, [("X-Probe".into(), "1".into())]);
+        assert_eq!(http.status, [(200, 200), (301, 302)]);
+        assert_eq!(http.body.as_deref(), Some("ok"));
+        assert_eq!(http.expect_headers, [("Server".into(), "nginx".into())]);
+        assert_eq!(tls.sni.as_deref(), Some("edge.example.com"));
+        let roots = file.checks[0].roots.as_ref().map(|roots| roots.value.clone());
+        assert_eq!(roots, Some("zones/own.pem".into()));
+    }
+
+    #[test]
+    fn parses_hls_flv_whip_and_grpc_checks() {
+        let file = parse_valid_config(
+            "[check.h]\nkind = \"hls\"\npath = \"/live/a.m3u8\"\nmax_age = \"9s\"\n\
+             [check.f]\nkind = \"flv\"\npath = \"/live/a.flv\"\ntags = 150\ntls = true\nroots = \"own.pem\"\nexpires_within = \"3d\"\n\
+             [check.w]\nkind = \"whip\"\npath = \"/whip\"\npost = true\ntoken = \"t0ken\"\nhost = \"in.example.com\"\n\
+             [check.g]\nkind = \"grpc\"\nport = 50051\nservice = \"live.Ingest\"\nheaders = { X-Probe = \"1\" }\n",
+        );
+        let [h, f, w, g] = &file.checks[..] else { panic!("four checks") };
+        let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
+        assert_eq!(ports, [80, 443, 80, 50051]);
+        let CheckKind::Hls(hls) = &h.check.kind else { panic!("hls") };
+        assert_eq!(
+            (&*hls.resource.path, hls.live, hls.max_age),
+            ("/live/a.m3u8", true, Some(Duration::from_secs(9)))
+        );
+        let CheckKind::Flv(flv) = &f.check.kind else { panic!("flv") };
+        let tls = flv.resource.tls.as_ref().unwrap();
+        assert_eq!(
+            (flv.min_tags, tls.verify, tls.expires_within),
+            (150, true, Duration::from_secs(3 * 86_400))
+        );
+        assert_eq!(f.roots.as_ref().map(|roots| roots.value.clone()), Some("zones/own.pem".into()));
+        let CheckKind::Whip(whip) = &w.check.kind else { panic!("whip") };
+        assert_eq!((whip.post, whip.token.as_deref()), (true, Some("t0ken")));
+        assert_eq!((whip.resource.host.as_deref(), &whip.resource.tls), (Some("in.example.com"), &None));
+        let CheckKind::Grpc(grpc) = &g.check.kind else { panic!("grpc") };
+        assert_eq!((&*grpc.service, &*grpc.resource.path), ("live.Ingest", "/grpc.health.v1.Health/Check"));
+        assert_eq!(grpc.resource.headers, [("X-Probe".into(), "1".into())]);
+    }
+
+    #[test]
+    fn parses_http_version_expected_json_and_load_source() {
+        let file = parse_valid_config(
+            "[check.a]\nkind = \"http\"\nhttp = \"2\"\nexpect.json = { \"/ready\" = true, \"/n\" = 2, \"/s\" = \"up\" }\n\
+             load = { json = \"/out\", max = 9e9 }\n\
+             [check.b]\nkind = \"https\"\nhttp = \"any\"\nload = { prometheus = 'out{dev=\"e\"}', max = 5, rate = true }\n",
+        );
+        let [a, b] = &file.checks[..] else { panic!("two checks") };
+        let (CheckKind::Http(a), CheckKind::Https(b, _)) = (&a.check.kind, &b.check.kind) else {
+            panic!("http, https")
+        };
+        assert_eq!((a.version, b.version), (HttpVersion::Http2, HttpVersion::Any));
+        let expected = [
+            ExpectedJsonValue::Boolean(true),
+            ExpectedJsonValue::Number(2.0),
+            ExpectedJsonValue::String("up".into()),
+        ];
+        assert_eq!(a.json.len(), expected.len());
+        for expected in expected {
+            assert!(a.json.iter().any(|(_, actual)| *actual == expected), "{expected}");
+        }
+        let metric = LoadMetric::Json("/out".into());
+        assert_eq!(a.load, Some(LoadSource { metric, max: 9e9, is_rate: false }));
+        let metric = LoadMetric::Prometheus(PrometheusSeries::parse("out{dev=\"e\"}").unwrap());
+        assert_eq!(b.load, Some(LoadSource { metric, max: 5.0, is_rate: true }));
+    }
+}

@@ -1,0 +1,228 @@
+//! Parses a cluster's nodes, their addresses and overrides, and the host name of an external target.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue};
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::topology::cluster::{Node, NodeAddress, OverrideKind, StaticOverride};
+
+/// A parsed node with its source spans.
+#[derive(Clone, Debug)]
+pub struct RawNode {
+    /// The node.
+    pub node: Node,
+    /// The span of each address.
+    pub address_spans: Vec<SourceSpan>,
+    /// The span of `probe`.
+    pub probe_span: Option<SourceSpan>,
+    /// The checks for which `probe` sets separate addresses.
+    pub probe_checks: Vec<SpannedValue<Arc<str>>>,
+}
+
+/// Parses one entry of a cluster's `node` table. Returns the node's key and the node.
+pub(super) fn parse_node(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<(SpannedValue<Arc<str>>, RawNode)> {
+    let key = value.parse_key_as_label("node", diagnostics);
+    // `sin-1 = ["192.0.2.11"]` is shorthand for a table with only `addresses`.
+    let is_shorthand = !value.is_table();
+    let mut table =
+        if is_shorthand { value.empty_table() } else { value.parse_named_table("node", diagnostics)? };
+    let list = if is_shorthand { Some(value.clone()) } else { table.take_required("addresses", diagnostics) };
+    let raw_addresses = list.map(|list| parse_addresses(&list, diagnostics)).unwrap_or_default();
+    let mut addresses: Vec<NodeAddress> =
+        raw_addresses.iter().map(|address| NodeAddress::new(address.value)).collect();
+    let weight = table.take_integer("weight", diagnostics);
+    let probe = table.take("probe");
+    let probe_checks = probe
+        .as_ref()
+        .map(|probe| apply_probe_addresses(probe, &mut addresses, diagnostics))
+        .unwrap_or_default();
+    let probe_span = probe.map(|probe| probe.span);
+    let static_override = table.take("override").and_then(|value| parse_override(&value, diagnostics));
+    if !is_shorthand {
+        table.finish(diagnostics);
+    }
+    let address_spans = raw_addresses.into_iter().map(|address| address.span).collect();
+    Some((
+        key.clone(),
+        RawNode {
+            node: Node { key: key.value, addresses, weight, static_override },
+            address_spans,
+            probe_span,
+            probe_checks,
+        },
+    ))
+}
+
+fn parse_addresses(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<SpannedValue<IpAddr>> {
+    let elements = value.parse_list(diagnostics);
+    elements.iter().filter_map(|element| parse_address(element, diagnostics)).collect()
+}
+
+/// Parses a node address that is served in DNS responses. Warns about loopback and link-local addresses.
+fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<IpAddr>> {
+    let text = value.parse_string(diagnostics)?;
+    let Ok(ip) = text.parse::<IpAddr>() else {
+        let diagnostic =
+            Diagnostic::error(value.span.clone(), format!("`{}` is not an address", format_value(text)));
+        diagnostics.push(match text.parse::<SocketAddr>() {
+            Ok(socket) => {
+                diagnostic.with_hint(format!("write `\"{}\"`: the port belongs to the check", socket.ip()))
+            }
+            Err(_) if text.contains('/') => diagnostic.with_hint("an address, not a network"),
+            Err(_) => diagnostic
+                .with_hint("e.g. `\"192.0.2.11\"` or `\"2001:db8:1::11\"`; host names are not looked up"),
+        });
+        return None;
+    };
+    if !validate_unicast(ip, value, diagnostics) {
+        return None;
+    }
+    let local = match ip {
+        ip if ip.is_loopback() => Some("a loopback address"),
+        IpAddr::V4(v4) if v4.is_link_local() => Some("a link-local address"),
+        IpAddr::V6(v6) if v6.is_unicast_link_local() => Some("a link-local address"),
+        _ => None,
+    };
+    if let Some(local) = local {
+        let diagnostic =
+            Diagnostic::warning(value.span.clone(), format!("`{ip}` is {local}: no client reaches it"));
+        diagnostics.push(diagnostic.with_hint("where only probes go there, write it as `probe`"));
+    }
+    Some(value.with_span(ip))
+}
+
+/// Returns whether `ip` is a usable unicast address, and reports an error at `value` if it is not.
+fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> bool {
+    let is_mapped = matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some());
+    let problem = match ip {
+        ip if ip.is_unspecified() => "is the unspecified address",
+        ip if ip.is_multicast() => "is a multicast address",
+        IpAddr::V4(v4) if v4.is_broadcast() => "is the broadcast address",
+        _ if is_mapped => "is an IPv4 address written as IPv6",
+        _ => return true,
+    };
+    let diagnostic = Diagnostic::error(value.span.clone(), format!("`{ip}` {problem}: no node has it"));
+    diagnostics.push(match ip.to_canonical() {
+        canonical if canonical != ip => diagnostic.with_hint(format!("write `\"{canonical}\"`")),
+        _ => diagnostic,
+    });
+    false
+}
+
+/// A probe address, and a port if it differs from the check's.
+type ProbeEndpoint = (IpAddr, Option<u16>);
+
+/// Parses `probe` and applies it to `addresses`, either for all checks or for each check that it names.
+/// Returns the names of those checks.
+fn apply_probe_addresses(
+    value: &ConfigValue<'_>,
+    addresses: &mut [NodeAddress],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<Arc<str>>> {
+    let count = addresses.len();
+    if !value.is_table() {
+        let elements = value.parse_list(diagnostics);
+        for (address, endpoint) in
+            addresses.iter_mut().zip(parse_probe_endpoints(value, &elements, count, diagnostics))
+        {
+            (address.probe_ip, address.probe_port) =
+                endpoint.unwrap_or((address.probe_ip, address.probe_port));
+        }
+        return Vec::new();
+    }
+    let mut parse_entry = |entry: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>| {
+        let check: Arc<str> = entry.key.into();
+        // The list brackets are optional for a node with one address.
+        let elements = if entry.is_list() { entry.parse_list(diagnostics) } else { vec![entry.clone()] };
+        for (address, endpoint) in
+            addresses.iter_mut().zip(parse_probe_endpoints(entry, &elements, count, diagnostics))
+        {
+            address.check_endpoints.extend(endpoint.map(|(ip, port)| (Arc::clone(&check), ip, port)));
+        }
+        SpannedValue { value: check, span: entry.key_span.clone() }
+    };
+    let entries = value.parse_entries(diagnostics);
+    entries.iter().map(|entry| parse_entry(entry, diagnostics)).collect()
+}
+
+/// Parses one probe endpoint per node address, in order. Reports an error unless there are `address_count` of
+/// them.
+fn parse_probe_endpoints(
+    value: &ConfigValue<'_>,
+    elements: &[ConfigValue<'_>],
+    address_count: usize,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<Option<ProbeEndpoint>> {
+    if elements.len() != address_count && !elements.is_empty() && address_count > 0 {
+        let message =
+            format!("`{}` names {} for {address_count} of the node", format_value(value.key), elements.len());
+        diagnostics.push(
+            Diagnostic::error(value.span.clone(), message)
+                .with_hint("one for each of `addresses`, in the same order"),
+        );
+    }
+    elements.iter().map(|element| parse_probe_endpoint(element, diagnostics)).collect()
+}
+
+/// Parses an IP address with an optional port.
+fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<ProbeEndpoint> {
+    let text = value.parse_string(diagnostics)?;
+    let target = match (text.parse::<IpAddr>(), text.parse::<SocketAddr>()) {
+        (Ok(ip), _) => (ip, None),
+        (_, Ok(socket)) if socket.port() != 0 => (socket.ip(), Some(socket.port())),
+        (_, Ok(socket)) => {
+            let diagnostic =
+                Diagnostic::error(value.span.clone(), format!("`{socket}` cannot be probed: port 0 is none"));
+            diagnostics.push(diagnostic.with_hint("a port from 1 to 65535"));
+            return None;
+        }
+        _ => {
+            let message = format!("`{}` is neither an address nor an address and a port", format_value(text));
+            let hint = "e.g. `\"10.0.0.12\"`, `\"10.0.0.12:8080\"` or `\"[2001:db8::12]:8080\"`";
+            diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+            return None;
+        }
+    };
+    validate_unicast(target.0, value, diagnostics).then_some(target)
+}
+
+/// Parses the `override` table of a cluster or node.
+pub(super) fn parse_override(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<StaticOverride> {
+    let mut table = value.parse_table("`override`", diagnostics)?;
+    let kinds = OverrideKind::ALL.map(|kind| (kind.keyword(), kind));
+    let kind =
+        table.take_required("verdict", diagnostics).and_then(|value| value.parse_enum(&kinds, diagnostics));
+    let reason =
+        table.take_required("why", diagnostics).and_then(|value| value.parse_non_empty_string(diagnostics));
+    table.finish(diagnostics);
+    Some(StaticOverride { kind: kind?, reason: reason?.into() })
+}
+
+/// Parses the host name in `target`, which is absolute even without a trailing dot.
+pub(super) fn parse_target_host(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let hint = match text.parse::<IpAddr>() {
+        Ok(_) => "an address belongs to a node: `node = { n1 = [\"…\"] }`",
+        Err(_) if text.contains("://") => "the name alone, without scheme and path",
+        Err(_) => "e.g. `\"play.cdn-a.example.net\"`",
+    };
+    let name = Name::parse(text, Some(&Name::root())).ok();
+    let name = name.filter(|name| {
+        text.bytes().all(is_host) && name.label_count() > 1 && text.parse::<IpAddr>().is_err()
+    });
+    if name.is_none() {
+        let message = format!("`{}` is not a host name", format_value(text));
+        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+    }
+    name
+}

@@ -1,0 +1,328 @@
+//! Parses steering policies, which rank clusters for each client. They appear in clusters.toml, in a zone's
+//! TOML file, or inline in a service.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::clusters::shares::{RawShare, parse_share};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
+use crate::config::text::geo_codes;
+use crate::config::text::networks;
+use crate::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
+use crate::topology::geo::location::Prefix;
+
+/// A parsed policy. Clusters are still names, not IDs, and referenced files have not been read.
+#[derive(Clone, Debug)]
+pub struct RawPolicy {
+    /// The policy's name. An inline policy is named `service <owner>` and has the span of the service's key.
+    pub key: SpannedValue<Arc<str>>,
+    /// The clusters that the policy may choose; `None`: all.
+    pub clusters: Option<SpannedValue<Vec<SpannedValue<Arc<str>>>>>,
+    /// The rules, in file order.
+    pub rules: Vec<RawRule>,
+    /// How the policy divides clients among clusters.
+    pub share: Option<RawShare>,
+    /// The widest network whose clients share a slot.
+    pub spread: SpreadPrefixLen,
+    /// Whether EDNS Client Subnet is used.
+    pub ecs: bool,
+    /// The file with measured round-trip times.
+    pub rtt: Option<SpannedValue<PathBuf>>,
+    /// How much faster than the nearest cluster another one must be in `rtt` before measured times replace
+    /// estimates.
+    pub rtt_margin: Duration,
+    /// How a degraded path to a cluster affects its rank; `None`: not at all.
+    pub quality: Option<QualityWeight>,
+}
+
+impl RawPolicy {
+    /// Creates a policy that gives each client the nearest of `clusters`.
+    pub fn by_distance(
+        key: SpannedValue<Arc<str>>,
+        clusters: SpannedValue<Vec<SpannedValue<Arc<str>>>>,
+    ) -> RawPolicy {
+        RawPolicy {
+            key,
+            clusters: Some(clusters),
+            rules: Vec::new(),
+            share: None,
+            spread: SpreadPrefixLen::default(),
+            ecs: true,
+            rtt: None,
+            rtt_margin: Duration::ZERO,
+            quality: None,
+        }
+    }
+}
+
+/// A parsed policy rule.
+#[derive(Clone, Debug)]
+pub struct RawRule {
+    /// The span of the start of the rule.
+    pub span: SourceSpan,
+    /// The clients that the rule matches, excluding those in `prefix_file`.
+    pub from: ClientMatch,
+    /// The prefixes in `from`, with their spans.
+    pub prefixes: Vec<SpannedValue<Prefix>>,
+    /// A file with more prefixes.
+    pub prefix_file: Option<SpannedValue<PathBuf>>,
+    /// Whether the rule matches all clients: `from` is missing or empty.
+    pub is_catch_all: bool,
+    /// The clusters that the rule names.
+    pub order: RawClusterOrder,
+    /// The index ranges of `order` that are nested lists. Within each range, clusters are ranked by distance.
+    pub distance_groups: Vec<Range<usize>>,
+    /// How the rule divides its clients among clusters; `None` inherits the policy's share.
+    pub share: Option<RawShare>,
+}
+
+/// The clusters of a rule, named by key or region.
+#[derive(Clone, Debug)]
+pub enum RawClusterOrder {
+    /// `prefer`: these clusters first.
+    Prefer(Vec<SpannedValue<Arc<str>>>),
+    /// `only`: these clusters and no others, with the span of the whole list.
+    Only(SpannedValue<Vec<SpannedValue<Arc<str>>>>),
+    /// The rule has neither `prefer` nor `only`, or both. An error has been reported.
+    Invalid,
+}
+
+impl RawClusterOrder {
+    /// Returns the clusters that the rule names.
+    pub fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
+        match self {
+            RawClusterOrder::Prefer(clusters) => clusters,
+            RawClusterOrder::Only(clusters) => &clusters.value,
+            RawClusterOrder::Invalid => &[],
+        }
+    }
+}
+
+/// Parses one `[policy.…]` entry.
+pub fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawPolicy> {
+    let key = value.parse_key_as_label("policy", diagnostics);
+    let mut table = value.parse_named_table("policy", diagnostics)?;
+    let policy = parse_policy_settings(&mut table, key, diagnostics);
+    table.finish(diagnostics);
+    Some(policy)
+}
+
+/// Takes the policy settings from `table`, which may be a service's table, and names the policy `key`.
+pub fn parse_policy_settings(
+    table: &mut TableReader<'_>,
+    key: SpannedValue<Arc<str>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> RawPolicy {
+    let clusters = table.take("clusters").map(|value| parse_cluster_list(&value, diagnostics));
+    let clusters = clusters.filter(|clusters| !clusters.value.is_empty());
+    let spread = parse_spread(table, diagnostics);
+    let ecs = table.take_bool("ecs", diagnostics);
+    let rtt = table.take("rtt").and_then(|value| value.parse_path(diagnostics));
+    let margin = table.peek("rtt_margin");
+    let rtt_margin = table.take_duration("rtt_margin", diagnostics);
+    if let Some(value) = margin.filter(|_| rtt.is_none()) {
+        let diagnostic = Diagnostic::warning(value.key_span, "`rtt_margin` does nothing without a table");
+        diagnostics.push(diagnostic.with_hint("add `rtt = \"…\"`, or leave it out"));
+    }
+    let quality = table.take("quality").and_then(|value| parse_quality_weight(&value, diagnostics));
+    let share = table.take("share").and_then(|value| parse_share(&value, diagnostics));
+    let rules = table.take("rule").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let rules: Vec<RawRule> = rules.iter().filter_map(|value| parse_rule(value, diagnostics)).collect();
+    warn_unreachable_rules(&rules, diagnostics);
+    RawPolicy { key, clusters, rules, share, spread, ecs, rtt, rtt_margin, quality }
+}
+
+/// Parses `quality`; `{}` selects the defaults.
+fn parse_quality_weight(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<QualityWeight> {
+    let mut table = value.parse_table("`quality`", diagnostics)?;
+    let weight = table.take_number("weight", diagnostics) as f32;
+    let tolerate_ms = table.take_number("tolerate_ms", diagnostics) as f32;
+    table.finish(diagnostics);
+    Some(QualityWeight { weight, tolerate_ms })
+}
+
+/// Warns if a rule follows a catch-all rule.
+fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) {
+    let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
+    if let Some(next) = rules.get(catch_all_index + 1) {
+        let diagnostic =
+            Diagnostic::warning(next.span.clone(), "this rule never matches: one before it is for everyone");
+        diagnostics.push(
+            diagnostic
+                .with_related(rules[catch_all_index].span.clone(), "it has no `from`")
+                .with_hint("the first match wins"),
+        );
+    }
+}
+
+/// Parses a list of cluster names, and reports duplicates.
+pub(in crate::config) fn parse_cluster_list(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SpannedValue<Vec<SpannedValue<Arc<str>>>> {
+    let elements = value.parse_list(diagnostics);
+    let clusters = elements.iter().filter_map(|element| element.parse_reference(diagnostics)).collect();
+    value.with_span(reject_duplicates(clusters, diagnostics))
+}
+
+fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SpreadPrefixLen {
+    let mut table = policy.take_table_or_default("spread", diagnostics);
+    let spread = SpreadPrefixLen {
+        ipv4: table.take_integer("ipv4", diagnostics),
+        ipv6: table.take_integer("ipv6", diagnostics),
+    };
+    table.finish(diagnostics);
+    spread
+}
+
+fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawRule> {
+    let mut table = value.parse_table("a rule", diagnostics)?;
+    let span = table.span().clone();
+    let mut rule = RawRule {
+        span: span.clone(),
+        from: ClientMatch::default(),
+        prefixes: Vec::new(),
+        prefix_file: None,
+        is_catch_all: true,
+        order: RawClusterOrder::Invalid,
+        distance_groups: Vec::new(),
+        share: None,
+    };
+    if let Some(value) = table.take("from") {
+        parse_rule_match(&value, &mut rule, diagnostics);
+    }
+    let mut take_order = |key: &'static str, diagnostics: &mut Vec<Diagnostic>| {
+        let value = table.take(key)?;
+        let (clusters, distance_groups) = parse_cluster_order(&value, diagnostics);
+        rule.distance_groups = distance_groups;
+        Some((value.key_span.clone(), clusters))
+    };
+    let (prefer, only) = (take_order("prefer", diagnostics), take_order("only", diagnostics));
+    let raw_share = table.take("share");
+    rule.share = raw_share.as_ref().and_then(|value| parse_share(value, diagnostics));
+    rule.order = match (prefer, only) {
+        (Some((_, prefer)), None) => RawClusterOrder::Prefer(prefer.value),
+        (None, Some((_, only))) => RawClusterOrder::Only(only),
+        (Some((prefer, _)), Some((only, _))) => {
+            let diagnostic = Diagnostic::error(only, "a rule has `prefer` or `only`, not both");
+            diagnostics.push(diagnostic.with_related(prefer, "`prefer` is here"));
+            RawClusterOrder::Invalid
+        }
+        (None, None) if raw_share.is_some() => RawClusterOrder::Prefer(Vec::new()),
+        (None, None) => {
+            table.report_missing("prefer", diagnostics);
+            RawClusterOrder::Invalid
+        }
+    };
+    table.finish(diagnostics);
+    Some(rule)
+}
+
+/// Cluster keys with their spans.
+type SpannedKeys = Vec<SpannedValue<Arc<str>>>;
+
+/// Parses an ordered cluster list such as `[["fra", "ams"], "iad"]`. Returns the flattened list without
+/// duplicates, and the index ranges of the nested lists.
+fn parse_cluster_order(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (SpannedValue<SpannedKeys>, Vec<Range<usize>>) {
+    let (mut keys, mut distance_groups) = (SpannedKeys::new(), Vec::new());
+    for element in value.parse_list(diagnostics) {
+        if !element.is_list() {
+            keys.extend(element.parse_reference(diagnostics));
+            continue;
+        }
+        let group = element.parse_list(diagnostics);
+        let first = keys.len();
+        keys.extend(group.iter().filter_map(|element| element.parse_reference(diagnostics)));
+        distance_groups.extend((keys.len() > first + 1).then_some(first..keys.len()));
+    }
+    (value.with_span(reject_duplicates(keys, diagnostics)), distance_groups)
+}
+
+/// Parses a rule's `from` table into `rule`.
+fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &mut Vec<Diagnostic>) {
+    let Some(mut table) = value.parse_table("`from`", diagnostics) else { return };
+    (rule.from, rule.prefixes) = parse_client_match(&mut table, diagnostics);
+    rule.prefix_file = table.take("prefix_file").and_then(|value| value.parse_path(diagnostics));
+    let span = table.span().clone();
+    rule.is_catch_all = table.is_empty();
+    if table.is_empty() {
+        let diagnostic = Diagnostic::warning(span, "`from` is empty: this rule is for everyone");
+        diagnostics.push(diagnostic.with_hint("leave `from` out to say so"));
+    }
+    table.finish(diagnostics);
+}
+
+/// Takes the keys that match clients from `table`. Returns the match, and its prefixes with their spans.
+pub(in crate::config) fn parse_client_match(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
+    /// Parses each element of the optional list `key` with `read`, skipping invalid ones.
+    fn parse_list<'d, T>(
+        table: &mut TableReader<'d>,
+        key: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+        read: impl Fn(&ConfigValue<'d>, &mut Vec<Diagnostic>) -> Option<T>,
+    ) -> Vec<T> {
+        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+        elements.iter().filter_map(|element| read(element, diagnostics)).collect()
+    }
+    let parse_spanned_prefix = |element: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>| {
+        networks::parse_prefix(element, diagnostics).map(|prefix| element.with_span(prefix))
+    };
+    let prefixes = parse_list(table, "prefix", diagnostics, parse_spanned_prefix);
+    let from = ClientMatch {
+        continents: parse_list(table, "continent", diagnostics, geo_codes::parse_continent),
+        countries: parse_list(table, "country", diagnostics, geo_codes::parse_country),
+        subdivisions: parse_list(table, "subdivision", diagnostics, geo_codes::parse_subdivision),
+        asns: parse_list(table, "asn", diagnostics, geo_codes::parse_asn),
+        prefixes: prefixes.iter().map(|prefix| prefix.value).collect(),
+    };
+    (from, prefixes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::clusters;
+    use crate::config::diagnostic::SourceFile;
+
+    fn parse_valid_policy(text: &str) -> RawPolicy {
+        let mut diagnostics = Vec::new();
+        let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
+        let mut file = clusters::parse_clusters_config(&source, &mut diagnostics);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        file.policies.remove(0)
+    }
+
+    #[test]
+    fn parses_all_rule_keys_in_order() {
+        let policy = parse_valid_policy(
+            "[policy.p]\nspread = { ipv6 = 48 }\necs = false\nrtt = \"../geoip/rtt.csv\"\nrtt_margin = \"5ms\"\n\
+             [[policy.p.rule]]\nfrom = { continent = [\"as\"], country = [\"id\", \"MY\"], subdivision = [\"US-CA\"], \
+             asn = [7713], prefix = [\"192.0.2.0/24\"], prefix_file = \"telco.txt\" }\nprefer = [\"jkt\", \"sin\"]\n\
+             [[policy.p.rule]]\nonly = [\"jkt\", [\"sin\", \"bkk\"]]",
+        );
+        assert_eq!(policy.spread, SpreadPrefixLen { ipv4: 16, ipv6: 48 });
+        assert!(!policy.ecs && policy.clusters.is_none());
+        assert_eq!(policy.rtt.as_ref().map(|rtt| rtt.value.clone()), Some("zones/../geoip/rtt.csv".into()));
+        assert_eq!(policy.rtt_margin, Duration::from_millis(5));
+        let [first, last] = &policy.rules[..] else { panic!("two rules") };
+        assert_eq!(format!("{:?}", first.from.countries), "[ID, MY]");
+        assert_eq!(first.from.asns, [7713]);
+        assert_eq!(
+            (first.from.continents.len(), first.from.subdivisions.len(), first.from.prefixes.len()),
+            (1, 1, 1)
+        );
+        assert!(first.prefix_file.is_some() && !first.is_catch_all && last.is_catch_all);
+        assert!(matches!(&first.order, RawClusterOrder::Prefer(keys) if keys.len() == 2));
+        assert!(matches!(&last.order, RawClusterOrder::Only(keys) if keys.value.len() == 3));
+        assert_eq!((first.distance_groups.len(), &last.distance_groups[..]), (0, &[1..3][..]));
+    }
+}

@@ -1,0 +1,213 @@
+//! Resolves the node selectors used in commands, the API and the configuration (`sin`, `sin/sin-1`,
+//! `region:asia`).
+
+use std::fmt;
+
+use crate::config::text::wording::{closest_match, format_list};
+use crate::health::overrides::NodeSelector;
+use crate::topology::cluster::Inventory;
+
+/// Maximum number of nodes listed in the error for an ambiguous selector.
+const LISTED_NODES_MAX: usize = 5;
+
+/// Returns `selector` if it matches nodes. Expands a bare node key (`sin-1`) that exists in exactly one
+/// cluster to `sin/sin-1`.
+///
+/// # Errors
+/// No node matches, or several clusters have a node with this key.
+pub fn resolve_selector(
+    selector: &NodeSelector,
+    inventory: &Inventory,
+) -> Result<NodeSelector, SelectorError> {
+    if selector.count_matching_nodes(inventory) > 0 || selector.matches_future_nodes(inventory) {
+        return Ok(selector.clone());
+    }
+    let nodes = find_nodes_by_bare_key(selector, inventory);
+    match &nodes[..] {
+        [(cluster, node)] => Ok(NodeSelector::Nodes { cluster: (*cluster).into(), node: (*node).into() }),
+        [] => {
+            let selector = selector.to_string();
+            Err(SelectorError::NoMatch { suggestion: suggest_selector(&selector, inventory), selector })
+        }
+        nodes => {
+            let nodes = nodes.iter().map(|(cluster, node)| format!("{cluster}/{node}")).collect();
+            Err(SelectorError::Ambiguous { selector: selector.to_string(), nodes })
+        }
+    }
+}
+
+/// Why a node selector could not be resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SelectorError {
+    /// No node matches the selector.
+    NoMatch {
+        /// The selector as given.
+        selector: String,
+        /// The most similar valid selector.
+        suggestion: Option<String>,
+    },
+    /// Several clusters have a node with this key.
+    Ambiguous {
+        /// The selector as given.
+        selector: String,
+        /// The nodes with this key, each with its cluster: `sin/edge`.
+        nodes: Vec<String>,
+    },
+}
+
+impl SelectorError {
+    /// Returns the error message, without a hint.
+    pub fn message(&self) -> String {
+        match self {
+            SelectorError::NoMatch { selector, .. } => format!("no node matches `{selector}`"),
+            SelectorError::Ambiguous { selector, nodes } => match nodes.get(LISTED_NODES_MAX..) {
+                Some([_, ..]) => {
+                    let listed_nodes = format_list(&nodes[..LISTED_NODES_MAX], "and");
+                    format!("{} nodes are called `{selector}`, among them {listed_nodes}", nodes.len())
+                }
+                _ => format!("{} nodes are called `{selector}`: {}", nodes.len(), format_list(nodes, "and")),
+            },
+        }
+    }
+
+    /// Returns a suggested fix, worded as a diagnostic hint.
+    pub fn hint(&self) -> Option<String> {
+        match self {
+            SelectorError::NoMatch { suggestion, .. } => {
+                suggestion.as_ref().map(|suggestion| format!("there is `{suggestion}`"))
+            }
+            SelectorError::Ambiguous { selector, .. } => {
+                Some(format!("write the cluster, too, or `*/{selector}` for all of them"))
+            }
+        }
+    }
+}
+
+impl fmt::Display for SelectorError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = self.message();
+        match (self, self.hint()) {
+            (SelectorError::NoMatch { suggestion: Some(suggestion), .. }, _) => {
+                write!(f, "{message}. Did you mean `{suggestion}`?")
+            }
+            (SelectorError::Ambiguous { .. }, Some(hint)) => write!(f, "{message}; {hint}"),
+            _ => f.write_str(&message),
+        }
+    }
+}
+
+/// Returns the cluster key and node key of every node whose key equals the whole selector.
+fn find_nodes_by_bare_key<'i>(selector: &NodeSelector, inventory: &'i Inventory) -> Vec<(&'i str, &'i str)> {
+    let NodeSelector::Nodes { cluster: key, node: node_pattern } = selector else { return Vec::new() };
+    if &**node_pattern != "*" {
+        return Vec::new();
+    }
+    let matching_nodes = |cluster: &'i crate::topology::cluster::Cluster| {
+        let nodes = cluster.nodes.iter().filter(|node| node.key.eq_ignore_ascii_case(key));
+        nodes.map(|node| (&*cluster.key, &*node.key))
+    };
+    inventory.clusters.iter().flat_map(matching_nodes).collect()
+}
+
+/// Returns the cluster, node or region selector that is most similar to `input`. Completions (`asia` to
+/// `region:asia`, `edge-*` to `*/edge-*`) take precedence over similar spellings.
+fn suggest_selector(input: &str, inventory: &Inventory) -> Option<String> {
+    let matches = |selector: &String| {
+        NodeSelector::parse(selector).is_ok_and(|selector| selector.count_matching_nodes(inventory) > 0)
+    };
+    if !input.contains(['/', ':'])
+        && let Some(known) =
+            ["region:", "*/"].map(|prefix| format!("{prefix}{input}")).into_iter().find(matches)
+    {
+        return Some(known);
+    }
+    let clusters = inventory.clusters.iter();
+    let regions = clusters.clone().filter_map(|cluster| Some(format!("region:{}", cluster.region.as_ref()?)));
+    let nodes = clusters
+        .clone()
+        .flat_map(|cluster| cluster.nodes.iter().map(move |node| format!("{}/{}", cluster.key, node.key)));
+    let candidates: Vec<String> =
+        clusters.clone().map(|cluster| cluster.key.to_string()).chain(nodes).chain(regions).collect();
+    // The input may be a node without its cluster, so also compare it with bare node keys.
+    let bare = candidates.iter().filter_map(|known| Some((known, known.split_once('/')?.1)));
+    let known = closest_match(input, candidates.iter().map(String::as_str)).map(str::to_owned);
+    known.or_else(|| {
+        let closest = closest_match(input, bare.clone().map(|(_, node)| node))?;
+        bare.clone().find(|(_, node)| *node == closest).map(|(known, _)| known.clone())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topology::cluster::{Cluster, Node};
+    use crate::topology::geo::location::GeoPoint;
+
+    fn inventory() -> Inventory {
+        let location = GeoPoint::new(1.35, 103.82).unwrap();
+        let node =
+            |key: &&str| Node { key: (*key).into(), addresses: Vec::new(), weight: 1, static_override: None };
+        let cluster = |key: &str, nodes: &[&str]| Cluster {
+            region: (key != "fra").then(|| "asia".into()),
+            ..Cluster::new(key, location, nodes.iter().map(node).collect())
+        };
+        let clusters = vec![
+            cluster("sin", &["sin-1", "sin-2", "edge"]),
+            cluster("fra", &["fra-1", "edge", "sin"]),
+            cluster("bkk", &["edge-1", "edge-2"]),
+        ];
+        Inventory { clusters }
+    }
+
+    fn resolve_to_string(selector: &str) -> String {
+        let resolved = resolve_selector(&NodeSelector::parse(selector).unwrap(), &inventory());
+        resolved.map_or_else(|error| error.to_string(), |selector| selector.to_string())
+    }
+
+    #[test]
+    fn bare_node_key_resolves_if_unique() {
+        for (selector, expected) in [
+            ("sin-1", "sin/sin-1"),
+            ("SIN-2", "sin/sin-2"),
+            ("edge-2", "bkk/edge-2"),
+            ("sin", "sin"), // The cluster wins over a node of the same name.
+            ("sin/edge", "sin/edge"),
+            ("region:asia", "region:asia"),
+            ("*/edge*", "*/edge*"),
+        ] {
+            assert_eq!(resolve_to_string(selector), expected, "{selector}");
+        }
+        assert_eq!(
+            resolve_to_string("edge"),
+            "2 nodes are called `edge`: `sin/edge` and `fra/edge`; write the cluster, too, or `*/edge` for all of them"
+        );
+    }
+
+    #[test]
+    fn unmatched_selector_suggests_closest_match() {
+        for (selector, suggestion) in [
+            ("snn", "sin"),
+            ("sin/sin-9", "sin/sin-1"),
+            ("fra-2", "fra/fra-1"),
+            ("asia", "region:asia"),
+            ("edge-*", "*/edge-*"),
+        ] {
+            assert_eq!(
+                resolve_to_string(selector),
+                format!("no node matches `{selector}`. Did you mean `{suggestion}`?")
+            );
+        }
+        assert_eq!(resolve_to_string("elsewhere"), "no node matches `elsewhere`");
+    }
+
+    #[test]
+    fn ambiguous_selector_error_lists_only_a_few_nodes() {
+        let nodes = (0..40).map(|index| format!("c{index}/edge")).collect();
+        let message = SelectorError::Ambiguous { selector: "edge".into(), nodes }.to_string();
+        assert!(
+            message.starts_with("40 nodes are called `edge`, among them `c0/edge`, ") && message.len() < 200,
+            "{message}"
+        );
+        assert!(message.ends_with("or `*/edge` for all of them"), "{message}");
+    }
+}

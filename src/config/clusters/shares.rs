@@ -1,0 +1,64 @@
+//! Parses `share` of a policy or rule: the percentage of clients for which each cluster ranks first.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue};
+use crate::config::text::wording::format_value;
+use crate::steering::slots::SHARE_BUCKETS;
+
+/// The group name for all of a policy's clusters that have their own nodes.
+pub const OWN_GROUP: &str = "own";
+
+/// A parsed `share` table.
+#[derive(Clone, Debug)]
+pub struct RawShare {
+    /// The span of the table.
+    pub span: SourceSpan,
+    /// The name of each group (a cluster, a region or `own`), and its range among the 1000 client buckets.
+    pub groups: Vec<(SpannedValue<Arc<str>>, Range<u16>)>,
+}
+
+/// Parses a table such as `share = { own = 90, cdn-a = 10 }`. The percentages must add up to 100.
+pub fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawShare> {
+    let start_index = diagnostics.len();
+    let mut groups = Vec::new();
+    let mut end = 0;
+    for entry in value.parse_entries(diagnostics) {
+        let Some(percent) = entry.parse_number(diagnostics) else { continue };
+        let buckets = percent * 10.0;
+        if (buckets - buckets.round()).abs() > 1e-6 {
+            let diagnostic = entry.invalid_value_error("a multiple of 0.1");
+            diagnostics.push(diagnostic.with_hint("clients are divided into 1000 parts"));
+            continue;
+        }
+        // Each entry is at most 100. The total is checked below.
+        let start = end;
+        end = start + buckets.round() as u32;
+        let name: Arc<str> = entry.key.into();
+        groups.push((SpannedValue { value: name, span: entry.key_span.clone() }, start..end));
+    }
+    if diagnostics.len() > start_index {
+        return None;
+    }
+    if end != u32::from(SHARE_BUCKETS) {
+        let message = format!("the shares add up to {} %, not to 100", f64::from(end) / 10.0);
+        let hint = match groups.last() {
+            None => "e.g. `share = { own = 90, cdn-a = 10 }`".to_owned(),
+            Some((last, buckets)) => {
+                let others = f64::from(buckets.start) / 10.0;
+                match others <= 100.0 {
+                    true => format!("`{}` gets the rest with {}", format_value(&last.value), 100.0 - others),
+                    false => "they are percentages of all clients".into(),
+                }
+            }
+        };
+        diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
+        return None;
+    }
+    let to_bucket = |offset: u32| u16::try_from(offset).unwrap_or(SHARE_BUCKETS);
+    let groups =
+        groups.into_iter().map(|(name, buckets)| (name, to_bucket(buckets.start)..to_bucket(buckets.end)));
+    Some(RawShare { span: value.span.clone(), groups: groups.collect() })
+}

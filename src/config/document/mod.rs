@@ -1,0 +1,121 @@
+//! Reads a TOML document key by key. The range and default of each value come from the schema ([`schema`]).
+//!
+//! ```text
+//! parse_document(..) -> TableReader --take("listen")--> ConfigValue --parse_list(), parse_string()..-->
+//!                         ├──take_duration("idle"), take_bool("watch")..: a key's value, or its default
+//!                         └──finish(): reports unknown keys, and suggests the closest known one
+//! ```
+
+pub mod syntax;
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use toml::de::{DeTable, Error};
+
+use self::syntax::SyntaxReport;
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::schema;
+use crate::config::text::lines::LineIndex;
+use crate::config::text::wording::format_value;
+
+mod paths;
+mod spanned;
+mod table;
+mod value;
+
+pub use paths::{normalize_path, resolve_relative_path};
+use spanned::DocumentContext;
+pub use spanned::{ParseStatus, SpannedValue};
+pub use table::TableReader;
+pub use value::ConfigValue;
+
+/// Parses a TOML document and passes its root table to `visit`. Reports syntax errors together with the
+/// diagnostics from `visit`.
+///
+/// Drops diagnostics from `visit` on lines with syntax errors, because the parser only guessed those values.
+pub fn parse_document<T>(
+    source: &Arc<SourceFile>,
+    schema: &schema::FileSchema,
+    diagnostics: &mut Vec<Diagnostic>,
+    visit: impl FnOnce(TableReader<'_>, &mut Vec<Diagnostic>) -> T,
+) -> (T, ParseStatus) {
+    let (root, errors): (_, Vec<Error>) = DeTable::parse_recoverable(&source.text);
+    let lines = LineIndex::new(&source.text);
+    let syntax = SyntaxReport::new(source, &lines, root.get_ref(), &errors);
+    let parse_status = if errors.is_empty() { ParseStatus::Complete } else { ParseStatus::Partial };
+    let document = DocumentContext { source, parse_status, root_schema: schema.root };
+    let table = TableReader::new(
+        document,
+        schema.root,
+        Some(root.get_ref()),
+        String::new(),
+        document.source_span(0..0),
+    );
+    let mut visit_diagnostics = Vec::new();
+    let result = visit(table, &mut visit_diagnostics);
+    visit_diagnostics.retain(|diagnostic| {
+        diagnostic
+            .span
+            .as_ref()
+            .is_none_or(|span| !syntax.has_error_on_line(lines.line_at_offset(span.range.start)))
+    });
+    diagnostics.extend(syntax.diagnostics);
+    diagnostics.extend(visit_diagnostics);
+    (result, parse_status)
+}
+
+/// Removes duplicates from a list, and reports each as an error.
+pub fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
+    list: Vec<SpannedValue<T>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<T>> {
+    let mut first_spans: HashMap<T, SourceSpan> = HashMap::new();
+    let mut unique = Vec::new();
+    for element in list {
+        if let Some(span) = first_spans.get(&element.value) {
+            let message = format!("`{}` is listed twice", format_value(&element.value.to_string()));
+            diagnostics.push(
+                Diagnostic::error(element.span, message).with_related(span.clone(), "first listed here"),
+            );
+            continue;
+        }
+        first_spans.insert(element.value.clone(), element.span.clone());
+        unique.push(element);
+    }
+    unique
+}
+
+/// Reports keys that differ only in case. `noun` is what the keys name, such as "cluster".
+pub fn reject_case_collisions<'k>(
+    keys: impl Iterator<Item = &'k SpannedValue<Arc<str>>>,
+    noun: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut seen: HashMap<String, &SpannedValue<Arc<str>>> = HashMap::new();
+    for key in keys {
+        if let Some(first) = seen.insert(key.value.to_ascii_lowercase(), key) {
+            let (name, first_name) = (format_value(&key.value), format_value(&first.value));
+            let message = format!("{noun} `{name}` differs from `{first_name}` in case alone");
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message)
+                    .with_related(first.span.clone(), "the other one"),
+            );
+        }
+    }
+}
+
+/// Reports an error at `span` if `count` exceeds `max`. `plural_noun` names what is counted.
+pub fn enforce_max_count(
+    count: usize,
+    max: usize,
+    plural_noun: &str,
+    span: &SourceSpan,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    if count > max {
+        diagnostics
+            .push(Diagnostic::error(span.clone(), format!("{count} {plural_noun} are more than {max}")));
+    }
+}

@@ -1,0 +1,47 @@
+//! Values with source spans, and the context shared by all values of a document.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::config::diagnostic::{SourceFile, SourceSpan};
+use crate::config::schema;
+
+/// A value and its span in the source file.
+#[derive(Clone, Debug)]
+pub struct SpannedValue<T> {
+    /// The value.
+    pub value: T,
+    /// The span of the value.
+    pub span: SourceSpan,
+}
+
+impl<T> SpannedValue<T> {
+    /// Applies `f` to the value and keeps the span.
+    pub fn map<U>(self, f: impl FnOnce(T) -> U) -> SpannedValue<U> {
+        SpannedValue { value: f(self.value), span: self.span }
+    }
+}
+
+/// Whether a TOML document parsed without syntax errors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ParseStatus {
+    /// The document has no syntax errors.
+    #[default]
+    Complete,
+    /// Some lines have syntax errors. A key that seems to be missing may be on one of them.
+    Partial,
+}
+
+/// The context shared by all tables and values of a document.
+#[derive(Clone, Copy)]
+pub(super) struct DocumentContext<'d> {
+    pub(super) source: &'d Arc<SourceFile>,
+    pub(super) parse_status: ParseStatus,
+    pub(super) root_schema: &'static schema::TableSchema,
+}
+
+impl DocumentContext<'_> {
+    pub(super) fn source_span(self, span: Range<usize>) -> SourceSpan {
+        SourceSpan { source: self.source.clone(), range: span }
+    }
+}

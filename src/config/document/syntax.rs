@@ -1,0 +1,323 @@
+//! Turns TOML syntax errors into diagnostics that an operator can act on.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+use std::sync::Arc;
+
+use toml::de::{DeTable, DeValue, Error};
+
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::schema::is_secret_key;
+use crate::config::text::confusables::ConfusableChar;
+use crate::config::text::lines::LineIndex;
+use crate::config::text::wording::{format_value, redact_query_string};
+
+/// Maximum number of syntax errors reported per file. A file with more is probably not TOML.
+const SYNTAX_ERRORS_MAX: usize = 20;
+
+/// The parser's message for a duplicate key or table.
+const DUPLICATE_KEY_MESSAGE: &str = "duplicate key";
+
+/// The syntax errors of a file, and the lines that they affect.
+pub struct SyntaxReport {
+    /// The first error on each line, in file order.
+    pub diagnostics: Vec<Diagnostic>,
+    /// The sorted indices of the lines that did not parse.
+    invalid_lines: Vec<usize>,
+}
+
+impl SyntaxReport {
+    /// Converts the parser's `errors` into diagnostics.
+    pub fn new(
+        source: &Arc<SourceFile>,
+        lines: &LineIndex<'_>,
+        root: &DeTable<'_>,
+        errors: &[Error],
+    ) -> SyntaxReport {
+        let mut sorted: Vec<(usize, &Error)> =
+            errors.iter().map(|error| (lines.line_at_offset(error_offset(error)), error)).collect();
+        sorted.sort_by_key(|(_, error)| error_offset(error));
+        // One error can cause others on the same line. Only the first needs fixing.
+        sorted.dedup_by_key(|(line, _)| *line);
+        drop_errors_in_duplicate_tables(&mut sorted, lines);
+        let mut invalid_lines: Vec<usize> = sorted.iter().map(|(line, _)| *line).collect();
+        // The parser treats everything after an unclosed list as its elements, so drop the errors from there
+        // on. Inspect only the errors that can be reported, because each inspection rescans the file.
+        let open = sorted.iter().take(SYNTAX_ERRORS_MAX).enumerate().find_map(|(index, (line, error))| {
+            Some((index, find_unclosed_list_for_error(&source.text, lines, *line, error)?))
+        });
+        if let Some((index, _)) = open {
+            sorted.truncate(index);
+        }
+        let reported = sorted.iter().take(SYNTAX_ERRORS_MAX);
+        let mut diagnostics: Vec<Diagnostic> =
+            reported.map(|(_, error)| diagnose_syntax_error(source, lines, root, error)).collect();
+        if let Some((_, error)) = sorted.get(SYNTAX_ERRORS_MAX) {
+            let span = SourceSpan { source: source.clone(), range: error_offset(error)..error_offset(error) };
+            diagnostics.push(
+                Diagnostic::error(span, "more mistakes of syntax follow").with_hint("is this a TOML file?"),
+            );
+        }
+        if let Some((_, open)) = open {
+            let span = SourceSpan { source: source.clone(), range: open..open + 1 };
+            let diagnostic = Diagnostic::error(span, "this is not TOML: a list that is not closed");
+            diagnostics.push(diagnostic.with_hint("write `]` behind its last element"));
+            invalid_lines.extend(lines.line_at_offset(open)..lines.line_count());
+            invalid_lines.sort_unstable();
+            invalid_lines.dedup();
+        }
+        SyntaxReport { diagnostics, invalid_lines }
+    }
+
+    /// Returns whether the line with this index has a syntax error.
+    pub fn has_error_on_line(&self, line: usize) -> bool {
+        self.invalid_lines.binary_search(&line).is_ok()
+    }
+}
+
+fn error_offset(error: &Error) -> usize {
+    error.span().map_or(0, |span| span.start)
+}
+
+/// Returns the offset of the unclosed `[` that caused `error`, if any: either the file ends inside the list,
+/// or a line inside it assigns a key.
+fn find_unclosed_list_for_error(
+    text: &str,
+    lines: &LineIndex<'_>,
+    line: usize,
+    error: &Error,
+) -> Option<usize> {
+    let is_at_end = error.message().starts_with("unclosed array") && !error.message().contains("table");
+    let key = lines.line_text(line).split_once('=').map(|(key, _)| key.trim());
+    let is_bare = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let sets_key = key.is_some_and(|key| !key.is_empty() && key.chars().all(is_bare));
+    if !is_at_end && !sets_key {
+        return None;
+    }
+    find_last_open_bracket(&text[..if is_at_end { text.len() } else { lines.line_start(line) }])
+}
+
+/// Returns the offset of the last unclosed `[`, ignoring brackets in strings and comments.
+fn find_last_open_bracket(text: &str) -> Option<usize> {
+    let (mut open, mut offset) = (Vec::new(), 0);
+    while let Some(byte) = text.as_bytes().get(offset) {
+        offset += match byte {
+            b'"' | b'\'' | b'#' => string_or_comment_len(&text.as_bytes()[offset..]),
+            b'[' => {
+                open.push(offset);
+                1
+            }
+            b']' => {
+                open.pop();
+                1
+            }
+            _ => 1,
+        };
+    }
+    open.pop()
+}
+
+/// Returns the length of the string or comment at the start of `text`. An unterminated single-line string
+/// ends at the end of its line.
+fn string_or_comment_len(text: &[u8]) -> usize {
+    let quote = text[0];
+    let end: &[u8] = match text {
+        [b'#', ..] => b"\n",
+        [first, second, third, ..] if first == second && second == third => &text[..3],
+        _ => &text[..1],
+    };
+    let mut offset = end.len();
+    while offset < text.len() && !text[offset..].starts_with(end) && (end.len() == 3 || text[offset] != b'\n')
+    {
+        offset += if quote == b'"' && text[offset] == b'\\' { 2 } else { 1 };
+    }
+    (offset + end.len()).min(text.len())
+}
+
+/// Returns the unquoted IP address around `offset`, if any. The parser treats it as a number or a time, and
+/// fails in the middle of it.
+fn find_unquoted_address(text: &str, offset: usize) -> Option<&str> {
+    let is_part = |c: char| c.is_ascii_hexdigit() || ".:/".contains(c);
+    let token = &text[text.get(..offset)?.trim_end_matches(is_part).len()..];
+    let token = &token[..token.find(|c| !is_part(c)).unwrap_or(token.len())];
+    let ip = token.split_once('/').map_or(token, |(ip, _)| ip);
+    let is_address = ip.parse::<IpAddr>().is_ok() || ip.parse::<SocketAddr>().is_ok();
+    is_address.then_some(token)
+}
+
+/// Returns the line's value if it is an unquoted word or is in curly quotes. The parser's own message is
+/// misleading here: it treats `info` as a number and `tcp` as `true`.
+fn find_unquoted_value(line: &str) -> Option<&str> {
+    const CURLY: [char; 6] = ['“', '”', '„', '‘', '’', '‚'];
+    let (_, value) = line.split_once('=')?;
+    let value = value.split('#').next().unwrap_or_default().trim();
+    let token = value.trim_matches(CURLY);
+    let is_curly = token.len() < value.len();
+    let is_word = token.starts_with(|c: char| c.is_ascii_alphabetic())
+        && token.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    (is_curly && !token.contains('"') || is_word && !["true", "false"].contains(&token)).then_some(token)
+}
+
+/// Returns the first invisible character of a line outside strings and comments. The parser reports control
+/// characters itself.
+fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
+    let mut offset = 0;
+    while let Some(character) = line.get(offset..)?.chars().next() {
+        let lookalike = ConfusableChar::classify(character)
+            .filter(|lookalike| lookalike.is_invisible() && !character.is_control());
+        // A byte order mark is allowed at the start of the file.
+        if let Some(lookalike) = lookalike.filter(|_| offset > 0 || character != '\u{feff}') {
+            return Some((character, lookalike));
+        }
+        offset += if "\"'#".contains(character) {
+            string_or_comment_len(&line.as_bytes()[offset..])
+        } else {
+            character.len_utf8()
+        };
+    }
+    None
+}
+
+/// Returns the part of `value`, found at `offset` in `text`, that is safe to show in a hint. Returns `…` if
+/// its key is unknown, or if the key, an enclosing key or the table may contain a secret.
+fn redact_value<'t>(text: &str, offset: usize, value: &'t str) -> Cow<'t, str> {
+    let before = &text[..offset];
+    let key = before.rsplit_once('=').and_then(|(before, _)| is_secret_key(trailing_key(before)));
+    let line = &before[before.rfind('\n').map_or(0, |end| end + 1)..];
+    let outer = line.split_once('=').map(|(before, _)| before);
+    let list = find_last_open_bracket(before).and_then(|open| Some(before[..open].rsplit_once('=')?.0));
+    let header = before
+        .rfind("\n[")
+        .map(|header| &before[header..])
+        .and_then(|header| Some(header.split_once(']')?.0));
+    let is_inside_secret = [outer, list, header]
+        .into_iter()
+        .flatten()
+        .any(|before| is_secret_key(trailing_key(before)) == Some(true));
+    if key == Some(false) && !is_inside_secret { redact_query_string(value) } else { "…".into() }
+}
+
+/// Returns the bare key at the end of `text`.
+fn trailing_key(text: &str) -> &str {
+    let text = text.trim_end();
+    &text[text.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || "-_".contains(c)).len()..]
+}
+
+/// Converts a parser error into a diagnostic, with a hint for common errors such as missing quotes.
+fn diagnose_syntax_error(
+    source: &Arc<SourceFile>,
+    lines: &LineIndex<'_>,
+    root: &DeTable<'_>,
+    error: &Error,
+) -> Diagnostic {
+    let range = error.span().unwrap_or(0..0);
+    let source_span = SourceSpan { source: source.clone(), range: range.clone() };
+    let text = source.text.get(range.clone()).unwrap_or_default();
+    if error.message() == DUPLICATE_KEY_MESSAGE {
+        let diagnostic = Diagnostic::error(source_span, format!("`{}` is written twice", format_value(text)));
+        return match find_first_definition(source, lines, root, text, range.start) {
+            Some(first) => diagnostic
+                .with_related(SourceSpan { source: source.clone(), range: first }, "first written here"),
+            None => diagnostic,
+        };
+    }
+    if let Some((character, lookalike)) =
+        find_invisible_char(lines.line_text(lines.line_at_offset(range.start)))
+    {
+        let message = format!("this is not TOML: the line has {}", lookalike.describe(character));
+        return Diagnostic::error(source_span, message).with_hint(lookalike.hint());
+    }
+    if let Some(token) = find_unquoted_address(&source.text, range.start) {
+        let diagnostic = Diagnostic::error(source_span, "this is not TOML: an address stands in quotes");
+        return diagnostic.with_hint(format!("write `\"{token}\"`"));
+    }
+    if let Some(token) = find_unquoted_value(lines.line_text(lines.line_at_offset(range.start))) {
+        let diagnostic = Diagnostic::error(source_span, "this is not TOML: a string stands in quotes");
+        return diagnostic.with_hint(format!(
+            "write `\"{}\"`",
+            format_value(&redact_value(&source.text, range.start, token))
+        ));
+    }
+    let message = error.message();
+    let unquoted = message.starts_with("string values must be quoted");
+    let message = match (unquoted, text.trim()) {
+        (true, "") => "a value is missing",
+        (true, _) => "a string stands in quotes",
+        (false, _) => message,
+    };
+    let diagnostic =
+        Diagnostic::error(source_span, format!("this is not TOML: {}", message.replace('\n', " ")));
+    match message {
+        _ if unquoted && text.trim().is_empty() => diagnostic,
+        _ if unquoted && text.split_whitespace().all(|token| token.parse::<f64>().is_ok()) => {
+            diagnostic.with_hint("between the elements of a list stands a comma")
+        }
+        _ if unquoted => {
+            let text = redact_value(&source.text, range.start, text.trim());
+            diagnostic.with_hint(format!("write `\"{}\"`", format_value(&text)))
+        }
+        m if m.starts_with("invalid unquoted key") => diagnostic
+            .with_hint("a key with other characters than letters, digits, `-` and `_` stands in quotes"),
+        _ => diagnostic,
+    }
+}
+
+/// For a duplicate table, keeps the error on its header and drops the duplicate-key errors inside it.
+fn drop_errors_in_duplicate_tables(errors: &mut Vec<(usize, &Error)>, lines: &LineIndex<'_>) {
+    let mut duplicate_lines = 0..0;
+    errors.retain(|(line, error)| {
+        if error.message() != DUPLICATE_KEY_MESSAGE || duplicate_lines.contains(line) {
+            return error.message() != DUPLICATE_KEY_MESSAGE;
+        }
+        if lines.line_text(*line).starts_with('[') {
+            let end = (line + 1..lines.line_count())
+                .find(|next| lines.line_text(*next).trim_start().starts_with('['));
+            duplicate_lines = line + 1..end.unwrap_or(lines.line_count());
+        }
+        true
+    });
+}
+
+/// Returns the span of the first definition of the key or header that is repeated at `duplicate_offset`.
+fn find_first_definition(
+    source: &SourceFile,
+    lines: &LineIndex<'_>,
+    root: &DeTable<'_>,
+    key: &str,
+    duplicate_offset: usize,
+) -> Option<Range<usize>> {
+    let index = lines.line_at_offset(duplicate_offset);
+    let header = lines.line_text(index).trim_end();
+    if header.starts_with('[') {
+        let same = (0..index).find(|earlier| lines.line_text(*earlier).trim_end() == header)?;
+        let offset = lines.line_start(same) + (duplicate_offset - lines.line_start(index));
+        return Some(offset..offset + key.len());
+    }
+    let mut nearest = None;
+    visit_key_spans(root, &mut |span| {
+        let same = source.text.get(span.clone()) == Some(key) && span.start < duplicate_offset;
+        if same && nearest.as_ref().is_none_or(|closest: &Range<usize>| closest.start < span.start) {
+            nearest = Some(span);
+        }
+    });
+    nearest
+}
+
+/// Calls `callback` with the span of every key in `table` and its nested tables.
+fn visit_key_spans(table: &DeTable<'_>, callback: &mut impl FnMut(Range<usize>)) {
+    for (key, value) in table {
+        callback(key.span());
+        visit_nested_key_spans(value.get_ref(), callback);
+    }
+}
+
+fn visit_nested_key_spans(value: &DeValue<'_>, callback: &mut impl FnMut(Range<usize>)) {
+    match value {
+        DeValue::Table(table) => visit_key_spans(table, callback),
+        DeValue::Array(list) => {
+            list.iter().for_each(|element| visit_nested_key_spans(element.get_ref(), callback))
+        }
+        _ => {}
+    }
+}

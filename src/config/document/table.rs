@@ -1,0 +1,393 @@
+//! Reads a TOML table by taking its keys one at a time and validating them against the schema.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::spanned::{DocumentContext, ParseStatus, SpannedValue};
+use super::value::{ConfigValue, lookup_variant};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::schema::{self, KeyPresence, KeySchema, ValueType};
+use crate::config::text::duration;
+use crate::config::text::wording::{closest_match, format_list, format_value};
+
+/// A key and its value, as the TOML parser returns them.
+type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
+
+/// A TOML table whose keys are consumed one at a time. Keys that are left over are reported as errors.
+pub struct TableReader<'d> {
+    document: DocumentContext<'d>,
+    schema: &'static schema::TableSchema,
+    /// The value of `kind`, once read. It determines which other keys are allowed.
+    kind: Option<&'static str>,
+    /// The name of the table in diagnostics, such as ``check `ingest` ``; empty for the root table.
+    title: String,
+    span: SourceSpan,
+    /// The entries not yet taken, in file order.
+    remaining: Vec<TomlEntry<'d>>,
+    is_empty: bool,
+    /// The names of the keys that have been requested, whether present or not.
+    requested_keys: Vec<&'static str>,
+}
+
+impl<'d> TableReader<'d> {
+    /// Creates a reader. If `table` is `None`, the table is absent and every key has its default.
+    pub(super) fn new(
+        document: DocumentContext<'d>,
+        schema: &'static schema::TableSchema,
+        table: Option<&'d DeTable<'d>>,
+        title: String,
+        span: SourceSpan,
+    ) -> TableReader<'d> {
+        let mut remaining: Vec<TomlEntry<'d>> = table.into_iter().flatten().collect();
+        remaining.sort_by_key(|(key, _)| key.span().start);
+        let is_empty = remaining.is_empty();
+        TableReader {
+            document,
+            schema,
+            kind: None,
+            title,
+            span,
+            remaining,
+            is_empty,
+            requested_keys: Vec::new(),
+        }
+    }
+
+    /// Returns the span of the table: its key, or its braces if it is inline.
+    pub fn span(&self) -> &SourceSpan {
+        &self.span
+    }
+
+    /// Returns whether the table has no keys in the file.
+    pub fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
+    /// Returns the schema of the key `name` for the current `kind`. Panics if the schema has no such key.
+    fn key_schema(&self, name: &str) -> &'static KeySchema {
+        let mut allowed_keys = self.schema.keys_for_kind(self.kind);
+        allowed_keys
+            .find(|key| key.name == name)
+            .expect("each key that a reader takes has its line in config/schema/")
+    }
+
+    /// Returns the value of a key without consuming it.
+    pub fn peek(&self, name: &'static str) -> Option<ConfigValue<'d>> {
+        let (key, value) = self.remaining.iter().find(|(key, _)| key.get_ref() == name)?;
+        Some(ConfigValue::new(self.document, key, value, &self.key_schema(name).value_type))
+    }
+
+    /// Consumes a key and returns its value, if present.
+    pub fn take(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
+        let value_type = &self.key_schema(name).value_type;
+        self.requested_keys.push(name);
+        let index = self.remaining.iter().position(|(key, _)| key.get_ref() == name)?;
+        let (key, value) = self.remaining.remove(index);
+        Some(ConfigValue::new(self.document, key, value, value_type))
+    }
+
+    /// Consumes a required key and returns its value. Reports an error if it is missing.
+    pub fn take_required(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ConfigValue<'d>> {
+        let value = self.take(name);
+        if value.is_none() {
+            self.report_missing(name, diagnostics);
+        }
+        value
+    }
+
+    /// Reports a missing key, unless the file has syntax errors that may hide it.
+    pub fn report_missing(&self, name: &str, diagnostics: &mut Vec<Diagnostic>) {
+        if self.document.parse_status == ParseStatus::Partial {
+            return;
+        }
+        let message = match &*self.title {
+            "" => format!("`{name}` is missing"),
+            title => format!("{title} has no `{name}`"),
+        };
+        let hint = format!("e.g. `{}`", self.key_schema(name).example());
+        diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(hint));
+    }
+
+    /// Returns the schema's default for the key `name`, converted by `parse`. Panics if there is no valid
+    /// default.
+    pub fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
+        let default = match self.key_schema(name).presence {
+            KeyPresence::HasDefault(default) => parse(default),
+            KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
+        };
+        default.expect("the line of a key that is read with its default has one of its form")
+    }
+
+    /// Takes a non-empty string. Returns the default if the key is absent or invalid.
+    pub fn take_string(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> SpannedValue<&'d str> {
+        let explicit = self
+            .take(name)
+            .and_then(|value| Some(value.with_span(value.parse_non_empty_string(diagnostics)?)));
+        explicit.unwrap_or_else(|| SpannedValue {
+            value: self.default_value(name, Some),
+            span: self.span.clone(),
+        })
+    }
+
+    /// Takes a boolean. Returns the default if the key is absent or invalid.
+    pub fn take_bool(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> bool {
+        let explicit = self.take(name).and_then(|value| value.parse_bool(diagnostics));
+        explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
+    }
+
+    /// Takes an integer. Returns the default if the key is absent or invalid.
+    pub fn take_integer<T: TryFrom<i64>>(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> T {
+        let explicit = self.take(name).and_then(|value| value.parse_integer(diagnostics));
+        explicit.unwrap_or_else(|| {
+            self.default_value(name, |default| default.parse::<i64>().ok()?.try_into().ok())
+        })
+    }
+
+    /// Takes a number. Returns the default if the key is absent or invalid.
+    pub fn take_number(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> f64 {
+        let explicit = self.take(name).and_then(|value| value.parse_number(diagnostics));
+        explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
+    }
+
+    /// Takes a duration. Returns the default if the key is absent or invalid.
+    pub fn take_duration(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> Duration {
+        let explicit = self.take(name).and_then(|value| value.parse_duration(diagnostics));
+        explicit.unwrap_or_else(|| self.default_value(name, duration::parse_duration))
+    }
+
+    /// Takes a keyword and maps it through `variants`. Returns the default if the key is absent or invalid.
+    pub fn take_enum<T: Copy>(
+        &mut self,
+        name: &'static str,
+        variants: &[(&'static str, T)],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> T {
+        let explicit = self.take(name).and_then(|value| value.parse_enum(variants, diagnostics));
+        explicit
+            .unwrap_or_else(|| self.default_value(name, |default| Some(lookup_variant(default, variants))))
+    }
+
+    /// Takes the required `kind` key and maps it through `variants`. The kind determines which other keys are
+    /// allowed.
+    pub fn take_kind<T: Copy>(
+        &mut self,
+        variants: &[(&'static str, T)],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<T> {
+        let value = self.take_required("kind", diagnostics)?;
+        let variant = value.parse_enum(variants, diagnostics)?;
+        self.kind =
+            variants.iter().map(|(keyword, _)| *keyword).find(|keyword| value.as_str() == Some(keyword));
+        Some(variant)
+    }
+
+    /// Takes a nested table, if present. `title` names it in diagnostics.
+    pub fn take_table(
+        &mut self,
+        name: &'static str,
+        title: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<TableReader<'d>> {
+        self.take(name)?.parse_table(title, diagnostics)
+    }
+
+    /// Takes the section `[name]` of steerdns.toml. Returns an empty table if it is absent.
+    pub fn take_section(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> TableReader<'d> {
+        self.take_titled_table_or_default(name, format!("`[{name}]`"), diagnostics)
+    }
+
+    /// Takes a nested table, which diagnostics call `name`. Returns an empty table if it is absent.
+    pub fn take_table_or_default(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TableReader<'d> {
+        self.take_titled_table_or_default(name, format!("`{name}`"), diagnostics)
+    }
+
+    /// Takes a nested table. If it is absent, returns an empty table in which every key has its default.
+    fn take_titled_table_or_default(
+        &mut self,
+        name: &'static str,
+        title: String,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TableReader<'d> {
+        let explicit = self.take_table(name, &title, diagnostics);
+        explicit.unwrap_or_else(|| {
+            TableReader::new(
+                self.document,
+                table_schema(&self.key_schema(name).value_type),
+                None,
+                title,
+                self.span.clone(),
+            )
+        })
+    }
+
+    /// Parses each `[name.…]` entry with `parse`, in file order, and collects the valid ones.
+    pub fn take_named_entries<T>(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+        parse: impl Fn(&ConfigValue<'d>, &mut Vec<Diagnostic>) -> Option<T>,
+    ) -> Vec<T> {
+        let entries = self.take(name).map(|value| value.parse_entries(diagnostics)).unwrap_or_default();
+        entries.iter().filter_map(|value| parse(value, diagnostics)).collect()
+    }
+
+    /// Returns the span of the first remaining key that belongs to the schema `other`.
+    pub fn find_key_in_schema(&self, other: &schema::TableSchema) -> Option<SourceSpan> {
+        let (key, _) = self
+            .remaining
+            .iter()
+            .find(|(key, _)| other.all_keys().any(|other_key| *other_key.name == **key.get_ref()))?;
+        Some(self.document.source_span(key.span()))
+    }
+
+    /// Consumes all remaining nested tables, and returns their keys and spans.
+    pub fn take_remaining_tables(&mut self) -> Vec<(&'d str, SourceSpan)> {
+        let (tables, remaining) = std::mem::take(&mut self.remaining)
+            .into_iter()
+            .partition(|(_, value)| value.get_ref().is_table());
+        self.remaining = remaining;
+        let tables: Vec<TomlEntry<'d>> = tables;
+        tables.into_iter().map(|(key, _)| (&**key.get_ref(), self.document.source_span(key.span()))).collect()
+    }
+
+    /// If the key `name` is present, consumes it and reports an error with `message` and `hint`.
+    pub fn reject_key(&mut self, name: &str, message: &str, hint: &str, diagnostics: &mut Vec<Diagnostic>) {
+        if let Some(index) = self.remaining.iter().position(|(key, _)| key.get_ref() == name) {
+            let (key, _) = self.remaining.remove(index);
+            diagnostics
+                .push(Diagnostic::error(self.document.source_span(key.span()), message).with_hint(hint));
+        }
+    }
+
+    /// Reports every key that has not been taken as an error.
+    pub fn finish(self, diagnostics: &mut Vec<Diagnostic>) {
+        let has_kinds = self.schema.all_keys().any(|key| key.name == "kind");
+        let mut known_keys: Vec<&str> = self.schema.keys_for_kind(self.kind).map(|key| key.name).collect();
+        known_keys.dedup();
+        let unread = known_keys.iter().find(|name| !self.requested_keys.contains(name));
+        debug_assert!(
+            unread.is_none() || has_kinds && self.kind.is_none(),
+            "nobody reads {unread:?} of {}",
+            self.title
+        );
+        for (key, _) in &self.remaining {
+            let (name, span) = (&**key.get_ref(), self.document.source_span(key.span()));
+            let kinds = self.schema.all_keys().filter(|key| key.name == name).flat_map(|key| key.kinds);
+            let kinds: Vec<&str> = kinds.copied().collect();
+            match self.kind {
+                // Without a valid kind, it is unknown whether this key is allowed.
+                None if !kinds.is_empty() => continue,
+                Some(kind) if !kinds.is_empty() => {
+                    let noun = self.title.split(' ').next().unwrap_or_default();
+                    let message = format!("`{name}` is not a key of a {noun} of kind `{kind}`");
+                    let hint = format!("it is one of kind {}", format_list(&kinds, "or"));
+                    diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
+                    continue;
+                }
+                _ => {}
+            }
+            let title_suffix =
+                if self.title.is_empty() { String::new() } else { format!(" of {}", self.title) };
+            let diagnostic =
+                Diagnostic::error(span, format!("`{}` is not a key{title_suffix}", format_value(name)));
+            diagnostics.push(
+                if !self.title.is_empty() && self.document.root_schema.all_keys().any(|key| key.name == name)
+                {
+                    diagnostic.with_hint("it stands at the beginning of the file, above the first `[table]`")
+                } else if let Some(files) = list_files_with_root_key(name).filter(|_| self.title.is_empty()) {
+                    diagnostic.with_hint(format!("it belongs into {files}"))
+                } else if let Some(suggestion) = closest_match(name, known_keys.iter().copied()) {
+                    diagnostic.with_hint(format!("there is `{suggestion}`"))
+                } else {
+                    diagnostic.with_hint(format!("there is {}", format_list(&known_keys, "and")))
+                },
+            );
+        }
+    }
+}
+
+/// Lists the files that have the top-level key `name`, for use in a message. Returns `None` if there are
+/// none.
+fn list_files_with_root_key(name: &str) -> Option<String> {
+    let files = schema::FILES.iter().filter(|file| file.root.all_keys().any(|key| key.name == name));
+    let files: Vec<&str> = files.map(|file| file.name).collect();
+    (!files.is_empty()).then(|| format_list(&files, "or"))
+}
+
+/// Returns the table schema of `value_type`. Panics if it cannot be a table.
+fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema {
+    let table =
+        |value_type: &ValueType| if let ValueType::Table(schema) = value_type { Some(*schema) } else { None };
+    value_type
+        .alternatives()
+        .iter()
+        .find_map(table)
+        .expect("a key that is read as a table is one in config/schema/")
+}
+
+impl<'d> ConfigValue<'d> {
+    /// Returns a reader for this value, which must be a table. `title` names it in diagnostics.
+    pub fn parse_table(
+        &self,
+        title: impl Into<String>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<TableReader<'d>> {
+        let Some(table) = self.value.as_table() else {
+            self.report_type_mismatch("a table", None, diagnostics);
+            return None;
+        };
+        // Diagnostics point to the key of a table with a header, and to the braces of an inline table.
+        let inline = self.redacted_source().starts_with('{');
+        let span = if inline { self.span.clone() } else { self.key_span.clone() };
+        Some(TableReader::new(self.document, table_schema(self.value_type), Some(table), title.into(), span))
+    }
+
+    /// Returns a reader for a table with a user-defined name. `noun` is what it defines, such as "cluster".
+    pub fn parse_named_table(
+        &self,
+        noun: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<TableReader<'d>> {
+        self.parse_table(format!("{noun} `{}`", format_value(self.key)), diagnostics)
+    }
+
+    /// Returns an empty table in place of this value, in which every key has its default.
+    pub fn empty_table(&self) -> TableReader<'d> {
+        TableReader::new(self.document, table_schema(self.value_type), None, String::new(), self.span.clone())
+    }
+
+    /// Returns the entries of a table with user-defined keys, in file order.
+    pub fn parse_entries(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+        let element = self.select_type(|value_type| match value_type {
+            ValueType::Map(_, element) => Some(*element),
+            _ => None,
+        });
+        let Some(table) = self.value.as_table() else {
+            self.report_type_mismatch("a table", None, diagnostics);
+            return Vec::new();
+        };
+        let value = |(key, value): TomlEntry<'d>| ConfigValue::new(self.document, key, value, element);
+        let mut entries: Vec<ConfigValue<'d>> = table.iter().map(value).collect();
+        entries.sort_by_key(|entry| entry.key_span.range.start);
+        entries
+    }
+}

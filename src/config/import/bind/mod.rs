@@ -1,0 +1,228 @@
+//! Imports the zones of one view of a named.conf, for BIND 9 and the PowerDNS bind backend.
+
+mod journal;
+mod named_conf;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub(super) use self::journal::apply_journal;
+use self::named_conf::BindStatement;
+use super::format_truncated_list;
+use super::loader::ImportFileLoader;
+use super::unsupported_settings::{self, UnsupportedSettings};
+use super::value::MAX_NESTING_DEPTH;
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+
+/// The hint for zones that allow dynamic updates.
+const DYNAMIC_UPDATE_HINT: &str =
+    "steerdns takes an UPDATE for ACME challenges alone: change other records in the zone's file";
+/// The hint for signed zones.
+const SIGNED_ZONE_HINT: &str = "the zone is unsigned here: see \"Moving a signed zone to steerdns\" in docs/dnssec.md before the delegation changes";
+/// Zone, view and `options` settings that are not imported, each with a hint.
+const UNSUPPORTED_SETTINGS: [(&str, &str); 9] = [
+    ("primaries", unsupported_settings::SECONDARY_HINT),
+    ("masters", unsupported_settings::SECONDARY_HINT),
+    ("allow-transfer", unsupported_settings::TRANSFERS_HINT),
+    ("also-notify", unsupported_settings::TRANSFERS_HINT),
+    ("allow-update", DYNAMIC_UPDATE_HINT),
+    ("update-policy", DYNAMIC_UPDATE_HINT),
+    ("dnssec-policy", SIGNED_ZONE_HINT),
+    ("auto-dnssec", SIGNED_ZONE_HINT),
+    ("allow-query", unsupported_settings::QUERY_ACL_HINT),
+];
+/// Zone types for which a server is not authoritative.
+const RESOLVER_ZONE_TYPES: [&str; 7] =
+    ["hint", "forward", "stub", "static-stub", "mirror", "redirect", "delegation-only"];
+
+/// A zone declared in a named.conf.
+pub(super) struct BindZone {
+    pub(super) origin: Name,
+    /// The zone's master file.
+    pub(super) zone_file: Arc<SourceFile>,
+    /// The path of the journal, which holds changes not yet written to the zone file.
+    pub(super) journal: PathBuf,
+}
+
+/// Returns whether `line` starts a statement that occurs only in a named.conf.
+pub(super) fn is_named_conf_line(line: &str) -> bool {
+    let (keyword, rest) = line.split_at(line.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(line.len()));
+    let rest = rest.trim_start();
+    match keyword {
+        "zone" | "view" => rest.starts_with(['"', '\'']) || rest.contains('{') && !rest.contains('"'),
+        "include" => rest.starts_with('"'),
+        "options" => rest.is_empty() || rest.starts_with('{'),
+        _ => false,
+    }
+}
+
+/// Returns the base directory for the relative paths in a named.conf, and its zones.
+///
+/// If there are views, returns the zones of `view`, or by default those of the view that matches all clients.
+pub(super) fn load_zones(
+    source: &Arc<SourceFile>,
+    view: Option<&str>,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (PathBuf, Vec<BindZone>) {
+    let (statements, directory) = named_conf::parse_named_conf(source, loader, diagnostics);
+    let view = select_view(&statements, view, diagnostics);
+    let options = statements.iter().find(|statement| statement.has_keyword("options"));
+    let (mut zones, mut settings) = (Vec::new(), UnsupportedSettings::default());
+    for declaration in statements
+        .iter()
+        .chain(view.iter().flat_map(|view| &view.block))
+        .filter(|statement| statement.has_keyword("zone"))
+    {
+        let zone = resolve_in_view(declaration, &statements).unwrap_or(declaration);
+        match load_zone(zone, &directory, loader) {
+            Ok(bind_zone) => {
+                for (key, hint) in UNSUPPORTED_SETTINGS {
+                    let setting =
+                        [Some(zone), view, options].into_iter().find_map(|scope| scope?.find_child(key));
+                    if let Some(setting) = setting.filter(|setting| !is_redundant_setting(setting)) {
+                        settings.record_setting(key, hint, &bind_zone.origin, &setting.span);
+                    }
+                }
+                zones.push(bind_zone);
+            }
+            Err(reason) => {
+                let message =
+                    format!("the zone `{}` is left out: {reason}", format_value(declaration.arg(1)));
+                diagnostics.push(Diagnostic::warning(declaration.span.clone(), message));
+            }
+        }
+    }
+    settings.report(diagnostics);
+    (directory, zones)
+}
+
+/// Returns whether a setting matches what steerdns does anyway.
+fn is_redundant_setting(setting: &BindStatement) -> bool {
+    let default = if setting.has_keyword("allow-query") { "any" } else { "none" };
+    matches!(setting.arg(1), "none" | "off")
+        || setting.block.first().is_some_and(|first| first.has_keyword(default))
+}
+
+/// Returns the zone in another view that the `in-view` option of `zone` refers to.
+fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) -> Option<&'s BindStatement> {
+    let name = zone.find_child("in-view")?.arg(1);
+    let view = statements.iter().find(|view| view.has_keyword("view") && view.arg(1) == name)?;
+    let normalized_name = |zone: &BindStatement| zone.arg(1).trim_end_matches('.').to_ascii_lowercase();
+    view.block.iter().find(|statement| {
+        statement.has_keyword("zone") && normalized_name(statement) == normalized_name(zone)
+    })
+}
+
+/// Loads the master file of a `zone` statement. The error is the reason the zone is skipped.
+fn load_zone(
+    zone: &BindStatement,
+    directory: &Path,
+    loader: &ImportFileLoader<'_>,
+) -> Result<BindZone, String> {
+    let origin = Name::parse(zone.arg(1), Some(&Name::root())).map_err(|reason| reason.to_string())?;
+    if let Some(kind) =
+        zone.find_child("type").map(|kind| kind.arg(1)).filter(|kind| RESOLVER_ZONE_TYPES.contains(kind))
+    {
+        return Err(format!("its type `{kind}` is for resolvers"));
+    }
+    if !["", "in"].contains(&&*zone.arg(2).to_ascii_lowercase()) {
+        return Err(format!("its class is `{}`", format_value(zone.arg(2))));
+    }
+    let path = |key: &str| Some(directory.join(zone.find_child(key)?.arg(1)));
+    let text = loader.read_text(&path("file").ok_or("it has no `file`")?)?;
+    let journal = path("journal").unwrap_or_else(|| format!("{}.jnl", text.path).into());
+    Ok(BindZone { origin, zone_file: text, journal })
+}
+
+/// Selects the view to import: `requested`, otherwise the first that matches all clients, otherwise the last.
+///
+/// Warns about each other view. Its zones are meant for some clients only, and steerdns would serve them to
+/// all.
+fn select_view<'s>(
+    statements: &'s [BindStatement],
+    requested: Option<&str>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<&'s BindStatement> {
+    let views: Vec<&BindStatement> =
+        statements.iter().filter(|statement| statement.has_keyword("view")).collect();
+    let is_public = |view: &&&BindStatement| {
+        let lists =
+            ["match-clients", "match-destinations"].into_iter().filter_map(|key| view.find_child(key));
+        let is_recursive =
+            view.find_child("match-recursive-only").is_some_and(|setting| setting.arg(1) == "yes");
+        let is_internet = ["", "in"].contains(&&*view.arg(2).to_ascii_lowercase());
+        is_internet
+            && !is_recursive
+            && lists.into_iter().all(|list| matches_all_clients(&list.block, statements, &mut 0))
+    };
+    let last = views.last()?;
+    let view = match (requested, views.iter().find(is_public)) {
+        (Some(requested), _) => {
+            let view = views.iter().find(|view| view.arg(1) == requested);
+            if view.is_none() {
+                let available = format_truncated_list(views.iter().map(|view| view.arg(1)));
+                diagnostics.push(
+                    Diagnostic::global_error(format!("no view is called `{}`", format_value(requested)))
+                        .with_hint(format!("there are {available}")),
+                );
+            }
+            view?
+        }
+        (None, Some(public)) => public,
+        (None, None) => {
+            let message = format!(
+                "no view matches all clients: the last one, `{}`, is imported",
+                format_value(last.arg(1))
+            );
+            diagnostics.push(
+                Diagnostic::warning(last.span.clone(), message)
+                    .with_hint("here it answers everybody; `--view` chooses another"),
+            );
+            last
+        }
+    };
+    for other in views.iter().filter(|other| !std::ptr::eq(**other, *view)) {
+        let zones: Vec<&str> = other
+            .block
+            .iter()
+            .filter(|statement| statement.has_keyword("zone"))
+            .map(|zone| zone.arg(1))
+            .collect();
+        if !zones.is_empty() {
+            let (name, imported) = (format_value(other.arg(1)), format_value(view.arg(1)));
+            let message = format!(
+                "the view `{name}` is left out, with its {}: all clients get the view `{imported}`",
+                format_truncated_list(zones)
+            );
+            let hint = format!(
+                "import it by `--view {name}` into another directory, or write rules for its clients"
+            );
+            diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint));
+        }
+    }
+    Some(view)
+}
+
+/// Returns whether an address match list matches every client that it does not explicitly exclude.
+///
+/// `acls_followed` counts the named ACLs visited so far, because ACLs can refer to each other.
+fn matches_all_clients(
+    list: &[BindStatement],
+    statements: &[BindStatement],
+    acls_followed: &mut usize,
+) -> bool {
+    list.iter().any(|element| {
+        let token = element.arg(0);
+        let acl = statements
+            .iter()
+            .find(|acl| acl.has_keyword("acl") && acl.arg(1) == token)
+            .filter(|_| *acls_followed < MAX_NESTING_DEPTH);
+        *acls_followed += usize::from(acl.is_some());
+        matches!(token, "any" | "0.0.0.0/0" | "0/0")
+            || token.is_empty() && matches_all_clients(&element.block, statements, acls_followed)
+            || acl.is_some_and(|acl| matches_all_clients(&acl.block, statements, acls_followed))
+    })
+}

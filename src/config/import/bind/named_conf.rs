@@ -1,0 +1,207 @@
+//! Parses named.conf syntax: statements made of words and nested blocks.
+
+use std::iter::Peekable;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::import::loader::{ImportFileLoader, resolve_relative_to};
+use crate::config::import::value::MAX_NESTING_DEPTH;
+use crate::config::text::wording::format_value;
+
+/// A named.conf statement, such as `zone "example.com" IN { … };`.
+pub(super) struct BindStatement {
+    /// The keyword and its arguments, without quotes.
+    pub(super) args: Vec<String>,
+    /// The statements inside the braces.
+    pub(super) block: Vec<BindStatement>,
+    /// The span of the first word.
+    pub(super) span: SourceSpan,
+}
+
+impl BindStatement {
+    /// Returns the word at `index` (0 is the keyword), or an empty string if there is none.
+    pub(super) fn arg(&self, index: usize) -> &str {
+        self.args.get(index).map_or("", String::as_str)
+    }
+
+    /// Returns whether the statement starts with `keyword`, ignoring case.
+    pub(super) fn has_keyword(&self, keyword: &str) -> bool {
+        self.arg(0).eq_ignore_ascii_case(keyword)
+    }
+
+    /// Returns the first statement in the block that starts with `keyword`.
+    pub(super) fn find_child(&self, keyword: &str) -> Option<&BindStatement> {
+        self.block.iter().find(|child| child.has_keyword(keyword))
+    }
+}
+
+/// Parses a named.conf and expands each `include`. Returns the statements and the base directory for relative
+/// paths.
+pub(super) fn parse_named_conf(
+    source: &Arc<SourceFile>,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (Vec<BindStatement>, PathBuf) {
+    let path = Path::new(&*source.path);
+    let mut parser = NamedConfParser {
+        directory: resolve_relative_to(path, ""),
+        include_stack: Vec::new(),
+        main_path: path,
+        loader,
+        diagnostics,
+    };
+    (parser.parse_file(source, 0), parser.directory)
+}
+
+struct NamedConfParser<'a> {
+    /// The `directory` setting of `options`, once it has been parsed.
+    directory: PathBuf,
+    /// The paths of the files being parsed, each included by the previous one.
+    include_stack: Vec<Arc<str>>,
+    /// The path of named.conf itself.
+    main_path: &'a Path,
+    loader: &'a ImportFileLoader<'a>,
+    diagnostics: &'a mut Vec<Diagnostic>,
+}
+
+type BindTokens = Peekable<std::vec::IntoIter<(BindToken, SourceSpan)>>;
+
+impl NamedConfParser<'_> {
+    /// Parses all statements of one file. `depth` counts the enclosing blocks and includes.
+    fn parse_file(&mut self, source: &Arc<SourceFile>, depth: usize) -> Vec<BindStatement> {
+        self.include_stack.push(source.path.clone());
+        let mut tokens = tokenize(source).into_iter().peekable();
+        let mut statements = self.parse_block(&mut tokens, depth);
+        while let Some((_, span)) = tokens.next() {
+            self.diagnostics
+                .push(Diagnostic::warning(span, "a `}` that closes nothing").with_hint("it is passed over"));
+            statements.extend(self.parse_block(&mut tokens, depth));
+        }
+        self.include_stack.pop();
+        statements
+    }
+
+    /// Parses statements up to the closing `}` of the block, or to the end of the file.
+    fn parse_block(&mut self, tokens: &mut BindTokens, depth: usize) -> Vec<BindStatement> {
+        let mut statements = Vec::new();
+        while let Some((_, span)) = tokens.peek().filter(|(token, _)| *token != BindToken::CloseBrace) {
+            let mut statement = BindStatement { args: Vec::new(), block: Vec::new(), span: span.clone() };
+            let mut is_closed = false;
+            // PowerDNS accepts a zone statement without the final `;`.
+            let ends_statement = |token: &BindToken, is_closed| {
+                *token == BindToken::CloseBrace
+                    || is_closed && matches!(token, BindToken::Word(text) if text == "zone")
+            };
+            while let Some((token, span)) = tokens.next_if(|(token, _)| !ends_statement(token, is_closed)) {
+                match token {
+                    BindToken::Word(text) => statement.args.push(text),
+                    BindToken::OpenBrace if depth < MAX_NESTING_DEPTH => {
+                        statement.block.extend(self.parse_block(tokens, depth + 1));
+                        is_closed = tokens.next().is_some();
+                        if !is_closed {
+                            let diagnostic = Diagnostic::warning(span, "a `{` that nothing closes");
+                            self.diagnostics.push(
+                                diagnostic.with_hint("the file may have been cut off, and zones with it"),
+                            );
+                        }
+                    }
+                    BindToken::OpenBrace => {
+                        self.diagnostics.push(Diagnostic::error(
+                            span,
+                            format!("blocks nest more than {MAX_NESTING_DEPTH} deep"),
+                        ));
+                        tokens.for_each(drop);
+                    }
+                    BindToken::Semicolon | BindToken::CloseBrace => break,
+                }
+            }
+            if statement.has_keyword("include") {
+                statements.extend(self.parse_include(&statement, depth));
+                continue;
+            }
+            if let Some(directory) =
+                statement.find_child("directory").filter(|_| statement.has_keyword("options"))
+            {
+                self.directory = resolve_relative_to(self.main_path, directory.arg(1));
+            }
+            if !statement.args.is_empty() || !statement.block.is_empty() {
+                statements.push(statement);
+            }
+        }
+        statements
+    }
+
+    /// Parses the files that an `include` statement names.
+    ///
+    /// BIND resolves the path against its `directory`. Users may also mean the including file's directory, so
+    /// that is tried next.
+    fn parse_include(&mut self, include: &BindStatement, depth: usize) -> Vec<BindStatement> {
+        let (pattern, parent) = (include.arg(1), &include.span.source.path);
+        let in_directory = self.directory.join(pattern);
+        let paths = match self.loader.exists(&in_directory) {
+            true => Ok(vec![in_directory]),
+            false if pattern.contains(['*', '?']) => self.loader.expand_glob(parent, pattern),
+            false => Ok(vec![resolve_relative_to(Path::new(&**parent), pattern)]),
+        };
+        let include_warning = |reason: String| {
+            Diagnostic::warning(include.span.clone(), reason)
+                .with_hint("left out, with the zones that it may have")
+        };
+        let mut statements = Vec::new();
+        for path in paths.map_err(|reason| self.diagnostics.push(include_warning(reason))).unwrap_or_default()
+        {
+            match self.loader.read_text(&path) {
+                Ok(source) if self.include_stack.contains(&source.path) || depth >= MAX_NESTING_DEPTH => {
+                    self.diagnostics
+                        .push(include_warning(format!("`{}` includes itself", format_value(pattern))));
+                }
+                Ok(source) => statements.extend(self.parse_file(&source, depth + 1)),
+                Err(reason) => self.diagnostics.push(include_warning(reason)),
+            }
+        }
+        statements
+    }
+}
+
+#[derive(PartialEq)]
+enum BindToken {
+    Word(String),
+    OpenBrace,
+    CloseBrace,
+    /// `;`
+    Semicolon,
+}
+
+/// Splits a file into tokens, skipping comments.
+fn tokenize(source: &Arc<SourceFile>) -> Vec<(BindToken, SourceSpan)> {
+    let mut tokens = Vec::new();
+    let mut offset = 0;
+    while let Some(first) = source.text[offset..].chars().next() {
+        let rest = &source.text[offset..];
+        let (token, len) = match first {
+            '#' | '/' if first == '#' || rest.starts_with("//") => {
+                (None, rest.find('\n').unwrap_or(rest.len()))
+            }
+            '/' if rest.starts_with("/*") => (None, rest[2..].find("*/").map_or(rest.len(), |end| end + 4)),
+            '"' | '\'' => {
+                let text = rest[1..].split(first).next().unwrap_or_default();
+                (Some(BindToken::Word(text.into())), rest.len().min(text.len() + 2))
+            }
+            '{' => (Some(BindToken::OpenBrace), 1),
+            '}' => (Some(BindToken::CloseBrace), 1),
+            ';' => (Some(BindToken::Semicolon), 1),
+            _ if first.is_whitespace() || first == '\u{feff}' => (None, first.len_utf8()),
+            _ => {
+                let len =
+                    rest.find(|c: char| c.is_whitespace() || ";{}\"#".contains(c)).unwrap_or(rest.len());
+                (Some(BindToken::Word(rest[..len].into())), len)
+            }
+        };
+        tokens.extend(
+            token.map(|token| (token, SourceSpan { source: source.clone(), range: offset..offset + len })),
+        );
+        offset += len;
+    }
+    tokens
+}

@@ -1,0 +1,353 @@
+//! Renders the generated TOML files in the style an operator would write: clusters.toml, the per-zone files
+//! and steerdns.toml.
+//!
+//! This module only produces text. Parsing TOML is left to [`config`](crate::config).
+
+use std::fmt::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::checks::{OutputCheck, OutputCheckBody};
+use super::lower::{OutputCluster, OutputConfig, OutputPolicy, OutputRule, OutputService};
+use super::model::ImportedNode;
+use crate::config::text::duration::format_duration;
+use crate::dns::wire::name::Name;
+use crate::health::check::{CheckKind, CheckTlsConfig, ExecCheck, HealthCheck, HttpCheck, HttpMethod};
+use crate::steering::rules::ClientMatch;
+
+/// The maximum line length in bytes. Longer lists are wrapped.
+const MAX_LINE_LEN: usize = 110;
+
+/// Renders zones/clusters.toml, with `banner` in its header comment.
+pub(super) fn render_clusters_toml(config: &OutputConfig, banner: &str) -> String {
+    let mut out = format!(
+        "# Clusters, their nodes, checks and policies: shared by all zones of this directory.\n# {banner}\n\n\
+         # --- Checks: how a node is probed -------------------------------------------------------------------\n\n"
+    );
+    config.checks.iter().for_each(|check| out += &render_check(check));
+    out += "# --- Clusters: one place each, [latitude, longitude] ------------------------------------------------\n\n";
+    config.clusters.iter().for_each(|cluster| out += &render_cluster(cluster));
+    out += "# --- Policies: which clusters, in which order, for whom ---------------------------------------------\n\
+            # Who meets no rule gets the nearest. `prefer`: these first, the rest by nearness; `only`: no others. Of a list within a\n\
+            # list the nearest comes first. `share`: what percentage of the clients gets each of these first.\n\n";
+    config.policies.iter().for_each(|policy| out += &render_policy(policy, &config.clusters));
+    out.trim_end().to_owned() + "\n"
+}
+
+/// Renders `zones/<file_stem>.toml`, which holds the services of the zone `origin`.
+pub(super) fn render_zone_toml(
+    file_stem: &str,
+    origin: &Name,
+    services: &[OutputService],
+    config: &OutputConfig,
+) -> String {
+    let mut out = format!("# What is steered in {file_stem}; its other names are in {file_stem}.zone.\n");
+    for service in services {
+        write!(out, "\n[service.{}]\n", render_key(&format_relative_name(&service.owner, origin)))
+            .expect("a String takes all");
+        write_key_value(&mut out, "policy", &render_string(&config.policies[service.policy].key));
+        if let Some(clusters) = &service.clusters {
+            let keys = clusters.iter().map(|index| render_string(&config.clusters[*index].key));
+            write_key_value(&mut out, "clusters", &render_list(keys.collect(), "clusters = ".len()));
+        }
+        if let Some(check) = &service.check {
+            write_key_value(&mut out, "check", &render_string(check));
+        }
+        write_key_value(
+            &mut out,
+            "ttl",
+            &render_string(&format_duration(Duration::from_secs(service.ttl_secs.into()))),
+        );
+        if service.answers > 0 {
+            write_key_value(&mut out, "answers", &service.answers.to_string());
+        }
+        if let Some(ipv6) = service.ipv6 {
+            write_key_value(&mut out, "ipv6", &render_string(ipv6));
+        }
+    }
+    out
+}
+
+/// Renders steerdns.toml. `databases` holds each GeoIP database and whether it exists on this machine.
+pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) -> String {
+    let mut out = format!(
+        "# The server itself. {banner}\n# `steerdns check` reads it all and says what is wrong.\n\n\
+         listen = [\"127.0.0.1:5300\", \"[::1]:5300\"]   # beside what answers today; then the server's own addresses, port 53\n\
+         zones = \"zones\"\nstate = \"state\"\n\n"
+    );
+    let paths = |wanted: bool| {
+        let paths = databases.iter().filter(move |(_, exists)| *exists == wanted);
+        render_list(
+            paths.map(|(path, _)| render_string(&path.to_string_lossy())).collect(),
+            "databases = ".len(),
+        )
+    };
+    if databases.iter().any(|(_, exists)| *exists) {
+        write!(out, "[geoip]\ndatabases = {}\n\n", paths(true)).expect("a String takes all");
+    } else if !databases.is_empty() {
+        let missing = paths(false).replace('\n', "\n# ");
+        write!(
+            out,
+            "# Where addresses are. The source's database is not on this machine; without one, the embedded country table serves.\n\
+             # [geoip]\n# databases = {missing}\n\n"
+        )
+        .expect("a String takes all");
+    }
+    out + "# /metrics for Prometheus, /status for people and scripts.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
+}
+
+fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
+    let mut out = format!("# {comment}\n[check.{key}]\n");
+    let check = match body {
+        OutputCheckBody::All(members) => {
+            write_key_value(&mut out, "kind", "\"all\"");
+            write_key_value(
+                &mut out,
+                "of",
+                &render_list(members.iter().map(|key| render_string(key)).collect(), "of = ".len()),
+            );
+            return out + "\n";
+        }
+        OutputCheckBody::Probe(check) => check,
+    };
+    write_key_value(&mut out, "kind", &render_string(check.kind.as_str()));
+    if check.port != 0 {
+        write_key_value(&mut out, "port", &check.port.to_string());
+    }
+    match &check.kind {
+        CheckKind::Http(http) => out += &render_http_settings(http),
+        CheckKind::Https(http, tls) => out += &(render_http_settings(http) + &render_tls_settings(tls)),
+        CheckKind::Exec(ExecCheck { command, .. }) => {
+            let args = command.iter().map(|arg| render_string(arg)).collect();
+            write_key_value(&mut out, "command", &render_list(args, "command = ".len()));
+        }
+        _ => {}
+    }
+    out + &render_timing(check) + "\n"
+}
+
+fn render_timing(check: &HealthCheck) -> String {
+    let (interval, timeout) = (format_duration(check.interval), format_duration(check.timeout));
+    format!(
+        "interval = \"{interval}\"\ntimeout = \"{timeout}\"\nfall = {}\nrise = {}\n",
+        check.fall, check.rise
+    )
+}
+
+fn render_http_settings(http: &HttpCheck) -> String {
+    let mut out = String::new();
+    if http.method == HttpMethod::Head {
+        write_key_value(&mut out, "method", "\"HEAD\"");
+    }
+    write_key_value(&mut out, "path", &render_string(&http.path));
+    if let Some(host) = &http.host {
+        write_key_value(&mut out, "host", &render_string(host));
+    }
+    if !http.headers.is_empty() {
+        let headers = http
+            .headers
+            .iter()
+            .map(|(name, value)| format!("{} = {}", render_key(name), render_string(value)));
+        write_key_value(&mut out, "headers", &format!("{{ {} }}", headers.collect::<Vec<_>>().join(", ")));
+    }
+    let status = http.status.iter().map(|(low, high)| match low == high {
+        true => low.to_string(),
+        false => format!("\"{low}-{high}\""),
+    });
+    let status: Vec<String> = status.collect();
+    let status = if status.len() == 1 { status.join("") } else { format!("[{}]", status.join(", ")) };
+    let body = http.body.as_ref().map(|body| format!(", body = {}", render_string(body))).unwrap_or_default();
+    write_key_value(&mut out, "expect", &format!("{{ status = {status}{body} }}"));
+    out
+}
+
+fn render_tls_settings(tls: &CheckTlsConfig) -> String {
+    let mut out = String::new();
+    if let Some(sni) = &tls.sni {
+        write_key_value(&mut out, "sni", &render_string(sni));
+    }
+    if !tls.verify {
+        write_key_value(&mut out, "verify", "false");
+    }
+    out
+}
+
+fn render_cluster(cluster: &OutputCluster) -> String {
+    let OutputCluster { key, region, location, location_comment: comment, check, min_nodes, nodes, .. } =
+        cluster;
+    let mut out = format!("[cluster.{key}]\n");
+    if let Some(target) = cluster.target() {
+        write_key_value(&mut out, "target", &render_string(target.to_string().trim_end_matches('.')));
+    }
+    if let Some(location) = location {
+        let comment = if comment.is_empty() { String::new() } else { format!("   # {comment}") };
+        write_key_value(
+            &mut out,
+            "place",
+            &format!("[{}, {}]{comment}", round_degrees(location.lat()), round_degrees(location.lon())),
+        );
+    }
+    if let Some(region) = region {
+        write_key_value(&mut out, "region", &render_string(region));
+    }
+    if let Some(check) = check {
+        write_key_value(&mut out, "check", &render_string(check));
+    }
+    if *min_nodes > 1 {
+        write_key_value(&mut out, "min_nodes", &min_nodes.to_string());
+    }
+    match &nodes[..] {
+        [node] if node.target.is_some() => render_override(node)
+            .into_iter()
+            .for_each(|override_state| write_key_value(&mut out, "override", &override_state)),
+        nodes => {
+            writeln!(out, "[cluster.{key}.node]").expect("a String takes all");
+            nodes.iter().for_each(|node| out += &render_node(node));
+        }
+    }
+    out + "\n"
+}
+
+fn render_node(node: &ImportedNode) -> String {
+    let addresses = node.addresses.iter().map(|address: &IpAddr| render_string(&address.to_string()));
+    let addresses = format!("[{}]", addresses.collect::<Vec<_>>().join(", "));
+    if node.weight == 1 && node.override_state.is_none() {
+        return format!("{} = {addresses}\n", node.name);
+    }
+    let weight = if node.weight == 1 { String::new() } else { format!(", weight = {}", node.weight) };
+    let override_state = render_override(node).map(|override_state| format!(", override = {override_state}"));
+    format!("{} = {{ addresses = {addresses}{weight}{} }}\n", node.name, override_state.unwrap_or_default())
+}
+
+/// Renders a node's override as an inline table, if it has one.
+fn render_override(node: &ImportedNode) -> Option<String> {
+    let (verdict, reason) = node.override_state.as_ref()?;
+    Some(format!("{{ verdict = {}, why = {} }}", render_string(verdict), render_string(reason)))
+}
+
+fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> String {
+    let display_name = |index: usize| match &all_clusters[index].region {
+        Some(region) if policy.is_shared => render_string(region),
+        _ => render_string(&all_clusters[index].key),
+    };
+    let keys = |clusters: &[usize], column| {
+        render_list(clusters.iter().map(|index| display_name(*index)).collect(), column)
+    };
+    let mut out = format!("[policy.{}]\n", policy.key);
+    match policy.is_shared {
+        true => out += "# Its rules name regions: each service says which clusters are its own.\n",
+        false => write_key_value(&mut out, "clusters", &keys(&policy.clusters, "clusters = ".len())),
+    }
+    if !policy.ecs {
+        out += "ecs = false                 # as it was; true: viewers behind public resolvers get their own nearest\n";
+    }
+    let share = |share: &[(usize, u16)]| {
+        let shares = share
+            .iter()
+            .map(|(index, tenths)| format!("{} = {}", all_clusters[*index].key, f64::from(*tenths) / 10.0));
+        format!("{{ {} }}", shares.collect::<Vec<_>>().join(", "))
+    };
+    let mut rules = &policy.rules[..];
+    // A traffic split for all clients needs no rule, unless it also defines the failover order.
+    let is_any_order = policy.clusters.len() <= 2
+        || policy.clusters.iter().all(|index| all_clusters[*index].target().is_some());
+    if let [only] = rules
+        && only.clients == ClientMatch::default()
+        && !only.share.is_empty()
+        && is_any_order
+    {
+        write_key_value(&mut out, "share", &share(&only.share));
+        rules = &[];
+    }
+    for OutputRule { clients, is_exclusive, clusters, share: rule_share } in rules {
+        writeln!(out, "[[policy.{}.rule]]", policy.key).expect("a String takes all");
+        if *clients != ClientMatch::default() {
+            write_key_value(&mut out, "from", &render_client_match(clients));
+        }
+        let list_key = if *is_exclusive { "only" } else { "prefer" };
+        let groups = clusters.iter().map(|group| match group[..] {
+            [only] => display_name(only),
+            _ => keys(group, MAX_LINE_LEN / 2),
+        });
+        write_key_value(&mut out, list_key, &render_list(groups.collect(), list_key.len() + 3));
+        if !rule_share.is_empty() {
+            write_key_value(&mut out, "share", &share(rule_share));
+        }
+    }
+    out + "\n"
+}
+
+fn render_client_match(clients: &ClientMatch) -> String {
+    let texts =
+        |texts: Vec<String>| -> Vec<String> { texts.iter().map(|text| render_string(text)).collect() };
+    let keys = [
+        ("continent", texts(clients.continents.iter().map(|continent| continent.code().into()).collect())),
+        ("country", texts(clients.countries.iter().map(ToString::to_string).collect())),
+        ("subdivision", texts(clients.subdivisions.iter().map(ToString::to_string).collect())),
+        ("asn", clients.asns.iter().map(ToString::to_string).collect()),
+        ("prefix", texts(clients.prefixes.iter().map(ToString::to_string).collect())),
+    ];
+    let keys = keys.into_iter().filter(|(_, values)| !values.is_empty());
+    let keys = keys
+        .map(|(key, values)| format!("{key} = {}", render_list(values, "from = { ".len() + key.len() + 3)));
+    format!("{{ {} }}", keys.collect::<Vec<_>>().join(", "))
+}
+
+/// Renders a TOML array that starts at `column`, wrapping it if it does not fit on one line.
+fn render_list(values: Vec<String>, column: usize) -> String {
+    let flat = values.join(", ");
+    if column + flat.len() + 2 <= MAX_LINE_LEN {
+        return format!("[{flat}]");
+    }
+    let mut out = String::from("[");
+    let mut width = MAX_LINE_LEN;
+    for value in values {
+        if width + value.len() + 2 > MAX_LINE_LEN {
+            out += "\n   ";
+            width = 3;
+        }
+        width += value.len() + 2;
+        write!(out, " {value},").expect("a String takes all");
+    }
+    out + "\n]"
+}
+
+fn write_key_value(out: &mut String, key: &str, value: &str) {
+    writeln!(out, "{key} = {value}").expect("a String takes all");
+}
+
+/// Renders a TOML key, quoting it if necessary.
+fn render_key(text: &str) -> String {
+    let is_bare =
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_bare { text.into() } else { render_string(text) }
+}
+
+/// Renders a TOML string using JSON encoding. The escapes are the same, except that TOML also requires DEL to
+/// be escaped.
+fn render_string(text: &str) -> String {
+    serde_json::to_string(text).expect("a text is JSON").replace('\u{7f}', "\\u007f")
+}
+
+/// Rounds a coordinate to about 10 m, which is precise enough for a cluster.
+fn round_degrees(degrees: f64) -> f64 {
+    (degrees * 10_000.0).round() / 10_000.0
+}
+
+/// Formats `owner` relative to `origin`, or as `@` for the origin itself.
+pub(super) fn format_relative_name(owner: &Name, origin: &Name) -> String {
+    if owner == origin {
+        return "@".into();
+    }
+    let (owner, origin) = (owner.to_string(), origin.to_string());
+    let relative = owner.strip_suffix(&origin).and_then(|prefix| prefix.strip_suffix('.'));
+    relative.map(str::to_owned).unwrap_or(owner)
+}
+
+/// Returns the header sentence of each generated file, which names the import command and its input.
+pub(super) fn format_banner(format_name: &str, source_path: &Path) -> String {
+    let source_path: String =
+        source_path.to_string_lossy().chars().map(|c| if c.is_control() { '?' } else { c }).collect();
+    format!("Made by `steerdns import {format_name}` from {source_path}.")
+}

@@ -1,0 +1,78 @@
+//! Reads the gdnsd `admin_state` file, which holds operator overrides.
+
+use std::path::{Path, PathBuf};
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::loader::{ImportFileLoader, matches_glob};
+use crate::config::import::model::ImportedSite;
+use crate::config::import::value::SourceValue;
+use crate::config::import::vscf;
+use crate::config::read::parent_directory;
+
+/// The directory of `admin_state` if `state_dir` is not set and the configuration is in Debian's location.
+const DEFAULT_STATE_DIR: &str = "/var/lib/gdnsd";
+const DEFAULT_CONFIG_DIR: &str = "/etc/gdnsd";
+const STATE_FILE_NAME: &str = "admin_state";
+
+/// Overrides (`up` or `down`) by key pattern. The last matching pattern wins.
+#[derive(Default)]
+pub(super) struct GdnsdAdminState(Vec<(String, &'static str)>);
+
+impl GdnsdAdminState {
+    /// Loads `admin_state`, if it exists, from `state_dir` or from the configuration directory.
+    pub(super) fn load(
+        root: &SourceValue,
+        config: &Path,
+        loader: &ImportFileLoader<'_>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> GdnsdAdminState {
+        let config_dir = parent_directory(config);
+        let configured = root
+            .get("options")
+            .and_then(|options| options.get_str("state_dir"))
+            .map(|path| config_dir.join(path));
+        let default =
+            || (config_dir == Path::new(DEFAULT_CONFIG_DIR)).then(|| PathBuf::from(DEFAULT_STATE_DIR));
+        let directories = [configured.or_else(default), Some(config_dir.to_owned())];
+        let paths = directories.into_iter().flatten().map(|directory| directory.join(STATE_FILE_NAME));
+        let Some(path) = paths.into_iter().find(|path| loader.exists(path)) else {
+            return GdnsdAdminState::default();
+        };
+        let parsed = loader
+            .read_text(&path)
+            .map_err(Diagnostic::global_error)
+            .and_then(|source| vscf::parse_vscf(&source, loader));
+        let states = match parsed {
+            Ok(states) => states,
+            Err(diagnostic) => {
+                diagnostics.push(diagnostic);
+                return GdnsdAdminState::default();
+            }
+        };
+        let verdict =
+            |state: &SourceValue| match state.as_str()?.split('/').next()?.to_ascii_uppercase().as_str() {
+                "DOWN" => Some("down"),
+                "UP" => Some("up"),
+                _ => None,
+            };
+        let entries =
+            states.entries().iter().filter_map(|entry| Some((entry.key.clone(), verdict(&entry.value)?)));
+        GdnsdAdminState(entries.collect())
+    }
+
+    /// Returns the override for a datacenter (`geoip/www/fra`) or for an address and service type
+    /// (`192.0.2.1/http`).
+    pub(super) fn find_override(&self, key: &str) -> Option<&'static str> {
+        self.0.iter().rev().find(|(pattern, _)| matches_glob(key, pattern)).map(|(_, verdict)| *verdict)
+    }
+
+    /// Applies the override of the first of `keys` that has one to all nodes of `sites`.
+    pub(super) fn apply_overrides(&self, keys: &[String], sites: &mut [ImportedSite]) {
+        let Some((key, verdict)) = keys.iter().find_map(|key| Some((key, self.find_override(key)?))) else {
+            return;
+        };
+        for node in sites.iter_mut().flat_map(|site| &mut site.nodes) {
+            node.override_state = Some((verdict, format!("`{key}` in gdnsd's {STATE_FILE_NAME}")));
+        }
+    }
+}

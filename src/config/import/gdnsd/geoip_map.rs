@@ -1,0 +1,265 @@
+//! Converts gdnsd geoip maps, which assign lists of datacenters to locations and networks, into rules.
+
+use std::net::IpAddr;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::model::ImportedRule;
+use crate::config::import::value::{SourceContent, SourceValue};
+use crate::config::text::wording::format_value;
+use crate::steering::rules::ClientMatch;
+use crate::topology::geo::countries;
+use crate::topology::geo::location::{Continent, Country, GeoPoint, Prefix, Subdivision};
+
+/// The keyword that replaces a datacenter list to select the nearest datacenter.
+const AUTO_KEYWORD: &str = "auto";
+/// Codes that older databases use for networks outside any one country (a region, a proxy, a satellite).
+/// Current databases do not use them.
+const PSEUDO_COUNTRY_CODES: [&str; 5] = ["AP", "EU", "A1", "A2", "O1"];
+/// The countries for which GeoIP 1 used ISO 3166-2 subdivisions. It used FIPS 10-4 everywhere else.
+const ISO_REGION_COUNTRIES: [&str; 2] = ["US", "CA"];
+
+/// The geographic area that a level of the map represents.
+#[derive(Clone, Copy)]
+enum GeoMapLevel {
+    World,
+    Continent(Continent),
+    Country(Continent, Country),
+    Subdivision(Continent, Subdivision),
+}
+
+impl GeoMapLevel {
+    /// Returns the clients in this area.
+    ///
+    /// gdnsd finds a country only under the continent that the database assigns to it. If the map lists a
+    /// country under a different continent, the rule must match both.
+    fn to_client_match(self) -> ClientMatch {
+        let mut clients = ClientMatch::default();
+        let is_other_continent = |country, continent| countries::continent(country) != Some(continent);
+        match self {
+            GeoMapLevel::World => {}
+            GeoMapLevel::Continent(continent) => clients.continents.push(continent),
+            GeoMapLevel::Country(continent, country) => {
+                clients.countries.push(country);
+                clients.continents.extend(is_other_continent(country, continent).then_some(continent));
+            }
+            GeoMapLevel::Subdivision(continent, subdivision) => {
+                clients.subdivisions.push(subdivision);
+                clients
+                    .continents
+                    .extend(is_other_continent(subdivision.country(), continent).then_some(continent));
+            }
+        }
+        clients
+    }
+}
+
+/// Returns the coordinates of `datacenter` from the map's `auto_dc_coords`.
+pub(super) fn datacenter_location(map: &SourceValue, datacenter: &str) -> Option<GeoPoint> {
+    let raw = map.get("auto_dc_coords")?.get(datacenter)?.string_elements();
+    match raw.iter().filter_map(|degrees| degrees.parse().ok()).collect::<Vec<f64>>()[..] {
+        [lat, lon] => GeoPoint::new(lat, lon),
+        _ => None,
+    }
+}
+
+/// Resolves the datacenters of a map to sites.
+pub(super) struct DatacenterSites<'a> {
+    /// Returns the site indexes of one datacenter, in failover order.
+    pub(super) sites: &'a dyn Fn(&str) -> Vec<usize>,
+    /// Whether the first datacenter of each list is skipped.
+    pub(super) skips_first: bool,
+}
+
+/// Converts a geoip map and its `nets` into rules, most specific first.
+pub(super) fn build_rules(
+    map: &SourceValue,
+    nets: Option<&SourceValue>,
+    datacenters: &DatacenterSites<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ImportedRule> {
+    let mut builder = GeoMapRuleBuilder { map, datacenters, rules: Vec::new(), diagnostics };
+    if let Some(nets) = nets {
+        builder.add_network_rules(nets);
+    }
+    if let Some(geo_map) = map.get("map") {
+        builder.add_level_rules(geo_map, GeoMapLevel::World);
+    }
+    // All other clients get the nearest datacenter or, without coordinates, the first of `datacenters` that
+    // is up.
+    if builder.rules.last().is_none_or(|last| last.clients != ClientMatch::default()) {
+        let rule = match map.get("auto_dc_coords") {
+            Some(_) => builder.nearest_rule(ClientMatch::default()),
+            None => {
+                let names = map.get("datacenters").map(SourceValue::string_elements).unwrap_or_default();
+                ImportedRule::from_failover_order(ClientMatch::default(), builder.ordered_sites(&names))
+            }
+        };
+        builder.rules.push(rule);
+    }
+    if datacenters.skips_first
+        && builder.rules.iter().any(|rule| rule.tiers.iter().any(|group| group.len() > 1))
+    {
+        let message = "`skip_first` answers from the datacentre that is second nearest";
+        builder.diagnostics.push(
+            map.warning(message, "here the nearest answers: write rules for those who are to go elsewhere"),
+        );
+    }
+    builder.rules
+}
+
+struct GeoMapRuleBuilder<'a> {
+    map: &'a SourceValue,
+    datacenters: &'a DatacenterSites<'a>,
+    rules: Vec<ImportedRule>,
+    diagnostics: &'a mut Vec<Diagnostic>,
+}
+
+impl GeoMapRuleBuilder<'_> {
+    /// Adds the rules for one level of the map: first its children, then its own default.
+    fn add_level_rules(&mut self, value: &SourceValue, level: GeoMapLevel) {
+        for entry in value.entries().iter().filter(|entry| entry.key != "default") {
+            match self.parse_child_level(level, &entry.key) {
+                Ok(child) if matches!(entry.value.content, SourceContent::Table(_)) => {
+                    self.add_level_rules(&entry.value, child)
+                }
+                Ok(child) => self.add_rule(&entry.value, child),
+                Err(None) => {}
+                Err(Some((message, hint))) => {
+                    self.diagnostics
+                        .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
+                }
+            }
+        }
+        if let Some(default) = value.get("default") {
+            self.add_rule(default, level);
+        }
+    }
+
+    /// Parses `key` as an area inside `level`.
+    ///
+    /// The error is the message and hint for skipping the key, or `None` if no client can be there and no
+    /// warning is needed.
+    fn parse_child_level(
+        &self,
+        level: GeoMapLevel,
+        key: &str,
+    ) -> Result<GeoMapLevel, Option<(String, &'static str)>> {
+        match level {
+            GeoMapLevel::World => {
+                let unknown = || {
+                    Some((format!("`{}` is no continent", format_value(key)), "left out: no client is there"))
+                };
+                Continent::parse(key).map(GeoMapLevel::Continent).ok_or_else(unknown)
+            }
+            GeoMapLevel::Continent(_) if PSEUDO_COUNTRY_CODES.contains(&&*key.to_ascii_uppercase()) => {
+                Err(None)
+            }
+            GeoMapLevel::Continent(continent) => {
+                let country = Country::parse(key).filter(countries::is_known_country);
+                let unknown = || {
+                    Some((
+                        format!("no country has the code `{}`", format_value(key)),
+                        "left out: no client is there",
+                    ))
+                };
+                country.map(|country| GeoMapLevel::Country(continent, country)).ok_or_else(unknown)
+            }
+            GeoMapLevel::Country(continent, country) => {
+                let subdivision = Subdivision::new(country, key);
+                let is_fips =
+                    self.map.get("geoip_db").is_some() && !ISO_REGION_COUNTRIES.contains(&country.code());
+                if subdivision.is_some() && is_fips {
+                    let message = format!(
+                        "`{}` of {country} is a region of FIPS 10-4, as the databases of gdnsd 2 have them",
+                        format_value(key)
+                    );
+                    return Err(Some((
+                        message,
+                        "left out, its clients get what the country gets: write the code of ISO 3166-2",
+                    )));
+                }
+                subdivision
+                    .map(|subdivision| GeoMapLevel::Subdivision(continent, subdivision))
+                    .ok_or_else(|| unsupported_city_warning(key))
+            }
+            GeoMapLevel::Subdivision(..) => Err(unsupported_city_warning(key)),
+        }
+    }
+
+    /// Adds the rule that sends clients in `level` to the datacenter list (or `auto`) in `value`.
+    fn add_rule(&mut self, value: &SourceValue, level: GeoMapLevel) {
+        let rule = match value.as_str() {
+            Some(AUTO_KEYWORD) => self.nearest_rule(level.to_client_match()),
+            _ => ImportedRule::from_failover_order(
+                level.to_client_match(),
+                self.ordered_sites(&value.string_elements()),
+            ),
+        };
+        self.rules.push(rule);
+    }
+
+    /// Returns the site indexes of `datacenters` in failover order, applying `skip_first`.
+    fn ordered_sites(&self, datacenters: &[&str]) -> Vec<usize> {
+        let skipped = usize::from(self.datacenters.skips_first && datacenters.len() > 1);
+        datacenters[skipped..].iter().flat_map(|datacenter| (self.datacenters.sites)(datacenter)).collect()
+    }
+
+    /// Returns a rule that selects the nearest datacenter with coordinates. Secondary addresses form later
+    /// tiers.
+    fn nearest_rule(&self, clients: ClientMatch) -> ImportedRule {
+        let coordinates = self.map.get("auto_dc_coords").map(SourceValue::entries).unwrap_or_default();
+        let site_lists: Vec<Vec<usize>> =
+            coordinates.iter().map(|datacenter| (self.datacenters.sites)(&datacenter.key)).collect();
+        let longest = site_lists.iter().map(Vec::len).max().unwrap_or(0);
+        let groups =
+            (0..longest).map(|tier| site_lists.iter().filter_map(|sites| sites.get(tier).copied()).collect());
+        ImportedRule { clients, tiers: groups.collect(), ..ImportedRule::default() }
+    }
+
+    /// Adds the rules for `nets`. The longest prefix wins, so it comes first.
+    fn add_network_rules(&mut self, nets: &SourceValue) {
+        let mut networks: Vec<(Prefix, Vec<usize>)> = Vec::new();
+        for entry in nets.entries() {
+            let sites = self.ordered_sites(&entry.value.string_elements());
+            match Prefix::parse(&entry.key).map(unwrap_embedded_ipv4) {
+                Some(prefix) if !sites.is_empty() => networks.push((prefix, sites)),
+                _ => {
+                    let message = format!("`{}` is no network with datacentres", format_value(&entry.key));
+                    self.diagnostics
+                        .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint("left out"));
+                }
+            }
+        }
+        networks.sort_by_key(|(prefix, _)| (std::cmp::Reverse(prefix.prefix_len()), *prefix));
+        for (prefix, sites) in networks {
+            let rule = ImportedRule::from_failover_order(
+                ClientMatch { prefixes: vec![prefix], ..ClientMatch::default() },
+                sites,
+            );
+            match self.rules.last_mut().filter(|last| last.tiers == rule.tiers) {
+                Some(last) => last.clients.prefixes.push(prefix),
+                None => self.rules.push(rule),
+            }
+        }
+    }
+}
+
+/// Returns the message and hint for a map key that names a city or district, which rules cannot match.
+fn unsupported_city_warning(key: &str) -> Option<(String, &'static str)> {
+    let message = format!("the map's `{}` is a city or a district", format_value(key));
+    Some((
+        message,
+        "left out, its clients get what is around it: rules know continents, countries, subdivisions and prefixes",
+    ))
+}
+
+/// Converts an IPv4 network written as `::192.0.2.0/120` to `192.0.2.0/24`.
+fn unwrap_embedded_ipv4(prefix: Prefix) -> Prefix {
+    match prefix.address() {
+        IpAddr::V6(v6) if prefix.prefix_len() >= 96 && u128::from(v6) >> 32 == 0 => {
+            let [.., a, b, c, d] = v6.octets();
+            Prefix::new_masked(IpAddr::from([a, b, c, d]), prefix.prefix_len() - 96)
+        }
+        _ => prefix,
+    }
+}

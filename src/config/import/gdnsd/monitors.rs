@@ -1,0 +1,113 @@
+//! Converts gdnsd `service_types` into health checks.
+
+use std::time::Duration;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::checks::build_check;
+use crate::config::import::model::ImportedProbe;
+use crate::config::import::value::SourceValue;
+use crate::config::text::wording::format_value;
+use crate::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
+
+/// Converts the service type `name` into a probe. Returns `None` if it monitors nothing, or, with a warning,
+/// if it cannot be imported.
+pub(super) fn convert_service_type(
+    types: Option<&SourceValue>,
+    name: &SourceValue,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedProbe> {
+    let type_name = name.as_str()?;
+    // `up` and `down` are built in.
+    let service_type = types.and_then(|types| types.get(type_name))?;
+    let unsupported = |problem: &str, hint: &str| {
+        let diagnostic =
+            service_type.warning(format!("service type `{}` {problem}", format_value(type_name)), hint);
+        Some(diagnostic)
+    };
+    let seconds = |key, default| service_type.get_number::<u64>(key).unwrap_or(default).clamp(1, 255);
+    let interval = seconds("interval", 10);
+    let timeout = service_type.get_number::<f64>("timeout").filter(|timeout| (0.05..=60.0).contains(timeout));
+    let mut port = service_type.get_number::<u16>("port");
+    let (kind, warning) = match service_type.get_str("plugin").unwrap_or_default() {
+        "http_status" => {
+            port = port.or(Some(80));
+            (Some(CheckKind::Http(convert_http_status(service_type))), None)
+        }
+        "tcp_connect" => (
+            port.map(|_| CheckKind::Tcp),
+            port.is_none().then(|| unsupported("has no port", "write a check")).flatten(),
+        ),
+        "extmon" => {
+            port = Some(0);
+            match convert_extmon_command(service_type) {
+                Some(command) => (
+                    Some(CheckKind::Exec(ExecCheck {
+                        command,
+                        load_label: "load".into(),
+                        unknown_is_failure: true,
+                    })),
+                    None,
+                ),
+                None => (
+                    None,
+                    unsupported(
+                        "runs a command that has no absolute path, or `${` in it",
+                        "write a check of kind `exec`",
+                    ),
+                ),
+            }
+        }
+        "static" | "null" => (None, None),
+        "extfile" => (
+            None,
+            unsupported(
+                "reads its verdicts from a file",
+                "write a check of kind `exec` that looks there, or probe the nodes",
+            ),
+        ),
+        _ => (None, unsupported("is of a plugin that is not known here", "write a check of kind `exec`")),
+    };
+    diagnostics.extend(warning);
+    let fall = service_type.get_number("down_thresh").unwrap_or(10);
+    let timeout = timeout.map_or(Duration::from_secs(interval) / 2, Duration::from_secs_f64);
+    let interval = Duration::from_secs(interval);
+    let rise = service_type.get_number("up_thresh").unwrap_or(20);
+    let check = HealthCheck {
+        rise,
+        ..build_check(type_name, kind?, port.unwrap_or_default(), (interval, timeout, fall))
+    };
+    let detection_time = interval * fall.min(65_535) + timeout;
+    Some(ImportedProbe { check, span: service_type.span.clone(), detection_time })
+}
+
+/// Converts a service type of the `http_status` plugin into the settings of an HTTP check.
+fn convert_http_status(service_type: &SourceValue) -> HttpCheck {
+    let codes = service_type.get("ok_codes").map(SourceValue::string_elements).unwrap_or_default();
+    let codes: Vec<(u16, u16)> =
+        codes.iter().filter_map(|code| code.parse().ok()).map(|code: u16| (code, code)).collect();
+    HttpCheck {
+        version: HttpVersion::Http1,
+        method: HttpMethod::Get,
+        path: service_type.get_str("url_path").filter(|path| path.starts_with('/')).unwrap_or("/").into(),
+        host: service_type.get_str("vhost").map(Into::into),
+        headers: Vec::new(),
+        status: if codes.is_empty() { vec![(200, 200)] } else { codes },
+        body: None,
+        expect_headers: Vec::new(),
+        json: Vec::new(),
+        load: None,
+    }
+}
+
+/// Converts an `extmon` command for an `exec` check. Returns `None` if it lacks an absolute path or contains
+/// `${`.
+///
+/// gdnsd treats any nonzero exit status as a failure. For `exec` checks, as for Nagios plugins, 1 is only a
+/// warning. A shell wrapper therefore maps every failure to 2.
+fn convert_extmon_command(service_type: &SourceValue) -> Option<Vec<String>> {
+    let args = service_type.get("cmd")?.string_elements();
+    let is_supported = args.first()?.starts_with('/') && args.iter().all(|arg| !arg.contains("${"));
+    let args = args.iter().map(|arg| arg.replace("%%ITEM%%", "${TARGET}"));
+    let shell = ["/bin/sh", "-c", "\"$0\" \"$@\" || exit 2"].map(String::from);
+    is_supported.then(|| shell.into_iter().chain(args).collect())
+}

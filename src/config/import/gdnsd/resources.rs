@@ -1,0 +1,245 @@
+//! Resolves gdnsd plugin resources, such as `geoip!prod`, into sites and rules.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::admin_state::GdnsdAdminState;
+use super::geoip_map;
+use super::sites::{GdnsdSiteParser, MAX_REFERENCE_DEPTH};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::import::loader::ImportFileLoader;
+use crate::config::import::merge::SiteRouting;
+use crate::config::import::model::{ImportedRule, ImportedSite};
+use crate::config::import::value::SourceValue;
+use crate::config::import::vscf;
+use crate::config::read::parent_directory;
+use crate::config::text::wording::format_value;
+
+/// The maximum number of datacenters visited for one name.
+const MAX_DATACENTER_VISITS: usize = 10_000;
+
+/// The sites and rules behind a DYNA or DYNC record.
+pub(super) struct ResolvedResource {
+    pub(super) name: String,
+    pub(super) sites: Vec<ImportedSite>,
+    pub(super) rules: Vec<ImportedRule>,
+    pub(super) ecs: bool,
+    /// The shortest time in which a node's state can change, in seconds. `None` if nothing is monitored.
+    pub(super) state_change_secs: Option<u32>,
+}
+
+/// Resolves resource references against the plugin configuration.
+pub(super) struct GdnsdResolver<'a> {
+    plugins: Option<&'a SourceValue>,
+    service_types: Option<&'a SourceValue>,
+    admin_state: GdnsdAdminState,
+    geoip_dir: PathBuf,
+    loader: &'a ImportFileLoader<'a>,
+    databases: BTreeMap<PathBuf, bool>,
+    /// The number of datacenters visited for the name being resolved.
+    datacenter_visits: usize,
+    /// Resources whose diagnostics were already reported, so that later names do not repeat them.
+    reported: Vec<String>,
+}
+
+impl<'a> GdnsdResolver<'a> {
+    pub(super) fn new(
+        root: &'a SourceValue,
+        config: &Path,
+        loader: &'a ImportFileLoader<'a>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> GdnsdResolver<'a> {
+        GdnsdResolver {
+            plugins: root.get("plugins"),
+            service_types: root.get("service_types"),
+            admin_state: GdnsdAdminState::load(root, config, loader, diagnostics),
+            geoip_dir: parent_directory(config).join("geoip"),
+            loader,
+            databases: BTreeMap::new(),
+            datacenter_visits: 0,
+            reported: Vec::new(),
+        }
+    }
+
+    /// Returns the GeoIP databases that the resolved resources use, and whether each exists on this machine.
+    pub(super) fn into_databases(self) -> Vec<(PathBuf, bool)> {
+        self.databases.into_iter().collect()
+    }
+
+    /// Resolves `plugin!resource` or `plugin!resource/datacenter`, which the record at `span` refers to.
+    /// Returns `None`, with a warning, if it yields no addresses.
+    pub(super) fn resolve_reference(
+        &mut self,
+        reference: &str,
+        span: &SourceSpan,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ResolvedResource> {
+        let (plugin, resource) = reference.split_once('!').unwrap_or((reference, ""));
+        let (resource, only_datacenter) = match resource.split_once('/') {
+            Some((resource, datacenter)) => (resource, Some(datacenter)),
+            None => (resource, None),
+        };
+        let mut new_diagnostics = Vec::new();
+        let mut ecs = true;
+        self.datacenter_visits = 0;
+        let routing =
+            self.resolve_resource(plugin, resource, only_datacenter, &mut ecs, 0, &mut new_diagnostics);
+        if !self.reported.iter().any(|reported| reported == reference) {
+            diagnostics.append(&mut new_diagnostics);
+            self.reported.push(reference.to_owned());
+        }
+        let Some(SiteRouting { sites, rules }) = routing else {
+            let message = format!(
+                "`{}` is not in the configuration, or makes its addresses up",
+                format_value(reference)
+            );
+            let hint = "left out: write the name's addresses into the zone";
+            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+            return None;
+        };
+        if sites.iter().all(|site| site.nodes.is_empty()) {
+            let message = format!("`{}` has no addresses that could be answered", format_value(reference));
+            diagnostics.push(
+                Diagnostic::warning(span.clone(), message).with_hint("left out: write clusters of your own"),
+            );
+            return None;
+        }
+        let probes = sites.iter().flat_map(|site| &site.probes);
+        let state_change = probes.map(|probe| probe.detection_time.saturating_sub(probe.check.timeout)).min();
+        Some(ResolvedResource {
+            name: only_datacenter.or_else(|| self.map_name(plugin, resource)).unwrap_or(resource).to_owned(),
+            sites,
+            rules,
+            ecs,
+            state_change_secs: state_change.and_then(|state_change| state_change.as_secs().try_into().ok()),
+        })
+    }
+
+    /// Returns the routing of a resource, or only that of `only_datacenter`. Clears `ecs` if a map ignores
+    /// client subnets.
+    fn resolve_resource(
+        &mut self,
+        plugin: &str,
+        resource: &str,
+        only_datacenter: Option<&str>,
+        ecs: &mut bool,
+        depth: usize,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<SiteRouting> {
+        let plugin_config = self.plugins?.get(plugin)?;
+        if !matches!(plugin, "geoip" | "metafo") {
+            let sites = self.site_parser(diagnostics).parse_sites(
+                plugin,
+                plugin_config.get(resource)?,
+                &[plugin_config],
+                resource,
+                0,
+            );
+            return Some(SiteRouting::from_failover_order(sites));
+        }
+        let value = plugin_config.get("resources")?.get(resource)?;
+        let map = value.get_str("map").filter(|_| plugin == "geoip");
+        let map = map.and_then(|name| Some((name, plugin_config.get("maps")?.get(name)?)));
+        let datacenters = map
+            .map_or(value, |(_, map)| map)
+            .get("datacenters")
+            .map(SourceValue::string_elements)
+            .unwrap_or_default();
+        let mut routing = SiteRouting::default();
+        let mut sites_by_datacenter: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        let skips_first = value.is_enabled("skip_first") || plugin_config.is_enabled("skip_first");
+        let is_skipped = |index: usize| {
+            map.is_none() && only_datacenter.is_none() && skips_first && index == 0 && datacenters.len() > 1
+        };
+        for (index, datacenter) in datacenters.iter().enumerate() {
+            if only_datacenter.is_some_and(|only_datacenter| only_datacenter != *datacenter)
+                || is_skipped(index)
+            {
+                continue;
+            }
+            let Some(dcmap_entry) = value.get("dcmap").and_then(|dcmap_entry| dcmap_entry.get(datacenter))
+            else {
+                continue;
+            };
+            let first = routing.sites.len();
+            let mut inner = match self.resolve_nested(dcmap_entry, ecs, depth, diagnostics) {
+                Some(inner) if map.is_none() || inner.is_client_independent() => inner,
+                _ => SiteRouting::from_failover_order(self.site_parser(diagnostics).parse_sites(
+                    "",
+                    dcmap_entry,
+                    &[value, plugin_config],
+                    datacenter,
+                    0,
+                )),
+            };
+            let mut keys = vec![format!("{plugin}/{resource}/{datacenter}")];
+            keys.extend(map.map(|(name, _)| format!("{plugin}/{name}/{datacenter}")));
+            self.admin_state.apply_overrides(&keys, &mut inner.sites);
+            let location = map.and_then(|(_, map)| geoip_map::datacenter_location(map, datacenter));
+            inner.sites.iter_mut().for_each(|site| site.location = location.or(site.location));
+            routing.append_fallback(inner);
+            sites_by_datacenter.insert(datacenter, (first..routing.sites.len()).collect());
+        }
+        let Some((_, map)) = map.filter(|_| only_datacenter.is_none()) else { return Some(routing) };
+        let nets = self.load_nets(map, diagnostics);
+        let sites = |datacenter: &str| sites_by_datacenter.get(datacenter).cloned().unwrap_or_default();
+        let datacenters = geoip_map::DatacenterSites { sites: &sites, skips_first };
+        let rules = geoip_map::build_rules(map, nets.as_ref(), &datacenters, diagnostics);
+        if let Some(database) = map.get_str("geoip2_db") {
+            let path = self.geoip_dir.join(database);
+            let exists = self.loader.exists(&path);
+            self.databases.insert(path, exists);
+        }
+        *ecs &= !map.is_enabled("ignore_ecs");
+        Some(SiteRouting { sites: routing.sites, rules })
+    }
+
+    /// Returns the routing of a datacenter that refers to another `geoip` or `metafo` resource. Returns
+    /// `None` if it does not, or if a limit is reached.
+    fn resolve_nested(
+        &mut self,
+        value: &SourceValue,
+        ecs: &mut bool,
+        depth: usize,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<SiteRouting> {
+        let (plugin, resource) = value.as_str()?.trim_start_matches('%').split_once('!')?;
+        self.datacenter_visits += 1;
+        // Resources can refer to each other in a cycle, several times each, which would multiply the
+        // datacenters.
+        let can_follow = matches!(plugin, "geoip" | "metafo")
+            && depth < MAX_REFERENCE_DEPTH
+            && self.datacenter_visits < MAX_DATACENTER_VISITS;
+        if can_follow {
+            self.resolve_resource(plugin, resource, None, ecs, depth + 1, diagnostics)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the name of a resource's map. Several resources can share a map.
+    fn map_name(&self, plugin: &str, resource: &str) -> Option<&'a str> {
+        self.plugins?.get(plugin)?.get("resources")?.get(resource)?.get_str("map")
+    }
+
+    fn site_parser<'r>(&'r self, diagnostics: &'r mut Vec<Diagnostic>) -> GdnsdSiteParser<'r, 'r> {
+        GdnsdSiteParser {
+            plugins: self.plugins,
+            service_types: self.service_types,
+            admin_state: &self.admin_state,
+            diagnostics,
+        }
+    }
+
+    /// Returns the `nets` of a map, loading them from a separate file if the map names one.
+    fn load_nets(&self, map: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<SourceValue> {
+        let nets = map.get("nets")?;
+        let Some(file) = nets.as_str() else { return Some(nets.clone()) };
+        let source = self.loader.read_text(&self.geoip_dir.join(file));
+        let loaded = source.map_err(|reason| Diagnostic::error(nets.span.clone(), reason));
+        loaded
+            .and_then(|source| vscf::parse_vscf(&source, self.loader))
+            .map_err(|diagnostic| diagnostics.push(diagnostic))
+            .ok()
+    }
+}

@@ -1,0 +1,118 @@
+//! Guesses the locations of clusters that have no coordinates in the source.
+
+use super::external_targets::provider_name;
+use super::model::{ImportedRule, ImportedService};
+use crate::topology::geo::location::{Continent, GeoPoint};
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::{cities, countries};
+
+/// A cluster's location, and how it was determined.
+pub(super) struct LocationGuess {
+    /// `None` if the cluster is an external target and the source gives no location.
+    pub(super) location: Option<GeoPoint>,
+    /// The comment that follows the location in the output.
+    pub(super) comment: String,
+    /// The cluster's name if the source has none.
+    pub(super) default_name: String,
+    pub(super) is_guessed: bool,
+}
+
+/// Determines the location of the site at `site_index` from the first of these that is known:
+///
+/// 1. The coordinates in the source.
+/// 2. The city in the site's name.
+/// 3. The first country or subdivision whose rule prefers the site.
+/// 4. The country where its addresses are registered.
+/// 5. The center of the first continent whose rule prefers the site.
+///
+/// For an external target, only the coordinates in the source are used.
+pub(super) fn guess_site_location(
+    service: &ImportedService,
+    site_index: usize,
+    locations: &LocationTable,
+) -> LocationGuess {
+    let site = &service.sites[site_index];
+    if let Some(target) = site.target() {
+        let city = cities::find_hub_in_name(&site.name).filter(|_| site.location.is_some());
+        let comment = city.map(|city| city.name.to_owned()).unwrap_or_default();
+        return LocationGuess {
+            location: site.location,
+            comment,
+            default_name: provider_name(target),
+            is_guessed: false,
+        };
+    }
+    let prefers_site =
+        |rule: &&ImportedRule| rule.tiers.first().is_some_and(|group| group[..] == [site_index]);
+    let client_matches = || service.rules.iter().filter(prefers_site).map(|rule| &rule.clients);
+    let preferred_area = client_matches().find_map(|clients| {
+        match (clients.subdivisions.first(), clients.countries.first()) {
+            (Some(subdivision), _) => {
+                let point = countries::subdivision_point(*subdivision)
+                    .or_else(|| countries::country_point(subdivision.country()));
+                Some((subdivision.to_string(), point?))
+            }
+            (None, Some(country)) => Some((country.to_string(), countries::country_point(*country)?)),
+            _ => None,
+        }
+    });
+    let continent = client_matches().find_map(|clients| clients.continents.first().copied());
+    let registered = site
+        .nodes
+        .iter()
+        .flat_map(|node| &node.addresses)
+        .find_map(|address| locations.lookup(*address).country);
+    let code =
+        preferred_area.as_ref().map(|(code, _)| code.clone()).or_else(|| Some(registered?.to_string()));
+    let code = code.or_else(|| Some(continent?.code().to_owned()));
+    let default_name =
+        code.unwrap_or_else(|| service.owner.to_string().split('.').next().unwrap_or_default().into());
+    let guess = |(location, comment), is_guessed| LocationGuess {
+        location: Some(location),
+        comment,
+        default_name: default_name.clone(),
+        is_guessed,
+    };
+    if let Some(location) = site.location {
+        let comment =
+            cities::find_hub_in_name(&site.name).map(|city| city.name.to_owned()).unwrap_or_default();
+        return guess((location, comment), false);
+    }
+    if let Some(city) = cities::find_hub_in_name(&site.name) {
+        return guess((city.point(), format!("{}, by its name", city.name)), true);
+    }
+    let candidate = preferred_area
+        .map(|(code, point)| (point, format!("a guess: {code}, whose clients it is the first for")));
+    let candidate = candidate.or_else(|| {
+        let country = registered?;
+        Some((
+            countries::country_point(country)?,
+            format!("a guess: {country}, where its addresses are registered"),
+        ))
+    });
+    let candidate = candidate.or_else(|| {
+        let continent = continent?;
+        Some((population_center(continent), format!("a guess: the middle of {}", continent.code())))
+    });
+    guess(
+        candidate.unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: write where it stands".into())),
+        true,
+    )
+}
+
+/// Returns a point that is close to most of a continent's population.
+fn population_center(continent: Continent) -> GeoPoint {
+    match continent {
+        Continent::Africa => point_from_degrees(2.0, 21.0),
+        Continent::Antarctica => point_from_degrees(-80.0, 0.0),
+        Continent::Asia => point_from_degrees(25.0, 95.0),
+        Continent::Europe => point_from_degrees(50.1, 10.0),
+        Continent::NorthAmerica => point_from_degrees(39.0, -95.0),
+        Continent::Oceania => point_from_degrees(-30.0, 145.0),
+        Continent::SouthAmerica => point_from_degrees(-18.0, -55.0),
+    }
+}
+
+fn point_from_degrees(lat: f64, lon: f64) -> GeoPoint {
+    GeoPoint::new(lat, lon).expect("on the globe")
+}

@@ -1,0 +1,204 @@
+//! Loads the source configuration and the files it references.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::bind_raw;
+use super::relocated_paths::PathRelocator;
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::read::{FileSystem, parent_directory};
+use crate::config::text::wording::format_value;
+use crate::config::zonefile::encoding;
+
+/// The maximum number of files read in one import. Mutual includes could otherwise multiply.
+const MAX_FILES: usize = 10_000;
+
+/// The file names in a directory, or `None` if it cannot be read.
+type DirListing = Option<Rc<BTreeSet<String>>>;
+
+/// Reads source files through the file system that the caller provides. Absolute paths may refer to another
+/// machine; see [`PathRelocator`].
+pub(super) struct ImportFileLoader<'a> {
+    fs: FileSystem<'a>,
+    read_count: Cell<usize>,
+    relocator: RefCell<PathRelocator>,
+    /// Cached directory listings. One directory can hold thousands of zones, and each is looked up.
+    listings: RefCell<HashMap<PathBuf, DirListing>>,
+}
+
+impl<'a> ImportFileLoader<'a> {
+    pub(super) fn new(fs: FileSystem<'a>, root: Option<PathBuf>) -> ImportFileLoader<'a> {
+        ImportFileLoader {
+            fs,
+            read_count: Cell::new(0),
+            relocator: PathRelocator::new(root).into(),
+            listings: RefCell::default(),
+        }
+    }
+
+    /// Sets the configuration file or directory next to which referenced files are looked up. A relative path
+    /// is resolved against `current_dir`.
+    pub(super) fn set_config_path(&self, config: &Path, current_dir: &Path) {
+        let is_directory = self.list_directory(config).is_some_and(|names| !names.is_empty());
+        self.relocator
+            .borrow_mut()
+            .set_config_dir(if is_directory { config } else { parent_directory(config) }, current_dir);
+    }
+
+    /// Returns warnings about files that were read from a different path than configured, or that may belong
+    /// to another machine.
+    pub(super) fn diagnostics(&self) -> Vec<Diagnostic> {
+        self.relocator.borrow().diagnostics().collect()
+    }
+
+    /// Returns the cached listing of `directory`, without relocating the path.
+    fn list_directory(&self, directory: &Path) -> DirListing {
+        let list = || (self.fs.list_dir)(directory).ok().map(|names| Rc::new(names.into_iter().collect()));
+        self.listings.borrow_mut().entry(directory.to_owned()).or_insert_with(list).clone()
+    }
+
+    /// Returns whether `path` exists as given, without relocating it.
+    fn exists_locally(&self, path: &Path) -> bool {
+        let name = path.file_name().map(|name| name.to_string_lossy());
+        name.is_some_and(|name| {
+            self.list_directory(parent_directory(path)).is_some_and(|names| names.contains(&*name))
+        })
+    }
+
+    /// Returns the local path of the file that the configuration calls `path`.
+    pub(super) fn resolve_file(&self, path: &Path) -> PathBuf {
+        self.relocator.borrow().resolve_path(path, |path| self.exists_locally(path))
+    }
+
+    /// Returns the local path of the directory that the configuration calls `path`.
+    fn resolve_directory(&self, path: &Path) -> PathBuf {
+        self.relocator.borrow().resolve_directory(path, |path| self.list_directory(path).is_some())
+    }
+
+    /// Returns the contents of a file and the path where it was found. The error is a complete message.
+    pub(super) fn read_bytes(&self, path: &Path) -> Result<(Vec<u8>, PathBuf), String> {
+        self.read_count.set(self.read_count.get() + 1);
+        if self.read_count.get() > MAX_FILES {
+            return Err(format!("more than {MAX_FILES} files are read: do they include one another?"));
+        }
+        let found = self.resolve_file(path);
+        let bytes = (self.fs.read_file)(&found).map_err(|error| {
+            format!("`{}` cannot be read: {error}", format_value(&found.to_string_lossy()))
+        })?;
+        let mut relocator = self.relocator.borrow_mut();
+        relocator.record_read(path, &found);
+        if found != path {
+            relocator.mark_local(parent_directory(&found));
+        }
+        Ok((bytes, found))
+    }
+
+    /// Reads a file as text, converting a zone in BIND's raw format to a master file. The error is a complete
+    /// message.
+    pub(super) fn read_text(&self, path: &Path) -> Result<Arc<SourceFile>, String> {
+        let (bytes, found) = self.read_bytes(path)?;
+        let display_path = found.to_string_lossy();
+        let decoded = match bind_raw::decode_to_master_file(&bytes) {
+            Some(text) => text.map(|text| Arc::new(SourceFile { path: display_path.as_ref().into(), text })),
+            None => encoding::decode_zone_file(&display_path, bytes).map(|(source, _)| source),
+        };
+        decoded.map_err(|message| format!("`{}` {message}", format_value(&display_path)))
+    }
+
+    /// Returns whether `path` is a readable directory.
+    pub(super) fn is_directory(&self, path: &Path) -> bool {
+        self.list_directory(&self.resolve_directory(path)).is_some()
+    }
+
+    /// Returns the sorted names of the non-hidden files in `directory`, or none if it cannot be read.
+    pub(super) fn file_names(&self, directory: &Path) -> Vec<String> {
+        let names = self.list_directory(&self.resolve_directory(directory)).unwrap_or_default();
+        names.iter().filter(|name| !name.starts_with('.')).cloned().collect()
+    }
+
+    /// Returns whether the file that the configuration calls `path` exists.
+    pub(super) fn exists(&self, path: &Path) -> bool {
+        self.exists_locally(&self.resolve_file(path))
+    }
+
+    /// Returns the files that match `pattern`, relative to the file `parent`. The last component can contain
+    /// `*` and `?`.
+    ///
+    /// A directory matches all files in it. A pattern without matches is not an error, because an empty
+    /// `conf.d` is common.
+    ///
+    /// # Errors
+    /// The pattern's directory cannot be read.
+    pub(super) fn expand_glob(&self, parent: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
+        let path = resolve_relative_to(Path::new(parent), pattern);
+        let file_pattern =
+            path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        if !file_pattern.contains(['*', '?']) {
+            let listing = self.list_directory(&self.resolve_file(&path));
+            return Ok(match listing {
+                Some(names) => names.iter().map(|name| path.join(name)).collect(),
+                None => vec![path],
+            });
+        }
+        if !self.is_directory(parent_directory(&path)) {
+            return Err(format!("no file is like `{}`: its directory cannot be read", format_value(pattern)));
+        }
+        let names = self.file_names(parent_directory(&path));
+        Ok(names
+            .iter()
+            .filter(|name| matches_glob(name, &file_pattern))
+            .map(|name| path.with_file_name(name))
+            .collect())
+    }
+}
+
+/// Resolves `path` relative to the directory of the file `parent`.
+pub(super) fn resolve_relative_to(parent: &Path, path: &str) -> PathBuf {
+    parent_directory(parent).join(path).components().collect()
+}
+
+/// Returns whether `name` matches a pattern with `*` and `?`.
+pub(super) fn matches_glob(name: &str, pattern: &str) -> bool {
+    // `star` holds the position of the last `*` and the end of its match so far. On a mismatch it matches one
+    // more character, which avoids recursion.
+    let (name, pattern): (Vec<char>, Vec<char>) = (name.chars().collect(), pattern.chars().collect());
+    let (mut name_pos, mut pattern_pos, mut star) = (0, 0, None);
+    while name_pos < name.len() {
+        match pattern.get(pattern_pos) {
+            Some('*') => {
+                star = Some((pattern_pos, name_pos));
+                pattern_pos += 1;
+            }
+            Some(&wanted) if wanted == '?' || wanted == name[name_pos] => {
+                name_pos += 1;
+                pattern_pos += 1;
+            }
+            _ => {
+                let Some((star_pos, match_end)) = star else { return false };
+                star = Some((star_pos, match_end + 1));
+                (pattern_pos, name_pos) = (star_pos + 1, match_end + 1);
+            }
+        }
+    }
+    pattern[pattern_pos..].iter().all(|rest| *rest == '*')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn glob_matches_like_a_shell() {
+        for (name, pattern, expected) in [
+            ("a.cfg", "*.cfg", true),
+            ("a.cfg.old", "*.cfg", false),
+            ("ab", "a?", true),
+            ("aXbXc", "a*b*c", true),
+        ] {
+            assert_eq!(matches_glob(name, pattern), expected, "{name} {pattern}");
+        }
+    }
+}

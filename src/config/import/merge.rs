@@ -1,0 +1,159 @@
+//! Merges the routing rules of names, records and datacenters that refer to each other.
+
+use super::model::{ImportedRule, ImportedSite};
+use crate::steering::rules::ClientMatch;
+use crate::topology::geo::location::Prefix;
+
+/// The maximum number of rules after merging, which multiplies the rule counts of the parts.
+pub(super) const MAX_RULES: usize = 1000;
+
+/// Sites, and the rules that assign clients to them. The first matching rule wins. A client that matches no
+/// rule gets no answer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SiteRouting {
+    pub(super) sites: Vec<ImportedSite>,
+    pub(super) rules: Vec<ImportedRule>,
+}
+
+impl SiteRouting {
+    /// Routes every client to the first of `sites` that is up.
+    pub(super) fn from_failover_order(sites: Vec<ImportedSite>) -> SiteRouting {
+        let rules = if sites.is_empty() {
+            Vec::new()
+        } else {
+            vec![ImportedRule::from_failover_order(ClientMatch::default(), 0..sites.len())]
+        };
+        SiteRouting { sites, rules }
+    }
+
+    /// Routes every client to the nearest of `routings`, each of which must treat all clients alike. Their
+    /// fallback sites rank after the primary sites of all of them.
+    pub(super) fn from_nearest(routings: Vec<SiteRouting>) -> SiteRouting {
+        let (mut merged, mut groups) = (SiteRouting::default(), Vec::<Vec<usize>>::new());
+        for routing in routings {
+            for (tier, group) in
+                merged.absorb_sites(routing).into_iter().take(1).flat_map(|rule| rule.tiers).enumerate()
+            {
+                groups.resize(groups.len().max(tier + 1), Vec::new());
+                groups[tier].extend(group);
+            }
+        }
+        merged.rules.extend(
+            (!merged.sites.is_empty()).then(|| ImportedRule { tiers: groups, ..ImportedRule::default() }),
+        );
+        merged
+    }
+
+    /// Returns whether a single rule applies to all clients.
+    pub(super) fn is_client_independent(&self) -> bool {
+        self.rules.len() == 1 && self.rules[0].clients == ClientMatch::default()
+    }
+
+    /// Appends the sites of `fallback` to each rule. They are used when all earlier sites are down.
+    pub(super) fn append_fallback(&mut self, fallback: SiteRouting) {
+        let fallback = self.absorb_sites(fallback);
+        if self.rules.is_empty() {
+            self.rules = fallback;
+            return;
+        }
+        let mut rules: Vec<ImportedRule> = cross_rules(&self.rules, &fallback).take(MAX_RULES).collect();
+        // A client that matches no rule of `fallback` keeps its current sites.
+        if fallback.iter().all(|rule| rule.clients != ClientMatch::default()) {
+            rules.append(&mut self.rules);
+        }
+        self.rules = rules;
+    }
+
+    /// Appends the rules of `other`, for clients that match none of the existing rules.
+    pub(super) fn append_rules(&mut self, other: SiteRouting) {
+        let other = self.absorb_sites(other);
+        self.rules.extend(other);
+        self.rules.truncate(MAX_RULES);
+    }
+
+    /// Merges the routing for the other address family. Clients that match rules in both get the sites of
+    /// both, and each family uses its own.
+    ///
+    /// Returns `None` if the result would have too many rules.
+    pub(super) fn merge_other_family(mut self, other: SiteRouting) -> Option<SiteRouting> {
+        if self.rules.len() * other.rules.len() + self.rules.len() + other.rules.len() > MAX_RULES {
+            return None;
+        }
+        let other_rules = self.absorb_sites(other);
+        // For clients that match rules of only one family.
+        let unpaired = self.rules.iter().chain(&other_rules).cloned();
+        let rules = cross_rules(&self.rules, &other_rules).chain(unpaired).collect();
+        Some(SiteRouting { rules, ..self })
+    }
+
+    /// Restricts all rules to `clients`.
+    pub(super) fn restrict_to(mut self, clients: &ClientMatch) -> SiteRouting {
+        self.rules.retain_mut(|rule| {
+            let common = intersect_clients(&rule.clients, clients);
+            common.is_some_and(|common| {
+                rule.clients = common;
+                true
+            })
+        });
+        self
+    }
+
+    /// Appends the sites of `other`, and returns its rules with the site indexes adjusted.
+    fn absorb_sites(&mut self, other: SiteRouting) -> Vec<ImportedRule> {
+        let offset = self.sites.len();
+        self.sites.extend(other.sites);
+        let mut rules = other.rules;
+        rules.iter_mut().flat_map(|rule| &mut rule.tiers).flatten().for_each(|site| *site += offset);
+        rules
+    }
+}
+
+/// Returns a rule for each pair of overlapping rules. Clients that match both get the sites of the first,
+/// then those of the second.
+fn cross_rules(left: &[ImportedRule], right: &[ImportedRule]) -> impl Iterator<Item = ImportedRule> {
+    let pairs = left.iter().flat_map(move |first| right.iter().map(move |second| (first, second)));
+    pairs.filter_map(|(first, second)| {
+        let clients = intersect_clients(&first.clients, &second.clients)?;
+        Some(ImportedRule {
+            clients,
+            tiers: [&first.tiers[..], &second.tiers].concat(),
+            ..ImportedRule::default()
+        })
+    })
+}
+
+/// Returns the intersection of two prefix lists, or `None` if they are disjoint. An empty list means all
+/// addresses.
+fn intersect_prefixes(left: &[Prefix], right: &[Prefix]) -> Option<Vec<Prefix>> {
+    if left.is_empty() || right.is_empty() {
+        return Some([left, right].concat());
+    }
+    let mut common: Vec<Prefix> = Vec::new();
+    for (first, second) in left.iter().flat_map(|first| right.iter().map(move |second| (first, second))) {
+        let (wide, narrow) =
+            if first.prefix_len() <= second.prefix_len() { (first, second) } else { (second, first) };
+        if wide.contains(narrow.address()) && !common.contains(narrow) {
+            common.push(*narrow);
+        }
+    }
+    (!common.is_empty()).then_some(common)
+}
+
+/// Returns the clients that match both `first` and `second`, or `None` if there are none.
+pub(super) fn intersect_clients(first: &ClientMatch, second: &ClientMatch) -> Option<ClientMatch> {
+    /// Returns the values in both lists, or `None` if there are none. An empty list matches every value.
+    fn intersect<T: Clone + PartialEq>(first: &[T], second: &[T]) -> Option<Vec<T>> {
+        if first.is_empty() || second.is_empty() {
+            return Some([first, second].concat());
+        }
+        let common: Vec<T> = first.iter().filter(|value| second.contains(value)).cloned().collect();
+        (!common.is_empty()).then_some(common)
+    }
+    Some(ClientMatch {
+        continents: intersect(&first.continents, &second.continents)?,
+        countries: intersect(&first.countries, &second.countries)?,
+        subdivisions: intersect(&first.subdivisions, &second.subdivisions)?,
+        asns: intersect(&first.asns, &second.asns)?,
+        prefixes: intersect_prefixes(&first.prefixes, &second.prefixes)?,
+    })
+}

@@ -1,0 +1,69 @@
+//! Converts the conditions in LUA records into client matches.
+
+use super::lua::LuaExpr;
+use super::lua_record::collect_strings;
+use crate::config::import::merge::{MAX_RULES, intersect_clients};
+use crate::steering::rules::ClientMatch;
+use crate::topology::geo::countries;
+use crate::topology::geo::location::{Continent, Country, Prefix};
+
+/// Converts a condition into alternatives: a client satisfies it by matching any of them. The error names the
+/// unsupported construct.
+pub(super) fn convert_condition(expr: &LuaExpr) -> Result<Vec<ClientMatch>, String> {
+    let (name, values) = match expr {
+        LuaExpr::Or(first, second) => {
+            return Ok([convert_condition(first)?, convert_condition(second)?].concat());
+        }
+        LuaExpr::And(first, second) => {
+            return Ok(intersect_alternatives(&convert_condition(first)?, &convert_condition(second)?));
+        }
+        LuaExpr::Equal(call, value) => match &**call {
+            LuaExpr::Call(name, _) => (name.trim_end_matches("Code"), &**value),
+            _ => return Err("a comparison".into()),
+        },
+        LuaExpr::Call(name, arguments) => (name.as_str(), arguments.first().ok_or(format!("`{name}()`"))?),
+        _ => return Err("a condition".into()),
+    };
+    let texts = collect_strings(values);
+    let unknown = || format!("`{name}` of {}", texts.join(", "));
+    let mut clients = ClientMatch::default();
+    match name {
+        "country" => {
+            let country = |code: &&str| Country::parse(code).filter(countries::is_known_country);
+            clients.countries = texts.iter().map(country).collect::<Option<_>>().ok_or_else(unknown)?;
+        }
+        "continent" => {
+            clients.continents =
+                texts.iter().map(|code| Continent::parse(code)).collect::<Option<_>>().ok_or_else(unknown)?;
+        }
+        "netmask" => clients = parse_networks(&texts)?,
+        "asnum" => clients.asns = collect_numbers(values),
+        _ => return Err(format!("`{name}`")),
+    }
+    let matches_none = texts.is_empty() && clients.asns.is_empty();
+    if matches_none { Err(unknown()) } else { Ok(vec![clients]) }
+}
+
+/// Returns the number in `expr`, or all numbers in a table.
+fn collect_numbers(expr: &LuaExpr) -> Vec<u32> {
+    match expr {
+        LuaExpr::Number(number) => vec![*number as u32],
+        LuaExpr::Table(entries) => entries.iter().flat_map(|(_, value)| collect_numbers(value)).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the clients that match one of `left` and one of `right`.
+pub(super) fn intersect_alternatives(left: &[ClientMatch], right: &[ClientMatch]) -> Vec<ClientMatch> {
+    let pairs =
+        left.iter().flat_map(|first| right.iter().map(move |second| (first, second))).take(MAX_RULES + 1);
+    pairs.filter_map(|(first, second)| intersect_clients(first, second)).collect()
+}
+
+/// Returns a match for the clients in `nets`. A prefix length of 0 matches all clients.
+pub(super) fn parse_networks(nets: &[&str]) -> Result<ClientMatch, String> {
+    let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("`{net}` is no network"));
+    let prefixes: Vec<Prefix> = nets.iter().map(prefix).collect::<Result<_, _>>()?;
+    let matches_all = prefixes.iter().any(|prefix| prefix.prefix_len() == 0);
+    Ok(if matches_all { ClientMatch::default() } else { ClientMatch { prefixes, ..ClientMatch::default() } })
+}

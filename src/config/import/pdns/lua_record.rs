@@ -1,0 +1,356 @@
+//! Converts the functions that LUA records call into sites and rules.
+
+use std::net::IpAddr;
+
+use super::check_options::LuaCheckOptions;
+use super::conditions::{convert_condition, intersect_alternatives, parse_networks};
+use super::lua::{LuaExpr, LuaStatement, parse_snippet};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::checks::build_check;
+use crate::config::import::http_checks;
+use crate::config::import::merge::MAX_RULES;
+use crate::config::import::model::{
+    ImportedNode, ImportedProbe, ImportedRule, ImportedService, ImportedSite, add_node,
+};
+use crate::config::text::wording::format_value;
+use crate::config::zonefile::VendorRecord;
+use crate::config::zonefile::ttl::parse_seconds;
+use crate::dns::wire::name::Name;
+use crate::health::check::CheckKind;
+use crate::steering::rules::ClientMatch;
+
+/// Builds the service for a LUA or ALIAS record. Returns `None`, with a warning, if it cannot be imported.
+pub(super) fn build_service(
+    entry: &VendorRecord,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedService> {
+    let owner = &entry.owner;
+    let mut skip = |message: String, hint: &str| {
+        diagnostics.push(Diagnostic::warning(entry.span.clone(), message).with_hint(hint));
+        None
+    };
+    let service = |sites, rules| ImportedService {
+        owner: owner.clone(),
+        span: entry.span.clone(),
+        policy_name: owner.to_string().split('.').next().unwrap_or_default().into(),
+        ttl_secs: entry
+            .ttl
+            .as_ref()
+            .and_then(|ttl| parse_seconds(ttl).ok())
+            .or(entry.default_ttl_secs)
+            .unwrap_or(3600),
+        ecs: true,
+        sites,
+        rules,
+    };
+    if entry.type_name == "ALIAS" {
+        let Some(target) = entry.fields.first().and_then(|name| Name::parse(name, None).ok()) else {
+            return skip(
+                format!("the ALIAS of `{owner}` is no whole name"),
+                "left out: write its service by hand",
+            );
+        };
+        let nodes = vec![ImportedNode::from_hostname("1", target, entry.span.clone())];
+        return Some(service(vec![ImportedSite { nodes, ..ImportedSite::default() }], Vec::new()));
+    }
+    let [record_type, snippet @ ..] = &entry.fields[..] else {
+        return skip(format!("the LUA of `{owner}` ends early"), "left out");
+    };
+    if !["A", "AAAA", "CNAME"].iter().any(|known| record_type.eq_ignore_ascii_case(known)) {
+        let message = format!("`{owner}` makes up a {} by a program", format_value(record_type));
+        return skip(message, "left out: write the record into the zone, the same for all");
+    }
+    let mut converter = LuaConverter {
+        entry,
+        sites: Vec::new(),
+        rules: Vec::new(),
+        diagnostics: Vec::new(),
+        blocks_visited: 0,
+    };
+    let result = parse_snippet(&snippet.concat())
+        .and_then(|statements| converter.convert_statements(&statements, None, &[ClientMatch::default()]));
+    let LuaConverter { sites, rules, diagnostics: new_diagnostics, .. } = converter;
+    match result {
+        Ok(_) if sites.iter().any(|site| !site.nodes.is_empty()) => {
+            diagnostics.extend(new_diagnostics);
+            Some(service(sites, rules))
+        }
+        Ok(_) => {
+            skip(format!("the LUA of `{owner}` names no addresses"), "left out: write the service by hand")
+        }
+        Err(message) => skip(
+            format!("the LUA of `{owner}` is not understood: {}", format_value(&message)),
+            "left out: write the service by hand",
+        ),
+    }
+}
+
+/// Converts the statements of one LUA record into sites and rules.
+struct LuaConverter<'e> {
+    entry: &'e VendorRecord,
+    sites: Vec<ImportedSite>,
+    rules: Vec<ImportedRule>,
+    diagnostics: Vec<Diagnostic>,
+    /// The number of statement lists visited. Those after an `if` are visited again for some clients.
+    blocks_visited: usize,
+}
+
+/// The statements that follow an `if`, linked to those that follow the enclosing `if`.
+struct LuaContinuation<'s> {
+    statements: &'s [LuaStatement],
+    outer: Option<&'s LuaContinuation<'s>>,
+}
+
+impl LuaConverter<'_> {
+    /// Adds rules for what `statements` return to the clients in `client_matches`. Returns whether all of
+    /// these clients get an answer.
+    ///
+    /// Clients that match a branch without a return skip the other branches. They continue with the
+    /// statements after the `if`, then with `continuation`.
+    fn convert_statements(
+        &mut self,
+        statements: &[LuaStatement],
+        continuation: Option<&LuaContinuation<'_>>,
+        client_matches: &[ClientMatch],
+    ) -> Result<bool, String> {
+        self.blocks_visited += 1;
+        if self.blocks_visited > MAX_RULES {
+            return Err("too many conditions".into());
+        }
+        for (index, statement) in statements.iter().enumerate() {
+            match statement {
+                LuaStatement::Return(expr) => {
+                    self.convert_return(expr, client_matches)?;
+                    return Ok(true);
+                }
+                LuaStatement::If(arms) => {
+                    let rest = LuaContinuation { statements: &statements[index + 1..], outer: continuation };
+                    for (arm, (condition, statements)) in arms.iter().enumerate() {
+                        let matched = match condition {
+                            Some(condition) => {
+                                intersect_alternatives(client_matches, &convert_condition(condition)?)
+                            }
+                            None => client_matches.to_vec(),
+                        };
+                        let is_answered = self.convert_statements(statements, Some(&rest), &matched)?;
+                        if condition.is_none() && is_answered {
+                            return Ok(true);
+                        }
+                        // After the last arm, the loop continues with the same statements for all clients.
+                        if !is_answered && arm + 1 < arms.len() {
+                            self.convert_continuation(&rest, &matched)?;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Converts the statements after an `if` for clients that matched a branch without a return, until all of
+    /// them have an answer.
+    fn convert_continuation(
+        &mut self,
+        rest: &LuaContinuation<'_>,
+        client_matches: &[ClientMatch],
+    ) -> Result<(), String> {
+        let mut next = Some(rest);
+        while let Some(LuaContinuation { statements, outer: continuation }) = next {
+            next = if self.convert_statements(statements, *continuation, client_matches)? {
+                None
+            } else {
+                *continuation
+            };
+        }
+        Ok(())
+    }
+
+    /// Adds the sites and rules that return the value of `expr` to the clients in `client_matches`.
+    fn convert_return(&mut self, expr: &LuaExpr, client_matches: &[ClientMatch]) -> Result<(), String> {
+        if let LuaExpr::Call(name, arguments) = expr
+            && name == "view"
+        {
+            for (_, pair) in arguments.first().map(table_entries).unwrap_or_default() {
+                let [(_, nets), (_, values)] = table_entries(pair) else {
+                    return Err("a view of other than pairs".into());
+                };
+                self.convert_return(
+                    values,
+                    &intersect_alternatives(client_matches, &[parse_networks(&collect_strings(nets))?]),
+                )?;
+            }
+            return Ok(());
+        }
+        let sites = self.add_selection_sites(expr)?;
+        if self.rules.len() + client_matches.len() > MAX_RULES {
+            return Err("too many conditions".into());
+        }
+        let rule = |clients: &ClientMatch| ImportedRule {
+            clients: clients.clone(),
+            tiers: sites.clone(),
+            ..ImportedRule::default()
+        };
+        self.rules.extend(client_matches.iter().map(rule));
+        Ok(())
+    }
+
+    /// Adds the sites that `expr` selects from, and returns their indexes in failover tiers. The first tier
+    /// with a healthy site answers with its nearest one.
+    fn add_selection_sites(&mut self, expr: &LuaExpr) -> Result<Vec<Vec<usize>>, String> {
+        let LuaExpr::Call(name, arguments) = expr else {
+            return match expr {
+                LuaExpr::Str(_) | LuaExpr::Table(_) => {
+                    Ok(vec![vec![self.add_site(&collect_strings(expr), 0, &[])?]])
+                }
+                _ => Err("what is returned".into()),
+            };
+        };
+        let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` without addresses"));
+        let site = match name.as_str() {
+            "pickclosest" => {
+                return Ok(vec![self.add_site_per_address(&collect_strings(argument(0)?), &[])?]);
+            }
+            "ifportup" | "ifurlup" => {
+                return self.add_probed_sites(name, argument(0)?, argument(1)?, arguments.get(2));
+            }
+            "all" => self.add_site(&collect_strings(argument(0)?), 0, &[])?,
+            "pickrandom" | "pickhashed" | "pickchashed" => {
+                self.add_site(&collect_strings(argument(0)?), 1, &[])?
+            }
+            "pickrandomsample" => {
+                let count = if let LuaExpr::Number(count) = argument(0)? { *count as usize } else { 1 };
+                self.add_site(&collect_strings(argument(1)?), count.max(1), &[])?
+            }
+            "pickwrandom" | "pickwhashed" | "pickwchashed" | "picknamehashed" => {
+                self.add_weighted_site(argument(0)?)?
+            }
+            _ => return Err(format!("`{name}`")),
+        };
+        Ok(vec![vec![site]])
+    }
+
+    /// Parses an address, or a host name if the record type is CNAME, into a node named `number`.
+    fn parse_node(&self, number: u32, text: &str) -> Result<ImportedNode, String> {
+        let name = number.to_string();
+        if !self.entry.fields[0].eq_ignore_ascii_case("CNAME") {
+            return text
+                .parse()
+                .map(|ip: IpAddr| ImportedNode::new(name, ip))
+                .map_err(|_| format!("`{text}` is no address"));
+        }
+        let target =
+            Name::parse(text, Some(&Name::root())).map_err(|reason| format!("`{text}`: {reason}"))?;
+        Ok(ImportedNode::from_hostname(name, target, self.entry.span.clone()))
+    }
+
+    /// Adds one site with all `addresses` and returns its index. An answer has `max_answers` of them; 0 means
+    /// all.
+    fn add_site(
+        &mut self,
+        addresses: &[&str],
+        max_answers: usize,
+        probes: &[ImportedProbe],
+    ) -> Result<usize, String> {
+        let mut site = ImportedSite { probes: probes.to_vec(), max_answers, ..ImportedSite::default() };
+        for (number, address) in (1..).zip(addresses) {
+            add_node(&mut site.nodes, self.parse_node(number, address)?);
+        }
+        self.sites.push(site);
+        Ok(self.sites.len() - 1)
+    }
+
+    /// Adds a site for each address, so that the nearest can be selected. Returns their indexes.
+    fn add_site_per_address(
+        &mut self,
+        addresses: &[&str],
+        probes: &[ImportedProbe],
+    ) -> Result<Vec<usize>, String> {
+        addresses.iter().map(|address| self.add_site(&[address], 1, probes)).collect()
+    }
+
+    /// Adds a site from a table of `{weight, address}` pairs and returns its index.
+    fn add_weighted_site(&mut self, values: &LuaExpr) -> Result<usize, String> {
+        let mut site = ImportedSite { max_answers: 1, ..ImportedSite::default() };
+        for (number, (_, pair)) in (1..).zip(table_entries(values)) {
+            let [(_, LuaExpr::Number(weight)), (_, LuaExpr::Str(address))] = table_entries(pair) else {
+                return Err("weights without addresses".into());
+            };
+            add_node(
+                &mut site.nodes,
+                ImportedNode { weight: *weight as u32, ..self.parse_node(number, address)? },
+            );
+        }
+        self.sites.push(site);
+        Ok(self.sites.len() - 1)
+    }
+
+    /// Adds the sites of `ifportup(port, …)` or `ifurlup(url, …)`, and returns their indexes in failover
+    /// tiers.
+    ///
+    /// The first group with a healthy address answers, with the addresses that the selector picks.
+    fn add_probed_sites(
+        &mut self,
+        name: &str,
+        port_or_url: &LuaExpr,
+        values: &LuaExpr,
+        options: Option<&LuaExpr>,
+    ) -> Result<Vec<Vec<usize>>, String> {
+        let options = LuaCheckOptions::from_entries(options.map(table_entries).unwrap_or_default());
+        for unknown in &options.unknown_keys {
+            let message = format!("`{name}` of `{}` has the option `{unknown}`", self.entry.owner);
+            let hint = "it is not carried over: look at its check in zones/clusters.toml";
+            self.diagnostics.push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
+        }
+        let (key, kind, port) = match port_or_url {
+            LuaExpr::Number(port) if (1.0..=65_535.0).contains(port) => {
+                (format!("tcp-{port}"), CheckKind::Tcp, *port as u16)
+            }
+            LuaExpr::Str(url) => {
+                let (mut kind, port) =
+                    http_checks::check_from_url(url, (options.status, options.status), options.body)
+                        .ok_or(format!("`{url}`"))?;
+                if let CheckKind::Http(http) | CheckKind::Https(http, _) = &mut kind {
+                    http.headers = options.headers;
+                }
+                if http_checks::has_credentials(url) {
+                    let message = format!("the credentials in the URL of `{name}` are not imported");
+                    let hint = "add an `Authorization` header to its check in zones/clusters.toml";
+                    self.diagnostics
+                        .push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
+                }
+                (http_checks::check_name_from_url(url), kind, port)
+            }
+            _ => return Err(format!("what `{name}` asks")),
+        };
+        let check = build_check(&key, kind, port, (options.interval, options.timeout, options.fall));
+        let detection_time = options.interval * options.failures + options.timeout;
+        let probes = [ImportedProbe { check, span: self.entry.span.clone(), detection_time }];
+        let is_grouped = table_entries(values).iter().any(|(_, value)| matches!(value, LuaExpr::Table(_)));
+        let groups: Vec<&LuaExpr> = if is_grouped {
+            table_entries(values).iter().map(|(_, group)| group).collect()
+        } else {
+            vec![values]
+        };
+        let groups = groups.into_iter().map(|group| match options.selector {
+            "pickclosest" => self.add_site_per_address(&collect_strings(group), &probes),
+            selector => {
+                Ok(vec![self.add_site(&collect_strings(group), usize::from(selector != "all"), &probes)?])
+            }
+        });
+        groups.collect()
+    }
+}
+
+/// Returns the entries of a table, or an empty slice for any other expression.
+fn table_entries(expr: &LuaExpr) -> &[(Option<String>, LuaExpr)] {
+    if let LuaExpr::Table(entries) = expr { entries } else { &[] }
+}
+
+/// Returns the string in `expr`, or all strings in a table.
+pub(super) fn collect_strings(expr: &LuaExpr) -> Vec<&str> {
+    match expr {
+        LuaExpr::Str(text) => vec![text],
+        LuaExpr::Table(entries) => entries.iter().flat_map(|(_, value)| collect_strings(value)).collect(),
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,108 @@
+//! Converts Route 53 health checks.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::Route53Converter;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::checks;
+use crate::config::import::http_checks;
+use crate::config::import::model::{ImportedProbe, ImportedSite};
+use crate::config::import::value::SourceValue;
+use crate::config::text::wording::format_value;
+use crate::health::check::CheckKind;
+
+impl Route53Converter<'_> {
+    /// Applies the health check of `record`, if any, to `site`. A disabled or inverted check becomes an
+    /// override.
+    pub(super) fn apply_health_check(
+        &self,
+        record: &SourceValue,
+        site: &mut ImportedSite,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let Some(id) = record.get_str("HealthCheckId") else { return };
+        let Some(check) = self.checks.iter().find(|check| check.get_str("Id") == Some(id)) else {
+            let message = format!("health check `{}` is in no list", format_value(id));
+            diagnostics.push(
+                record.warning(message, "give the file that `aws route53 list-health-checks` writes, too"),
+            );
+            return;
+        };
+        let Some(config) = check.get("HealthCheckConfig") else { return };
+        let is_inverted = config.is_enabled("Inverted");
+        // Route 53 treats a disabled check as healthy, or as unhealthy if it is also `Inverted`.
+        let override_state = match (config.is_enabled("Disabled"), is_inverted) {
+            (true, true) => Some(("down", "disabled and inverted")),
+            (true, false) => Some(("up", "disabled")),
+            (false, true) => {
+                let message = format!(
+                    "health check `{}` is inverted: it is up where the probe fails",
+                    format_value(id)
+                );
+                let hint = "here its nodes are held up: write a check of kind `exec` that says the opposite, and take out `override`";
+                diagnostics.push(config.warning(message, hint));
+                Some(("up", "inverted"))
+            }
+            (false, false) => None,
+        };
+        if let Some((verdict, reason)) = override_state {
+            let override_state = Some((verdict, format!("its health check was {reason} in Route 53")));
+            site.nodes.iter_mut().for_each(|node| node.override_state.clone_from(&override_state));
+            return;
+        }
+        let addresses = || site.nodes.iter().flat_map(|node| &node.addresses);
+        let probed = config.get_str("IPAddress").and_then(|address| address.parse::<IpAddr>().ok());
+        if let Some(probed) = probed.filter(|probed| addresses().all(|address| address != probed)) {
+            let message = format!(
+                "health check `{}` probes `{probed}`, which its record does not answer with",
+                format_value(id)
+            );
+            diagnostics.push(record.warning(message, "here the nodes themselves are probed"));
+        }
+        site.probes = self.convert_health_check(config, diagnostics).into_iter().collect();
+    }
+
+    /// Converts a `HealthCheckConfig` into a probe. Returns `None`, with a warning, if its type is
+    /// unsupported.
+    fn convert_health_check(
+        &self,
+        config: &SourceValue,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ImportedProbe> {
+        let port: Option<u16> = config.get_number("Port");
+        let kind = config.get_str("Type").unwrap_or_default();
+        let (host, path) =
+            (config.get_str("FullyQualifiedDomainName"), config.get_str("ResourcePath").unwrap_or("/"));
+        let (kind, port) = match kind {
+            "TCP" if port.is_some() => (CheckKind::Tcp, port?),
+            "HTTP" | "HTTPS" | "HTTP_STR_MATCH" | "HTTPS_STR_MATCH" => {
+                let use_tls = kind.starts_with("HTTPS");
+                let body = config.get_str("SearchString").filter(|_| kind.ends_with("MATCH"));
+                (
+                    http_checks::build_http_check(use_tls, host, path, (200, 399), body),
+                    port.unwrap_or(if use_tls { 443 } else { 80 }),
+                )
+            }
+            _ => {
+                let message = format!("a health check of type `{}`", format_value(kind));
+                diagnostics.push(config.warning(
+                    message,
+                    "steerdns probes nodes itself: write a check, or one of kind `exec` that asks there",
+                ));
+                return None;
+            }
+        };
+        let interval = Duration::from_secs(config.get_number("RequestInterval").unwrap_or(30));
+        let fall: u32 = config.get_number("FailureThreshold").unwrap_or(3);
+        let name = host
+            .map_or_else(|| format!("{}-{port}", kind.as_str()), |host| format!("{}-{host}", kind.as_str()));
+        let timeout = Duration::from_secs(4);
+        let check = checks::build_check(&name, kind, port, (interval, timeout, fall));
+        Some(ImportedProbe {
+            check,
+            span: config.span.clone(),
+            detection_time: interval * fall.min(1000) + timeout,
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! Simplifies services by removing unused sites and merging rules that have the same sites.
+
+use std::collections::BTreeSet;
+
+use super::model::{ImportedRule, ImportedService};
+use crate::steering::rules::ClientMatch;
+use crate::topology::cluster::WEIGHT_MAX;
+
+/// The reason for draining a node with weight 0. The minimum weight in steerdns is 1.
+const ZERO_WEIGHT_REASON: &str = "its weight was 0";
+
+/// Removes empty and unused sites, merges rules, and scales weights down to the allowed range.
+pub(super) fn simplify_service(service: &mut ImportedService) {
+    let catch_all = service.rules.iter().position(|rule| rule.clients == ClientMatch::default());
+    if let Some(last) = catch_all {
+        service.rules.truncate(last + 1);
+    }
+    let referenced: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
+    let is_used = |index: &usize| {
+        let is_reached = service.rules.is_empty() || referenced.contains(index);
+        is_reached && !service.sites[*index].nodes.is_empty()
+    };
+    let retained: Vec<usize> = (0..service.sites.len()).filter(is_used).collect();
+    for rule in &mut service.rules {
+        for group in &mut rule.tiers {
+            *group = group
+                .iter()
+                .filter_map(|site| retained.iter().position(|retained| retained == site))
+                .collect();
+        }
+        rule.tiers.retain(|group| !group.is_empty());
+        for (site, _) in &mut rule.shares {
+            *site = retained.partition_point(|retained| *retained < *site);
+        }
+    }
+    service.rules.retain(|rule| !rule.tiers.is_empty());
+    let mut index = 0;
+    service.sites.retain(|_| {
+        index += 1;
+        retained.contains(&(index - 1))
+    });
+    for site in &mut service.sites {
+        let max_weight = site.nodes.iter().map(|node| u64::from(node.weight)).max().unwrap_or(0);
+        let mut seen = BTreeSet::new();
+        for node in &mut site.nodes {
+            // An address can belong to only one node.
+            node.addresses.retain(|address| seen.insert(*address));
+            if node.weight == 0 && max_weight > 0 {
+                node.override_state =
+                    node.override_state.take().or_else(|| Some(("drain", ZERO_WEIGHT_REASON.into())));
+            }
+            let scaled = if max_weight > u64::from(WEIGHT_MAX) {
+                u64::from(node.weight) * u64::from(WEIGHT_MAX) / max_weight
+            } else {
+                node.weight.into()
+            };
+            node.weight = u32::try_from(scaled).unwrap_or(1).max(1);
+        }
+        site.nodes.retain(|node| !node.addresses.is_empty() || node.target.is_some());
+        site.min_nodes = site.min_nodes.min(site.nodes.len());
+    }
+    service.rules = merge_rules(std::mem::take(&mut service.rules));
+}
+
+/// Merges rules with the same sites, within each run of rules that match on the same single dimension, such
+/// as countries. Such rules do not overlap, so their order does not matter.
+fn merge_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
+    let mut merged: Vec<ImportedRule> = Vec::new();
+    let mut run_start = 0;
+    for rule in rules {
+        let dimension = match_dimension(&rule.clients);
+        if merged.last().is_none_or(|last| self::match_dimension(&last.clients) != dimension) {
+            run_start = merged.len();
+        }
+        let is_same = |other: &ImportedRule| other.tiers == rule.tiers && other.shares == rule.shares;
+        let same = merged[run_start..].iter_mut().find(|other| dimension.is_some() && is_same(other));
+        match same {
+            Some(same) => {
+                same.clients.continents.extend(rule.clients.continents);
+                same.clients.countries.extend(rule.clients.countries);
+                same.clients.subdivisions.extend(rule.clients.subdivisions);
+                same.clients.asns.extend(rule.clients.asns);
+            }
+            None => merged.push(rule),
+        }
+    }
+    merged
+}
+
+/// Returns the index of the only dimension that `clients` matches on. Returns `None` for several, none, or
+/// prefixes, which can overlap.
+fn match_dimension(clients: &ClientMatch) -> Option<u8> {
+    let is_set = [
+        !clients.continents.is_empty(),
+        !clients.countries.is_empty(),
+        !clients.subdivisions.is_empty(),
+        !clients.asns.is_empty(),
+        !clients.prefixes.is_empty(),
+    ];
+    let mut dimensions = (0..).zip(is_set).filter(|(_, is_set)| *is_set).map(|(dimension, _)| dimension);
+    dimensions.next().filter(|dimension| *dimension < 4 && dimensions.next().is_none())
+}

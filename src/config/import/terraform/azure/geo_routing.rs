@@ -1,0 +1,120 @@
+//! Converts the Traffic Manager routing methods that depend on the client's location or network.
+
+use std::net::IpAddr;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::merge::SiteRouting;
+use crate::config::import::model::ImportedRule;
+use crate::config::import::terraform::regions;
+use crate::config::import::terraform::state::{nested_blocks, string_attr, string_list_attr};
+use crate::config::import::value::SourceValue;
+use crate::config::text::wording::format_value;
+use crate::steering::rules::ClientMatch;
+use crate::topology::geo::countries;
+use crate::topology::geo::location::{Continent, Country, Prefix, Subdivision};
+
+/// Converts geographic routing. The most specific location wins, and its clients get no other endpoint.
+pub(super) fn convert_geographic_routing(
+    endpoints: Vec<(&SourceValue, SiteRouting)>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SiteRouting {
+    let mut ranked: Vec<(usize, SiteRouting)> = Vec::new();
+    for (endpoint, routing) in endpoints {
+        // Subdivisions, countries, the Middle East, continents, all clients.
+        let mut ranks: [Option<ClientMatch>; 5] = Default::default();
+        if string_list_attr(endpoint, "geo_mappings").is_empty() {
+            diagnostics.push(
+                endpoint
+                    .warning("the endpoint has no `geo_mappings`", "left out: nobody gets it there, either"),
+            );
+        }
+        for code in string_list_attr(endpoint, "geo_mappings") {
+            let continent = code
+                .strip_prefix("GEO-")
+                .and_then(|suffix| Continent::parse(if suffix == "AP" { "OC" } else { suffix }));
+            if let Some(continent) = continent {
+                ranks[3].get_or_insert_default().continents.push(continent);
+            } else if code == "GEO-ME" {
+                ranks[2] = Some(regions::parse_area_codes(regions::MIDDLE_EAST));
+            } else if code == "WORLD" {
+                ranks[4] = Some(ClientMatch::default());
+            } else if let Some(country) = Country::parse(code).filter(countries::is_known_country) {
+                ranks[1].get_or_insert_default().countries.push(country);
+            } else if let Some(subdivision) = Subdivision::parse(code) {
+                ranks[0].get_or_insert_default().subdivisions.push(subdivision);
+            } else {
+                diagnostics.push(endpoint.warning(
+                    format!("`{}` is no place", format_value(code)),
+                    "left out: no client is there",
+                ));
+            }
+        }
+        let client_matches =
+            ranks.into_iter().enumerate().filter_map(|(rank, clients)| Some((rank, clients?)));
+        ranked.extend(client_matches.map(|(rank, clients)| (rank, routing.clone().restrict_to(&clients))));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let mut combined = SiteRouting::default();
+    ranked.into_iter().for_each(|(_, routing)| combined.append_rules(routing));
+    combined
+}
+
+/// Converts subnet routing. An endpoint without subnets serves all other clients, and is the fallback for
+/// endpoints that are down.
+pub(super) fn convert_subnet_routing(
+    endpoints: Vec<(&SourceValue, SiteRouting)>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SiteRouting {
+    let (mut combined, mut fallback) = (SiteRouting::default(), SiteRouting::default());
+    for (endpoint, routing) in endpoints {
+        let networks = nested_blocks(endpoint, "subnet");
+        let parsed: Option<Vec<Vec<Prefix>>> = networks.iter().map(subnet_to_prefixes).collect();
+        match parsed {
+            _ if networks.is_empty() => fallback.append_fallback(routing),
+            Some(parsed) => combined.append_rules(
+                routing.restrict_to(&ClientMatch { prefixes: parsed.concat(), ..ClientMatch::default() }),
+            ),
+            None => {
+                diagnostics.push(endpoint.warning(
+                    "a `subnet` of this endpoint is no range of addresses",
+                    "the endpoint is left out",
+                ))
+            }
+        }
+    }
+    if !fallback.sites.is_empty() {
+        combined.rules.push(ImportedRule::default());
+        combined.append_fallback(fallback);
+    }
+    combined
+}
+
+/// Returns the prefixes that cover a `subnet` block: the range from `first` to `last`, or `first` with the
+/// prefix length `scope`.
+fn subnet_to_prefixes(subnet: &SourceValue) -> Option<Vec<Prefix>> {
+    let first: IpAddr = string_attr(subnet, "first")?.parse().ok()?;
+    let address_bits: u8 = if first.is_ipv4() { 32 } else { 128 };
+    let Some(last) = string_attr(subnet, "last") else {
+        let is_valid_scope = |bits: &u8| *bits > 0 || first.is_unspecified();
+        return Some(vec![Prefix::new_masked(
+            first,
+            subnet.get_number("scope").filter(is_valid_scope).unwrap_or(address_bits).min(address_bits),
+        )]);
+    };
+    let number = |address: IpAddr| match address {
+        IpAddr::V4(v4) => u128::from(v4.to_bits()),
+        IpAddr::V6(v6) => v6.to_bits(),
+    };
+    let last =
+        last.parse().ok().filter(|last: &IpAddr| last.is_ipv4() == first.is_ipv4() && *last >= first)?;
+    let (mut next, last, mut prefixes) = (Some(number(first)), number(last), Vec::new());
+    while let Some(start) = next.filter(|start| *start <= last) {
+        // The largest prefix that starts here and ends within the range.
+        let host_bits = start.trailing_zeros().min((last - start).saturating_add(1).ilog2());
+        let address =
+            if address_bits == 32 { IpAddr::V4((start as u32).into()) } else { IpAddr::V6(start.into()) };
+        prefixes.push(Prefix::new_masked(address, address_bits - host_bits as u8));
+        next = start.checked_add(1 << host_bits);
+    }
+    Some(prefixes)
+}

@@ -1,0 +1,389 @@
+//! Converts Traffic Manager profiles. Each has a name under `trafficmanager.net`, and the record that points
+//! to it becomes its service.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::geo_routing::{convert_geographic_routing, convert_subnet_routing};
+use super::{ENDPOINT_TYPES, PROFILE_TYPES};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::http_checks;
+use crate::config::import::merge::SiteRouting;
+use crate::config::import::model::{ImportedProbe, ImportedService, ImportedSite, add_node};
+use crate::config::import::record_list::ImportedZoneBuilder;
+use crate::config::import::terraform::state::{
+    TerraformResource, TerraformState, nested_blocks, string_attr, string_list_attr,
+    warn_unsupported_attributes,
+};
+use crate::config::import::terraform::zones::{TerraformZones, parse_fqdn};
+use crate::config::import::terraform::{pools, regions};
+use crate::config::import::value::SourceValue;
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::health::check::CheckKind;
+
+const TRAFFIC_MANAGER_DOMAIN: &str = "trafficmanager.net";
+/// The maximum number of profiles followed for one name, and Azure's nesting limit. A file can still contain
+/// a cycle.
+const MAX_PROFILES_FOLLOWED: usize = 1000;
+const MAX_PROFILE_DEPTH: usize = 10;
+
+/// Attributes that are imported, or that do not affect answers.
+const PROFILE_ATTRIBUTES: &str =
+    "traffic_routing_method dns_config monitor_config max_return profile_status traffic_view_enabled";
+const ENDPOINT_ATTRIBUTES: &str = "profile_id profile_name type target target_resource_id weight priority enabled endpoint_status \
+    endpoint_monitor_status endpoint_location geo_mappings subnet custom_header always_serve_enabled minimum_child_endpoints \
+    min_child_endpoints";
+
+/// The Traffic Manager profiles from all files.
+pub(in crate::config::import::terraform) struct TrafficManagers<'s> {
+    state: &'s TerraformState,
+    /// The profiles by DNS name, in lowercase and without the trailing dot.
+    by_name: HashMap<String, &'s TerraformResource>,
+    /// The endpoints of each profile, by the profile's resource address.
+    endpoints: HashMap<&'s str, Vec<&'s TerraformResource>>,
+    /// The resource addresses of the profiles that a service uses.
+    used: BTreeSet<&'s str>,
+    profiles_followed: usize,
+}
+
+/// Returns a profile's name under `trafficmanager.net`, in lowercase and without the trailing dot.
+fn profile_fqdn(profile: &TerraformResource) -> Option<String> {
+    let relative = string_attr(nested_blocks(&profile.value, "dns_config").first()?, "relative_name")?;
+    Some(format!("{}.{TRAFFIC_MANAGER_DOMAIN}", relative.to_ascii_lowercase()))
+}
+
+impl<'s> TrafficManagers<'s> {
+    pub(in crate::config::import::terraform) fn new(state: &'s TerraformState) -> TrafficManagers<'s> {
+        let by_name = state
+            .managed_resources(&PROFILE_TYPES)
+            .filter_map(|profile| Some((profile_fqdn(profile)?, profile)))
+            .collect();
+        let mut endpoints: HashMap<&str, Vec<&TerraformResource>> = HashMap::new();
+        for endpoint in state.managed_resources(&ENDPOINT_TYPES) {
+            let is_named = |profile: &&TerraformResource| {
+                string_attr(&profile.value, "name") == string_attr(&endpoint.value, "profile_name")
+                    && string_attr(&profile.value, "resource_group_name")
+                        == string_attr(&endpoint.value, "resource_group_name")
+            };
+            let profile = string_attr(&endpoint.value, "profile_id").and_then(|id| state.find_by_id(id));
+            let profile = profile.or_else(|| state.managed_resources(&PROFILE_TYPES).find(is_named));
+            endpoints.entry(profile.map_or("", |profile| &profile.address)).or_default().push(endpoint);
+        }
+        TrafficManagers { state, by_name, endpoints, used: BTreeSet::new(), profiles_followed: 0 }
+    }
+
+    /// Returns the profile whose DNS name or ID is `target`.
+    fn find_profile(&self, target: &str) -> Option<&'s TerraformResource> {
+        let named = self.by_name.get(&target.trim_end_matches('.').to_ascii_lowercase()).copied();
+        named.or_else(|| {
+            self.state
+                .find_by_id(target)
+                .filter(|resource| !resource.is_data && resource.resource_type == PROFILE_TYPES[0])
+        })
+    }
+
+    /// Adds a service for `owner` if `target`, the name or ID that its `record` points to, is a known
+    /// profile. Returns whether it is.
+    pub(in crate::config::import::terraform) fn try_add_service(
+        &mut self,
+        zone: &mut ImportedZoneBuilder,
+        owner: &Name,
+        target: &str,
+        record: &SourceValue,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> bool {
+        let Some(profile) = self.find_profile(target) else { return false };
+        self.profiles_followed = 0;
+        let SiteRouting { sites, rules } = self.convert_profile(profile, 0, diagnostics);
+        let ttl_secs = nested_blocks(&profile.value, "dns_config")
+            .first()
+            .and_then(|dns_config| dns_config.get_number("ttl"));
+        zone.add_service(
+            ImportedService {
+                sites,
+                rules,
+                ..ImportedService::new(owner.clone(), ttl_secs.unwrap_or(60), &record.span)
+            },
+            diagnostics,
+        );
+        true
+    }
+
+    /// Adds a service for each profile that no record points to, in `default_zone` or else in Azure's own
+    /// zone.
+    pub(in crate::config::import::terraform) fn add_unreferenced_profiles(
+        mut self,
+        zones: &mut TerraformZones<'_>,
+        default_zone: Option<&Name>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        for endpoint in self.endpoints.get("").into_iter().flatten() {
+            diagnostics.push(
+                endpoint
+                    .value
+                    .warning("its profile is in no file", "left out: give the state that has it, too"),
+            );
+        }
+        let state = self.state;
+        let nested = state
+            .managed_resources(&ENDPOINT_TYPES)
+            .filter_map(|endpoint| self.nested_profile(&endpoint.value));
+        let nested: BTreeSet<&str> = nested.map(|child| &*child.address).collect();
+        // Parents come first, so that their children are marked as used.
+        let (children, parents): (Vec<_>, Vec<_>) =
+            state.managed_resources(&PROFILE_TYPES).partition(|profile| nested.contains(&*profile.address));
+        for profile in parents.into_iter().chain(children) {
+            if self.used.contains(&*profile.address) {
+                continue;
+            }
+            let (value, name) = (&profile.value, profile_fqdn(profile).unwrap_or_default());
+            let origin = default_zone.cloned().or_else(|| parse_fqdn(TRAFFIC_MANAGER_DOMAIN));
+            let owner = Name::parse(
+                name.trim_end_matches(TRAFFIC_MANAGER_DOMAIN).trim_end_matches('.'),
+                origin.as_ref(),
+            )
+            .ok();
+            let Some((origin, owner)) = origin.zip(owner).filter(|_| !name.is_empty()) else {
+                diagnostics
+                    .push(value.warning("the profile has no `relative_name` that can be read", "left out"));
+                continue;
+            };
+            let message = format!(
+                "no record of these files leads to `{}`: its service is `{owner}`",
+                format_value(&name)
+            );
+            diagnostics.push(value.warning(
+                message,
+                "give it the name that clients ask for; `--zone` puts it into a zone of yours",
+            ));
+            self.try_add_service(
+                zones.get_or_create(&origin, &value.span),
+                &owner,
+                &name,
+                value,
+                diagnostics,
+            );
+        }
+    }
+
+    /// Returns the profile that `endpoint` points to, if any.
+    fn nested_profile(&self, endpoint: &SourceValue) -> Option<&'s TerraformResource> {
+        ["target_resource_id", "target"]
+            .into_iter()
+            .find_map(|key| self.find_profile(string_attr(endpoint, key)?))
+    }
+
+    /// Returns the routing of a profile among its endpoints. `depth` counts the enclosing profiles.
+    fn convert_profile(
+        &mut self,
+        profile: &'s TerraformResource,
+        depth: usize,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> SiteRouting {
+        let value = &profile.value;
+        self.used.insert(&profile.address);
+        self.profiles_followed += 1;
+        warn_unsupported_attributes(value, PROFILE_ATTRIBUTES, diagnostics);
+        if depth > MAX_PROFILE_DEPTH || self.profiles_followed > MAX_PROFILES_FOLLOWED {
+            diagnostics.push(
+                value.warning("profiles are nested in a circle, or too deep", "the innermost is left out"),
+            );
+            return SiteRouting::default();
+        }
+        if string_attr(value, "profile_status").is_some_and(|status| status.eq_ignore_ascii_case("disabled"))
+        {
+            diagnostics
+                .push(value.warning("the profile is disabled", "left out: it has no answers there, either"));
+            return SiteRouting::default();
+        }
+        let method = string_attr(value, "traffic_routing_method").unwrap_or_default();
+        let mut endpoints = self.endpoints.get(&*profile.address).cloned().unwrap_or_default();
+        endpoints.sort_by_key(|endpoint| {
+            endpoint.value.get_number::<u32>("priority").filter(|priority| *priority > 0).unwrap_or(u32::MAX)
+        });
+        let mut routings: Vec<(&SourceValue, SiteRouting)> = Vec::new();
+        for endpoint in endpoints {
+            let routing = self.convert_endpoint(endpoint, value, depth, diagnostics);
+            routings.extend((!routing.sites.is_empty()).then_some((&endpoint.value, routing)));
+        }
+        let mut combined = SiteRouting::default();
+        match method {
+            "Priority" => {
+                if routings
+                    .iter()
+                    .filter(|(endpoint, _)| endpoint.get_number::<u32>("priority").unwrap_or(0) == 0)
+                    .count()
+                    > 1
+                {
+                    let message =
+                        "several endpoints have no `priority`: Azure orders them as it creates them";
+                    diagnostics.push(value.warning(
+                        message,
+                        "here they come last, in the order of the file: correct the policy",
+                    ));
+                }
+                routings.into_iter().for_each(|(_, routing)| combined.append_fallback(routing));
+            }
+            "Performance" => {
+                let located = routings.into_iter().filter_map(|(endpoint, mut routing)| {
+                    let target =
+                        string_attr(endpoint, "target_resource_id").and_then(|id| self.state.find_by_id(id));
+                    let region = string_attr(endpoint, "endpoint_location")
+                        .or_else(|| string_attr(&target?.value, "location"));
+                    routing.sites.iter_mut().for_each(|site| {
+                        site.location = region.and_then(regions::region_location).or(site.location)
+                    });
+                    if !routing.is_client_independent() {
+                        diagnostics.push(endpoint.warning(
+                            "its nested profile depends on the client, too",
+                            "left out: write rules for it",
+                        ));
+                    }
+                    routing.is_client_independent().then_some(routing)
+                });
+                combined = SiteRouting::from_nearest(located.collect());
+            }
+            "Weighted" | "MultiValue" => {
+                let sites = routings.into_iter().map(|(endpoint, mut routing)| {
+                    if routing.sites.len() > 1 {
+                        let message = "its nested profile chooses among several places, within a weight";
+                        diagnostics.push(endpoint.warning(
+                            message,
+                            "only the first of them is carried over: write a `share` and rules",
+                        ));
+                    }
+                    let weight =
+                        endpoint.get_number("weight").filter(|weight| *weight > 0.0 && method == "Weighted");
+                    (weight.unwrap_or(1.0), routing.sites.swap_remove(0))
+                });
+                let mut site = pools::merge_weighted_sites(sites.collect(), value, diagnostics);
+                if method == "MultiValue" {
+                    site.max_answers = value.get_number("max_return").unwrap_or(0);
+                }
+                combined = SiteRouting::from_failover_order(vec![site]);
+            }
+            "Geographic" => combined = convert_geographic_routing(routings, diagnostics),
+            "Subnet" => combined = convert_subnet_routing(routings, diagnostics),
+            _ => diagnostics.push(value.warning(
+                format!("the routing method `{}` is not known here", format_value(method)),
+                "left out",
+            )),
+        }
+        combined
+    }
+
+    /// Returns the site of an endpoint, or the routing of its nested profile. The result has no sites if the
+    /// endpoint is skipped with a warning.
+    fn convert_endpoint(
+        &mut self,
+        endpoint: &TerraformResource,
+        profile: &SourceValue,
+        depth: usize,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> SiteRouting {
+        let (value, name) = (&endpoint.value, string_attr(&endpoint.value, "name").unwrap_or_default());
+        warn_unsupported_attributes(value, ENDPOINT_ATTRIBUTES, diagnostics);
+        if matches!(string_attr(value, "enabled endpoint_status"), Some("false" | "Disabled")) {
+            diagnostics.push(value.warning(
+                format!("the endpoint `{}` is disabled", format_value(name)),
+                "left out: nobody gets it there, either",
+            ));
+            return SiteRouting::default();
+        }
+        if let Some(child) = self.nested_profile(value) {
+            let mut routing = self.convert_profile(child, depth + 1, diagnostics);
+            let min_children = string_attr(value, "minimum_child_endpoints min_child_endpoints")
+                .and_then(|count| count.parse().ok());
+            match &mut routing.sites[..] {
+                [site] => (site.name, site.min_nodes) = (name.into(), min_children.unwrap_or(1)),
+                [_, _, ..] if min_children > Some(1) => {
+                    diagnostics.push(value.warning(
+                        "`minimum_child_endpoints` is not carried over",
+                        "here one that is up is enough",
+                    ));
+                }
+                _ => {}
+            }
+            return routing;
+        }
+        let target = string_attr(value, "target").or_else(|| {
+            let target = self.state.resolve_reference(
+                string_attr(value, "target_resource_id")?,
+                value,
+                "the endpoint is left out",
+                diagnostics,
+            )?;
+            string_attr(&target.value, "ip_address default_hostname default_site_hostname fqdn")
+        });
+        let Some(target) = target else {
+            let message =
+                format!("the endpoint `{}` has no address and no name in these files", format_value(name));
+            diagnostics.push(
+                value.warning(
+                    message,
+                    "left out: import the state after `apply`, or write its cluster by hand",
+                ),
+            );
+            return SiteRouting::default();
+        };
+        let mut site = ImportedSite { name: name.into(), ..ImportedSite::default() };
+        pools::parse_node(name, target, value, diagnostics)
+            .into_iter()
+            .for_each(|node| add_node(&mut site.nodes, node));
+        site.probes.extend(
+            nested_blocks(profile, "monitor_config")
+                .first()
+                .map(|monitor| convert_monitor(monitor, value, diagnostics)),
+        );
+        if value.is_enabled("always_serve_enabled") {
+            site.nodes.iter_mut().for_each(|node| {
+                node.override_state = Some(("up", "`always_serve_enabled` in Traffic Manager".into()))
+            });
+        }
+        SiteRouting::from_failover_order(vec![site])
+    }
+}
+
+/// Converts a profile's `monitor_config` into a probe, adding the headers of `endpoint`.
+fn convert_monitor(
+    monitor: &SourceValue,
+    endpoint: &SourceValue,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportedProbe {
+    let protocol = string_attr(monitor, "protocol").unwrap_or_default().to_ascii_uppercase();
+    let mut kind = match &*protocol {
+        "TCP" => CheckKind::Tcp,
+        _ => http_checks::build_http_check(
+            protocol == "HTTPS",
+            None,
+            string_attr(monitor, "path").unwrap_or("/"),
+            (200, 200),
+            None,
+        ),
+    };
+    if let Some(http) = pools::http_settings_mut(&mut kind) {
+        pools::set_expected_statuses(
+            http,
+            &string_list_attr(monitor, "expected_status_code_ranges"),
+            monitor,
+            diagnostics,
+        );
+        for header in [monitor, endpoint].into_iter().flat_map(|scope| nested_blocks(scope, "custom_header"))
+        {
+            pools::set_header(
+                http,
+                string_attr(header, "name").unwrap_or_default(),
+                string_attr(header, "value").unwrap_or_default(),
+            );
+        }
+    }
+    let number = |key: &str, default: u32| monitor.get_number(key).unwrap_or(default);
+    let fall = number("tolerated_number_of_failures", 3).saturating_add(1);
+    let timing = (number("interval_in_seconds", 30), number("timeout_in_seconds", 10), fall);
+    pools::build_probe(
+        kind,
+        monitor.get_number("port").filter(|port| *port > 0).unwrap_or(80),
+        timing,
+        monitor,
+    )
+}

@@ -1,0 +1,92 @@
+//! Imports the records, load balancers, pools and monitors of the `cloudflare` provider, both before and
+//! since version 5.
+
+mod balancer;
+mod pool;
+
+use super::azure::TrafficManagers;
+use super::state::{TerraformState, nested_blocks, string_attr, warn_unsupported_attributes};
+use super::zones::RecordInZone;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::value::SourceValue;
+use crate::config::import::zonefile;
+use crate::config::zonefile::normalize::quote_character_string;
+
+pub(super) const RECORD_TYPES: [&str; 2] = ["cloudflare_record", "cloudflare_dns_record"];
+pub(super) const BALANCER_TYPES: [&str; 1] = ["cloudflare_load_balancer"];
+pub(super) const RELATED_TYPES: [&str; 2] =
+    ["cloudflare_load_balancer_pool", "cloudflare_load_balancer_monitor"];
+
+/// Record attributes that are imported, or that do not affect answers.
+const RECORD_ATTRIBUTES: &str = "zone_id type ttl hostname content value data priority proxied proxiable allow_overwrite meta metadata \
+    comment_modified_on tags_modified_on";
+/// The TTL that Cloudflare uses for TTL 1 ("automatic").
+const AUTOMATIC_TTL_SECS: u32 = 300;
+
+/// Adds a Cloudflare record or load balancer to its zone.
+pub(super) fn import_resource(
+    record: RecordInZone<'_>,
+    state: &TerraformState,
+    traffic_managers: &mut TrafficManagers<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let RecordInZone { resource, owner, zone } = record;
+    let value = &resource.value;
+    if value.is_enabled("proxied") {
+        let message = format!("`{owner}` is `proxied`: its clients get the addresses of Cloudflare");
+        diagnostics.push(value.warning(
+            message,
+            "here they get those of the origin, which are public then, and must take all traffic",
+        ));
+    }
+    if resource.resource_type == BALANCER_TYPES[0] {
+        if let Some(service) = balancer::build_service(owner, value, state, diagnostics) {
+            zone.add_service(service, diagnostics);
+        }
+        return;
+    }
+    warn_unsupported_attributes(value, RECORD_ATTRIBUTES, diagnostics);
+    let record_type = string_attr(value, "type").unwrap_or_default();
+    let ttl_secs = value.get_number("ttl").filter(|ttl_secs| *ttl_secs > 1).unwrap_or(AUTOMATIC_TTL_SECS);
+    match format_rdata(record_type, value) {
+        Some(data) if record_type == "CNAME" && data == "@" => {
+            zone.add_record(&owner, ttl_secs, record_type, &zone.origin.to_string(), &value.span)
+        }
+        Some(data)
+            if record_type == "CNAME"
+                && traffic_managers.try_add_service(zone, &owner, &data, value, diagnostics) => {}
+        Some(data) => zone.add_record(&owner, ttl_secs, record_type, &data, &value.span),
+        None if !resource.pending.is_empty() => {}
+        None => diagnostics.push(value.warning(
+            format!("the `data` of the {record_type} of `{owner}` is not read"),
+            "left out: write it into the zone",
+        )),
+    }
+}
+
+/// Returns a record's data in master file syntax, from the fields of `data` or from `content`.
+fn format_rdata(record_type: &str, value: &SourceValue) -> Option<String> {
+    let keys = match record_type {
+        "SRV" => "priority weight port target",
+        "CAA" => "flags tag value",
+        "HTTPS" | "SVCB" => "priority target value",
+        "TLSA" | "SMIMEA" => "usage selector matching_type certificate",
+        "SSHFP" => "algorithm type fingerprint",
+        "DS" => "key_tag algorithm digest_type digest",
+        _ => "",
+    };
+    if let Some(fields) = nested_blocks(value, "data").first().filter(|_| !keys.is_empty()) {
+        let field = |key: &str| match (record_type, key, fields.get_str(key)) {
+            ("CAA", "value", text) => quote_character_string(text.unwrap_or_default().as_bytes()),
+            (_, "value", text) => text.unwrap_or_default().into(),
+            (_, _, text) => text.or_else(|| value.get_str(key)).unwrap_or("0").into(),
+        };
+        return Some(keys.split(' ').map(field).collect::<Vec<String>>().join(" "));
+    }
+    let content = string_attr(value, "content value")?;
+    Some(match record_type {
+        "MX" | "SRV" | "URI" => format!("{} {content}", string_attr(value, "priority").unwrap_or("0")),
+        "TXT" | "SPF" if !content.starts_with('"') => zonefile::format_txt_strings(content),
+        _ => content.into(),
+    })
+}

@@ -1,0 +1,162 @@
+//! Converts Cloudflare load balancer pools and their monitors.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::import::http_checks;
+use crate::config::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
+use crate::config::import::terraform::pools;
+use crate::config::import::terraform::state::{
+    TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
+};
+use crate::config::import::value::SourceValue;
+use crate::config::text::wording::format_value;
+use crate::health::check::{CheckKind, HttpMethod, IcmpCheck};
+use crate::topology::geo::location::GeoPoint;
+
+/// Attributes that are imported, or that do not affect answers.
+const POOL_ATTRIBUTES: &str = "origins enabled minimum_origins latitude longitude monitor origin_steering load_shedding check_regions \
+    notification_email notification_filter disabled_at networks";
+const ORIGIN_ATTRIBUTES: &str = "address enabled weight header disabled_at flatten_cname";
+const MONITOR_ATTRIBUTES: &str = "type method path port expected_codes expected_body header interval timeout retries consecutive_down \
+    consecutive_up allow_insecure";
+
+/// Converts a pool into a site. Disabled origins, and all origins of a disabled pool, get a `down` override.
+pub(super) fn convert_pool(
+    pool: &SourceValue,
+    state: &TerraformState,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportedSite {
+    warn_unsupported_attributes(pool, POOL_ATTRIBUTES, diagnostics);
+    for shedding in nested_blocks(pool, "load_shedding") {
+        warn_unsupported_attributes(shedding, "default_policy session_policy", diagnostics);
+    }
+    let steering =
+        nested_blocks(pool, "origin_steering").first().and_then(|block| string_attr(block, "policy"));
+    if let Some(policy) = steering.filter(|policy| policy.starts_with("least")) {
+        diagnostics.push(pool.warning(
+            format!("`origin_steering` is `{}`", format_value(policy)),
+            "here the weights alone divide clients",
+        ));
+    }
+    let point =
+        pool.get_number("latitude").zip(pool.get_number("longitude")).filter(|point| *point != (0.0, 0.0));
+    let mut site = ImportedSite {
+        name: string_attr(pool, "name").unwrap_or_default().into(),
+        location: point.and_then(|(lat, lon)| GeoPoint::new(lat, lon)),
+        min_nodes: pool.get_number("minimum_origins").unwrap_or(1),
+        ..ImportedSite::default()
+    };
+    let origins = nested_blocks(pool, "origins");
+    let weights = pools::to_integer_weights(
+        &origins.iter().map(|origin| origin.get_number("weight").unwrap_or(1.0)).collect::<Vec<_>>(),
+    );
+    // Cloudflare returns all addresses of a pool if their weights are equal, and otherwise one.
+    site.max_answers = usize::from(weights.iter().any(|weight| *weight != weights[0]));
+    for (origin, weight) in origins.iter().zip(weights) {
+        warn_unsupported_attributes(origin, ORIGIN_ATTRIBUTES, diagnostics);
+        let name = string_attr(origin, "name").unwrap_or_default();
+        let Some(node) = string_attr(origin, "address")
+            .and_then(|address| pools::parse_node(name, address, origin, diagnostics))
+        else {
+            continue;
+        };
+        let is_disabled = [pool, origin].iter().any(|scope| string_attr(scope, "enabled") == Some("false"));
+        let override_state = is_disabled.then(|| ("down", "it was disabled in Cloudflare".into()));
+        add_node(
+            &mut site.nodes,
+            ImportedNode { weight: if site.max_answers == 1 { weight } else { 1 }, override_state, ..node },
+        );
+    }
+    let monitor = string_attr(pool, "monitor")
+        .and_then(|id| state.resolve_reference(id, pool, "its check is left out", diagnostics));
+    let mut hosts: Vec<Option<&str>> =
+        origins.iter().map(|origin| parse_headers(origin).first().map(|(_, host)| *host)).collect();
+    hosts.dedup();
+    if hosts.len() > 1 && monitor.is_some() {
+        diagnostics.push(pool.warning(
+            "its origins differ in their `header`",
+            "here one check judges all nodes of a cluster: the first one's",
+        ));
+    }
+    site.probes.extend(
+        monitor.and_then(|monitor| {
+            convert_monitor(&monitor.value, hosts.first().copied().flatten(), diagnostics)
+        }),
+    );
+    site
+}
+
+/// Returns the headers of a monitor or an origin: blocks with `header` and `values` or, since version 5, a
+/// map of lists.
+fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
+    let mut headers = Vec::new();
+    for block in nested_blocks(parent, "header") {
+        match string_attr(block, "header") {
+            Some(name) => {
+                headers.extend(string_list_attr(block, "values").first().map(|value| (name, *value)))
+            }
+            None => headers.extend(
+                block
+                    .entries()
+                    .iter()
+                    .filter_map(|entry| Some((&*entry.key, *entry.value.string_elements().first()?))),
+            ),
+        }
+    }
+    headers
+}
+
+/// Converts a monitor into a probe. `host` overrides its Host header. Returns `None`, with a warning, if its
+/// type is unsupported.
+fn convert_monitor(
+    monitor: &SourceValue,
+    host: Option<&str>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ImportedProbe> {
+    warn_unsupported_attributes(monitor, MONITOR_ATTRIBUTES, diagnostics);
+    let port = monitor.get_number::<u16>("port").filter(|port| *port > 0);
+    let (path, body) = (string_attr(monitor, "path").unwrap_or("/"), string_attr(monitor, "expected_body"));
+    let (mut kind, port) = match (string_attr(monitor, "type").unwrap_or("http"), port) {
+        ("http", _) => {
+            (http_checks::build_http_check(false, None, path, (200, 200), body), port.unwrap_or(80))
+        }
+        ("https", _) => {
+            (http_checks::build_http_check(true, None, path, (200, 200), body), port.unwrap_or(443))
+        }
+        ("tcp", Some(port)) => (CheckKind::Tcp, port),
+        ("icmp_ping", _) => (CheckKind::Icmp(IcmpCheck { loss: None }), 0),
+        (kind, _) => {
+            diagnostics.push(monitor.warning(
+                format!("a monitor of type `{}`", format_value(kind)),
+                "left out: write a check in zones/clusters.toml",
+            ));
+            return None;
+        }
+    };
+    if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
+        let hint = "here it does not, since only Cloudflare trusts its origin certificates: remove `verify = false` if yours are public";
+        diagnostics.push(monitor.warning("the monitor verifies certificates", hint));
+    }
+    if let Some(http) = pools::http_settings_mut(&mut kind) {
+        let codes: Vec<&str> =
+            string_attr(monitor, "expected_codes").into_iter().flat_map(|codes| codes.split(',')).collect();
+        pools::set_expected_statuses(http, &codes, monitor, diagnostics);
+        let headers = parse_headers(monitor).into_iter().chain(host.map(|host| ("Host", host)));
+        headers.for_each(|(name, value)| pools::set_header(http, name, value));
+        match string_attr(monitor, "method").unwrap_or("GET") {
+            "GET" => {}
+            "HEAD" if body.is_none() => http.method = HttpMethod::Head,
+            other => diagnostics.push(
+                monitor.warning(format!("the `method` is `{}`", format_value(other)), "here it is GET"),
+            ),
+        }
+    }
+    let number =
+        |key: &str, default: u32| monitor.get_number(key).filter(|value| *value > 0).unwrap_or(default);
+    // Cloudflare retries immediately after a timeout. Here, retries count as failures.
+    let (rounds, tries) =
+        (number("consecutive_down", 1), monitor.get_number::<u32>("retries").unwrap_or(2).saturating_add(1));
+    let mut probe =
+        pools::build_probe(kind, port, (number("interval", 60), number("timeout", 5), rounds), monitor);
+    (probe.check.fall, probe.check.rise) = (rounds.max(tries), number("consecutive_up", 1));
+    Some(probe)
+}

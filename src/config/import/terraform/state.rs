@@ -1,0 +1,266 @@
+//! Loads the resources of all modules from a Terraform state or plan.
+//!
+//! Such a file is a single line of JSON and contains the secrets of other resources. Diagnostics therefore
+//! show a resource's address, never that line.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+
+use super::plan;
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::import::format_truncated_list;
+use crate::config::import::loader::ImportFileLoader;
+use crate::config::import::value::{SourceContent, SourceValue};
+use crate::config::text::wording::format_value;
+use crate::config::zonefile::encoding;
+
+/// The hint on how to export a supported file.
+const EXPORT_HINT: &str =
+    "`terraform show -json >state.json` writes the state, and `terraform show -json PLAN >plan.json` a plan";
+/// Attributes of any resource that do not affect answers.
+const IGNORED_ATTRIBUTES: &str = "id arn name tags tags_all timeouts description comment project account_id resource_group_name created_on \
+                        modified_on deletion_policy self_link creation_timestamp fqdn";
+
+/// One resource instance, with its values as JSON.
+pub(super) struct RawResourceInstance {
+    /// `module.edge["eu"].aws_route53_record.play[0]`
+    pub(super) address: String,
+    /// The module's address with a trailing dot. Empty for the root module.
+    pub(super) module: String,
+    pub(super) resource_type: String,
+    pub(super) is_data: bool,
+    pub(super) values: Json,
+    /// The attributes whose values a plan does not know yet.
+    pub(super) pending: Vec<String>,
+}
+
+/// One resource instance.
+pub(super) struct TerraformResource {
+    pub(super) address: String,
+    /// The type, such as `aws_route53_record`.
+    pub(super) resource_type: String,
+    /// Whether this is a data source, which Terraform reads but does not manage.
+    pub(super) is_data: bool,
+    pub(super) value: SourceValue,
+    /// The attributes whose values a plan does not know yet.
+    pub(super) pending: Vec<String>,
+}
+
+/// The resources from all files.
+#[derive(Default)]
+pub(super) struct TerraformState {
+    pub(super) resources: Vec<TerraformResource>,
+    /// Resource indexes by lowercase `id` and `self_link`.
+    ids: HashMap<String, usize>,
+}
+
+impl TerraformState {
+    /// Loads state and plan files.
+    pub(super) fn load(
+        files: &[PathBuf],
+        loader: &ImportFileLoader<'_>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TerraformState {
+        let mut state = TerraformState::default();
+        for file in files {
+            let instances = load_instances(file, loader, diagnostics);
+            for instance in instances.map_err(|diagnostic| diagnostics.push(diagnostic)).unwrap_or_default() {
+                let path =
+                    format!("{} ({})", file.display(), instance.address.replace(char::is_control, "?"));
+                let source = Arc::new(SourceFile { path: path.into(), text: instance.address.clone() });
+                let value = SourceValue::from_json(
+                    &instance.values,
+                    &SourceSpan { range: 0..source.text.len(), source },
+                );
+                for id in ["id", "self_link"].into_iter().filter_map(|key| value.get_str(key)) {
+                    state.ids.entry(id.to_ascii_lowercase()).or_insert(state.resources.len());
+                }
+                let RawResourceInstance { address, resource_type, is_data, pending, .. } = instance;
+                state.resources.push(TerraformResource { address, resource_type, is_data, value, pending });
+            }
+        }
+        state
+    }
+
+    /// Returns the managed resources of the given `types`.
+    pub(super) fn managed_resources<'s>(
+        &'s self,
+        types: &'s [&str],
+    ) -> impl Iterator<Item = &'s TerraformResource> {
+        self.resources
+            .iter()
+            .filter(|resource| !resource.is_data && types.contains(&&*resource.resource_type))
+    }
+
+    /// Returns the resource with this `id` or `self_link`, ignoring case.
+    pub(super) fn find_by_id(&self, id: &str) -> Option<&TerraformResource> {
+        self.ids.get(&id.to_ascii_lowercase()).map(|index| &self.resources[*index])
+    }
+
+    /// Returns the resource with the `id` that `referrer` refers to. If there is none, adds a warning whose
+    /// hint starts with `consequence`.
+    pub(super) fn resolve_reference(
+        &self,
+        id: &str,
+        referrer: &SourceValue,
+        consequence: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<&TerraformResource> {
+        let found = self.find_by_id(id);
+        if found.is_none() {
+            let message = format!(
+                "it refers to `{}`, which is in no file",
+                format_value(id.rsplit('/').next().unwrap_or(id))
+            );
+            diagnostics.push(
+                referrer
+                    .warning(message, format!("{consequence}: give the state that has that resource, too")),
+            );
+        }
+        found
+    }
+}
+
+/// Returns whether an attribute is set. Terraform writes zero values for unset attributes.
+pub(super) fn is_set(value: &SourceValue) -> bool {
+    match &value.content {
+        SourceContent::Null => false,
+        SourceContent::Scalar(text) => !["", "false", "0", "0.0", "none"].contains(&text.as_str()),
+        SourceContent::List(elements) => elements.iter().any(is_set),
+        SourceContent::Table(entries) => entries.iter().any(|entry| is_set(&entry.value)),
+    }
+}
+
+/// Returns the first non-empty string among the space-separated `keys`. Attribute names differ between
+/// provider versions.
+pub(super) fn string_attr<'v>(value: &'v SourceValue, keys: &str) -> Option<&'v str> {
+    keys.split(' ').find_map(|key| value.get_str(key).filter(|text| !text.is_empty()))
+}
+
+/// Returns the blocks named `key`. Some provider versions use a one-element list where others use an object.
+pub(super) fn nested_blocks<'v>(value: &'v SourceValue, key: &str) -> &'v [SourceValue] {
+    value.get(key).map(SourceValue::elements).unwrap_or_default()
+}
+
+/// Returns the strings in the list attribute `key`.
+pub(super) fn string_list_attr<'v>(value: &'v SourceValue, key: &str) -> Vec<&'v str> {
+    value.get(key).map(SourceValue::string_elements).unwrap_or_default()
+}
+
+/// Returns whether an attribute is known not to affect answers.
+pub(super) fn is_ignored_attribute(key: &str) -> bool {
+    IGNORED_ATTRIBUTES.split(' ').any(|known_key| known_key == key)
+}
+
+/// Warns about the attributes of a resource or block that are set but not in the space-separated list
+/// `known`.
+pub(super) fn warn_unsupported_attributes(
+    value: &SourceValue,
+    known: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let is_known =
+        |key: &str| is_ignored_attribute(key) || known.split_whitespace().any(|known_key| known_key == key);
+    let unsupported = value.entries().iter().filter(|entry| !is_known(&entry.key) && is_set(&entry.value));
+    let unsupported: Vec<&str> = unsupported.map(|entry| &*entry.key).collect();
+    if !unsupported.is_empty() {
+        let message = format!("{} cannot be carried over", format_truncated_list(unsupported));
+        diagnostics
+            .push(value.warning(message, "the resource is imported without that: see docs/migration.md"));
+    }
+}
+
+/// Loads the resource instances of one state or plan file.
+fn load_instances(
+    file: &Path,
+    loader: &ImportFileLoader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<Vec<RawResourceInstance>, Diagnostic> {
+    let (bytes, _) = loader.read_bytes(file).map_err(Diagnostic::global_error)?;
+    let path = file.to_string_lossy();
+    let reject = |reason: &str| {
+        Diagnostic::global_error(format!("`{}` {reason}", format_value(&path))).with_hint(EXPORT_HINT)
+    };
+    // A zip archive.
+    if bytes.starts_with(b"PK") {
+        return Err(reject("is a plan in Terraform's own format"));
+    }
+    let (source, _) = encoding::decode_zone_file(&path, bytes).map_err(reject)?;
+    let text = source.text.trim_start_matches('\u{feff}');
+    let root: Json = serde_json::from_str(text).map_err(|error| match text {
+        _ if text.starts_with("{\"@level\"") => {
+            reject("is the log of `terraform plan -json`, which has no attributes")
+        }
+        _ if !text.trim_start().starts_with('{') => {
+            reject("is not JSON: only Terraform can evaluate its configuration")
+        }
+        _ => reject(&format!("is not JSON: {error}")),
+    })?;
+    let mut found = Vec::new();
+    if let Some(planned) = root.get("planned_values") {
+        collect_module_instances(&planned["root_module"], &mut found);
+        // Data sources that were read during planning are in the prior state.
+        let mut prior = Vec::new();
+        collect_module_instances(&root["prior_state"]["values"]["root_module"], &mut prior);
+        let planned: HashSet<String> = found.iter().map(|instance| instance.address.clone()).collect();
+        found.extend(
+            prior.into_iter().filter(|instance| instance.is_data && !planned.contains(&instance.address)),
+        );
+        plan::fill_unknown_values(&mut found, &root, &source.path, diagnostics);
+    } else if root.get("format_version").is_some() {
+        collect_module_instances(&root["values"]["root_module"], &mut found);
+    } else if root["version"] == 4 && root.get("resources").is_some() {
+        json_elements(&root["resources"])
+            .iter()
+            .for_each(|resource| collect_tfstate_instances(resource, &mut found));
+    } else {
+        return Err(reject("is neither a state nor a plan of Terraform 0.12 or later"));
+    }
+    Ok(found)
+}
+
+/// Returns the elements of a JSON array, or an empty slice for any other value.
+pub(super) fn json_elements(json: &Json) -> &[Json] {
+    json.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Appends the instances of a module and its children, in `terraform show -json` format, to `found`.
+fn collect_module_instances(module: &Json, found: &mut Vec<RawResourceInstance>) {
+    let module_prefix = module["address"].as_str().map(|address| format!("{address}.")).unwrap_or_default();
+    for resource in
+        json_elements(&module["resources"]).iter().filter(|resource| resource.get("deposed_key").is_none())
+    {
+        found.push(build_instance(&module_prefix, resource, &resource["index"], &resource["values"]));
+    }
+    json_elements(&module["child_modules"]).iter().for_each(|child| collect_module_instances(child, found));
+}
+
+/// Appends the instances of a resource, in terraform.tfstate format, to `found`.
+fn collect_tfstate_instances(resource: &Json, found: &mut Vec<RawResourceInstance>) {
+    let module_prefix = resource["module"].as_str().map(|address| format!("{address}.")).unwrap_or_default();
+    for instance in
+        json_elements(&resource["instances"]).iter().filter(|instance| instance.get("deposed").is_none())
+    {
+        found.push(build_instance(&module_prefix, resource, &instance["index_key"], &instance["attributes"]));
+    }
+}
+
+/// Builds an instance and its address. `module` is the module's address with a trailing dot.
+fn build_instance(module: &str, resource: &Json, index: &Json, values: &Json) -> RawResourceInstance {
+    let [resource_type, name] = ["type", "name"].map(|key| resource[key].as_str().unwrap_or_default());
+    let is_data = resource["mode"] == "data";
+    let index = if index.is_null() { String::new() } else { format!("[{index}]") };
+    let address = format!("{module}{}{resource_type}.{name}{index}", if is_data { "data." } else { "" });
+    let values = Json::Object(values.as_object().cloned().unwrap_or_default());
+    RawResourceInstance {
+        address,
+        module: module.into(),
+        resource_type: resource_type.into(),
+        is_data,
+        values,
+        pending: Vec::new(),
+    }
+}

@@ -1,0 +1,122 @@
+//! Drops what the source accepts but steerdns rejects, so that the generated files load. Warns about each
+//! item.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+
+use super::model::{ImportedProbe, ImportedService, ImportedZone};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::health::check::CheckKind;
+
+/// Removes duplicate and unreachable services, invalid addresses, and invalid parts of HTTP checks from all
+/// zones.
+pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
+    let origins: HashSet<Name> = zones.iter().map(|zone| zone.origin.clone()).collect();
+    for zone in zones {
+        let origin = zone.origin.clone();
+        let cuts = zone.records.iter().filter(|record| match record.rtype {
+            rtype::NS => record.owner != origin,
+            other => other == rtype::DNAME,
+        });
+        let cuts: HashMap<Name, u16> = cuts.map(|record| (record.owner.clone(), record.rtype)).collect();
+        let mut owners = HashSet::new();
+        zone.retain_services(|service| {
+            let duplicate = (!owners.insert(service.owner.clone())).then(|| "is steered twice".into());
+            if let Some(reason) =
+                duplicate.or_else(|| not_served_reason(&service.owner, &origin, &origins, &cuts))
+            {
+                let message = format!("`{}` {reason}", service.owner);
+                diagnostics.push(
+                    Diagnostic::warning(service.span.clone(), message).with_hint("this service is left out"),
+                );
+                return false;
+            }
+            drop_invalid_addresses(service, diagnostics);
+            service
+                .sites
+                .iter_mut()
+                .flat_map(|site| &mut site.probes)
+                .for_each(|probe| sanitize_http_request(probe, diagnostics));
+            let targets =
+                service.sites.iter_mut().flat_map(|site| &mut site.nodes).flat_map(|node| &mut node.target);
+            targets
+                .flat_map(|target| &mut target.probes)
+                .flatten()
+                .for_each(|probe| sanitize_http_request(probe, diagnostics));
+            service.sites.iter().any(|site| !site.nodes.is_empty())
+        });
+    }
+}
+
+/// Returns why the zone `origin` does not answer for `owner`, or `None` if it does.
+///
+/// `origins` holds all imported zones. `cuts` maps the owners of the zone's delegations and DNAMEs to that
+/// record type.
+fn not_served_reason(
+    owner: &Name,
+    origin: &Name,
+    origins: &HashSet<Name>,
+    cuts: &HashMap<Name, u16>,
+) -> Option<String> {
+    if !owner.is_within(origin) {
+        return Some(format!("lies outside the zone `{origin}`"));
+    }
+    let mut ancestors =
+        std::iter::successors(Some(owner.clone()), Name::parent).take_while(|name| name.is_within(origin));
+    ancestors.find_map(|name| match cuts.get(&name) {
+        _ if name != *origin && origins.contains(&name) => Some(format!("belongs to the zone `{name}`")),
+        Some(&rtype::NS) => Some(format!("is below the delegation of `{name}`")),
+        Some(_) if name != *owner => Some(format!("is below the DNAME of `{name}`")),
+        _ => None,
+    })
+}
+
+/// Removes addresses that a node cannot have, such as the `0.0.0.0` that some sources use to block clients.
+fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
+    let is_usable = |address: &IpAddr| match address {
+        IpAddr::V4(v4) => !v4.is_unspecified() && !v4.is_multicast() && !v4.is_broadcast(),
+        IpAddr::V6(v6) => !v6.is_unspecified() && !v6.is_multicast() && v6.to_ipv4_mapped().is_none(),
+    };
+    for site in &mut service.sites {
+        for node in &mut site.nodes {
+            for address in node.addresses.extract_if(.., |address| !is_usable(address)) {
+                let message = format!("`{}` answers `{address}`, which no node can have", service.owner);
+                diagnostics.push(
+                    Diagnostic::warning(service.span.clone(), message)
+                        .with_hint("left out: its clients get other addresses"),
+                );
+            }
+        }
+        site.nodes.retain(|node| !node.addresses.is_empty() || node.target.is_some());
+    }
+}
+
+/// Removes the parts of an HTTP check that are invalid in HTTP or in clusters.toml.
+fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagnostic>) {
+    let (CheckKind::Http(http) | CheckKind::Https(http, _)) = &mut probe.check.kind else { return };
+    let mut warn = |message: String| {
+        diagnostics.push(
+            Diagnostic::warning(probe.span.clone(), message).with_hint("the check is imported without it"),
+        )
+    };
+    let is_valid = |text: &str, extra_chars: &[u8]| {
+        !text.is_empty()
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || extra_chars.contains(&byte))
+    };
+    if let Some(host) = http.host.take_if(|host| !is_valid(host, b"-._:[]")) {
+        warn(format!("`{}` is no host name", format_value(&host)));
+    }
+    if http.body.take_if(|body| body.contains(char::is_control)).is_some() {
+        warn("the text that this check expects has control characters".into());
+    }
+    // A header may contain a secret, so the warning does not quote it.
+    let count = http.headers.len();
+    http.headers
+        .retain(|(name, value)| is_valid(name, b"!#$%&'*+-.^_`|~") && !value.contains(char::is_control));
+    if http.headers.len() < count {
+        warn("a header of this check has characters that HTTP does not allow".into());
+    }
+}

@@ -1,0 +1,41 @@
+//! Collects zone settings that are not imported, such as transfers. One warning per setting lists all zones
+//! that have it.
+
+use std::collections::BTreeMap;
+
+use super::format_truncated_list;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+
+/// The hint for a zone that the old server transferred from a primary.
+pub(super) const SECONDARY_HINT: &str =
+    "steerdns is a primary: it serves the zone as it is in the file now, and follows no other server";
+/// The hint for secondaries and their keys.
+pub(super) const TRANSFERS_HINT: &str = "name the secondaries in steerdns.toml: see docs/secondaries.md";
+/// The hint for a zone that only some clients were allowed to query.
+pub(super) const QUERY_ACL_HINT: &str =
+    "steerdns answers everybody: delete the files of zones that are not for the public";
+
+/// The unsupported settings found so far, by key: the first occurrence, the hint, and the affected zones.
+#[derive(Default)]
+pub(super) struct UnsupportedSettings(BTreeMap<String, (SourceSpan, &'static str, Vec<Name>)>);
+
+impl UnsupportedSettings {
+    /// Records that the zone `origin` has the setting `key`.
+    pub(super) fn record_setting(&mut self, key: &str, hint: &'static str, origin: &Name, span: &SourceSpan) {
+        let (.., zones) = self.0.entry(key.to_owned()).or_insert_with(|| (span.clone(), hint, Vec::new()));
+        if zones.last() != Some(origin) {
+            zones.push(origin.clone());
+        }
+    }
+
+    /// Adds one warning for each setting.
+    pub(super) fn report(self, diagnostics: &mut Vec<Diagnostic>) {
+        for (key, (span, hint, zones)) in self.0 {
+            let message =
+                format!("`{}` of {} is not carried over", format_value(&key), format_truncated_list(zones));
+            diagnostics.push(Diagnostic::warning(span, message).with_hint(hint));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! A syntax-independent value tree for imported configurations: scalars, lists and tables, each with its
+//! span.
+
+use serde_json::Value as Json;
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::text::wording::format_value;
+
+/// The maximum nesting depth of lists and tables. Hand-written files never exceed it.
+pub(super) const MAX_NESTING_DEPTH: usize = 64;
+
+/// A value from an imported configuration, with its span.
+#[derive(Clone, Debug)]
+pub(super) struct SourceValue {
+    pub(super) span: SourceSpan,
+    pub(super) content: SourceContent,
+}
+
+/// The content of a value. Numbers and booleans are also scalars, because only the key determines their type.
+#[derive(Clone, Debug)]
+pub(super) enum SourceContent {
+    /// No value, as after `key:` in YAML.
+    Null,
+    Scalar(String),
+    List(Vec<SourceValue>),
+    Table(Vec<SourceEntry>),
+}
+
+/// A key and its value in a table.
+#[derive(Clone, Debug)]
+pub(super) struct SourceEntry {
+    pub(super) key: String,
+    pub(super) key_span: SourceSpan,
+    pub(super) value: SourceValue,
+}
+
+impl SourceValue {
+    /// Returns the text of a scalar, or `None` for a list, a table or null.
+    pub(super) fn as_str(&self) -> Option<&str> {
+        match &self.content {
+            SourceContent::Scalar(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns the entries of a table, or an empty slice for any other value.
+    pub(super) fn entries(&self) -> &[SourceEntry] {
+        match &self.content {
+            SourceContent::Table(entries) => entries,
+            _ => &[],
+        }
+    }
+
+    /// Returns the elements of a list. A scalar or a table counts as a one-element list.
+    pub(super) fn elements(&self) -> &[SourceValue] {
+        match &self.content {
+            SourceContent::List(elements) => elements,
+            SourceContent::Null => &[],
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Returns the scalars in a list, or the single scalar.
+    pub(super) fn string_elements(&self) -> Vec<&str> {
+        self.elements().iter().filter_map(SourceValue::as_str).collect()
+    }
+
+    /// Returns the value of `key` in a table.
+    pub(super) fn get(&self, key: &str) -> Option<&SourceValue> {
+        self.entries().iter().find(|entry| entry.key == key).map(|entry| &entry.value)
+    }
+
+    /// Returns the text of the scalar under `key`.
+    pub(super) fn get_str(&self, key: &str) -> Option<&str> {
+        self.get(key)?.as_str()
+    }
+
+    /// Parses the scalar under `key` as a number.
+    pub(super) fn get_number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
+        self.get(key)?.parse_number()
+    }
+
+    /// Parses the scalar as a number. JSON has only one number type, so `60.0` and `6e1` also count as
+    /// integers.
+    pub(super) fn parse_number<T: std::str::FromStr>(&self) -> Option<T> {
+        let text = self.as_str()?.trim();
+        text.parse().ok().or_else(|| text.parse::<f64>().ok()?.to_string().parse().ok())
+    }
+
+    /// Warns about each scalar under one of `keys`, at any depth, that is not an unsigned integer. The
+    /// importer uses the default instead.
+    pub(super) fn warn_non_integers(&self, keys: &[&str], diagnostics: &mut Vec<Diagnostic>) {
+        if let SourceContent::List(elements) = &self.content {
+            elements.iter().for_each(|element| element.warn_non_integers(keys, diagnostics));
+        }
+        for SourceEntry { key, value, .. } in self.entries() {
+            if value.as_str().is_some()
+                && keys.contains(&key.as_str())
+                && value.parse_number::<u32>().is_none()
+            {
+                let message = format!("`{key}` is {}, which is no whole number", value.describe());
+                diagnostics
+                    .push(value.warning(message, "the default is taken: correct it, and import again"));
+            }
+            value.warn_non_integers(keys, diagnostics);
+        }
+    }
+
+    /// Converts JSON, giving every part the same `span`. Omits keys whose value is `null`.
+    pub(super) fn from_json(json: &Json, span: &SourceSpan) -> SourceValue {
+        let entry = |(key, value): (&String, &Json)| SourceEntry {
+            key: key.clone(),
+            key_span: span.clone(),
+            value: SourceValue::from_json(value, span),
+        };
+        let content = match json {
+            Json::Null => SourceContent::Null,
+            Json::String(text) => SourceContent::Scalar(text.clone()),
+            Json::Array(list) => {
+                SourceContent::List(list.iter().map(|json| SourceValue::from_json(json, span)).collect())
+            }
+            Json::Object(table) => {
+                SourceContent::Table(table.iter().filter(|(_, value)| !value.is_null()).map(entry).collect())
+            }
+            other => SourceContent::Scalar(other.to_string()),
+        };
+        SourceValue { span: span.clone(), content }
+    }
+
+    /// Removes keys with a null value, at any depth. SDKs write `null` where the CLI omits the key.
+    pub(super) fn remove_null_entries(&mut self) {
+        match &mut self.content {
+            SourceContent::List(elements) => elements.iter_mut().for_each(SourceValue::remove_null_entries),
+            SourceContent::Table(entries) => {
+                entries.retain(|entry| !matches!(entry.value.content, SourceContent::Null));
+                entries.iter_mut().for_each(|entry| entry.value.remove_null_entries());
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether the value of `key` is `true`, `on` or `yes`, ignoring case.
+    pub(super) fn is_enabled(&self, key: &str) -> bool {
+        let is_on = |text: &str| ["true", "on", "yes"].iter().any(|on| text.eq_ignore_ascii_case(on));
+        self.get_str(key).is_some_and(is_on)
+    }
+
+    /// Creates a warning at this value's span.
+    pub(super) fn warning(&self, message: impl Into<String>, hint: impl Into<String>) -> Diagnostic {
+        Diagnostic::warning(self.span.clone(), message).with_hint(hint)
+    }
+
+    /// Describes the value for a message: its text in backticks, or its kind.
+    pub(super) fn describe(&self) -> String {
+        match &self.content {
+            SourceContent::Null => "nothing".into(),
+            SourceContent::Scalar(text) => format!("`{}`", format_value(text)),
+            SourceContent::List(_) => "a list".into(),
+            SourceContent::Table(_) => "a table".into(),
+        }
+    }
+}

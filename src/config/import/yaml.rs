@@ -1,0 +1,310 @@
+//! Parses YAML, and JSON as a subset of it (YAML 1.2 §1.3), so that diagnostics for both have a line number.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use saphyr_parser::{Event, Parser, ScanError, Span};
+
+use super::loader::{ImportFileLoader, resolve_relative_to};
+use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::text::wording::format_value;
+
+/// The maximum number of values in a file, enough for 100,000 records. Each alias counts all values of its
+/// anchor.
+const MAX_VALUES: usize = 2_000_000;
+/// Each run of this many bytes in a scalar counts as one more value.
+const SCALAR_BYTES_PER_VALUE: usize = 256;
+
+/// Parses the first document in `source`. The error points to the invalid YAML.
+pub(super) fn parse_first_document(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
+    parse_document(source, None, 0)
+}
+
+/// Parses `source`, and rejects a second JSON value. Tools can write several in a row, and all but the first
+/// would be lost.
+pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
+    let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<serde::de::IgnoredAny>();
+    if values.next().is_some_and(|first| first.is_ok()) {
+        let end = source.text.len() - source.text[values.byte_offset()..].trim_start().len();
+        if end < source.text.len() {
+            let diagnostic = Diagnostic::error(
+                SourceSpan { source: source.clone(), range: end..end },
+                "a second value follows the first",
+            );
+            return Err(diagnostic.with_hint("a file holds one value: `jq --slurp` makes a list of several"));
+        }
+    }
+    parse_first_document(source)
+}
+
+/// Parses the first document of an octoDNS file, replacing `!include path` with the contents of that file.
+pub(super) fn parse_with_includes(
+    source: &Arc<SourceFile>,
+    loader: &ImportFileLoader<'_>,
+) -> Result<SourceValue, Diagnostic> {
+    parse_document(source, Some(loader), 0)
+}
+
+/// Parses the first document. `loader` enables `!include`, and `depth` counts the includes that led to this
+/// file.
+fn parse_document(
+    source: &Arc<SourceFile>,
+    loader: Option<&ImportFileLoader<'_>>,
+    depth: usize,
+) -> Result<SourceValue, Diagnostic> {
+    let spans = YamlSpanMapper::new(source);
+    let mut parser = YamlParser { spans, anchors: Vec::new(), value_count: 0, loader, include_depth: depth };
+    // Windows editors start files with a byte order mark. Replacing it with a newline preserves the offsets.
+    let without_bom = source.text.strip_prefix('\u{feff}').map(|text| format!("\n{text}"));
+    let mut events = Parser::new_from_str(without_bom.as_deref().unwrap_or(&source.text));
+    loop {
+        let (event, parser_span) = match events.next_event() {
+            Some(event) => event.map_err(|error| parser.spans.convert_error(&error))?,
+            None => return Ok(SourceValue { span: parser.spans.start_span(), content: SourceContent::Null }),
+        };
+        match event {
+            Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
+            Event::StreamEnd | Event::DocumentEnd => {
+                return Ok(SourceValue { span: parser.spans.start_span(), content: SourceContent::Null });
+            }
+            event => return parser.parse_value(event, parser_span, &mut events, 0),
+        }
+    }
+}
+
+type YamlEvents<'t> = Parser<'t, saphyr_parser::StrInput<'t>>;
+
+struct YamlParser<'s> {
+    spans: YamlSpanMapper<'s>,
+    /// The anchors (`&name`): the parser's ID, the value, and the number of values in it.
+    anchors: Vec<(usize, SourceValue, usize)>,
+    value_count: usize,
+    /// Loads the files that `!include` names. If `None`, the tag is ignored.
+    loader: Option<&'s ImportFileLoader<'s>>,
+    /// The number of includes that led to this file.
+    include_depth: usize,
+}
+
+impl<'s> YamlParser<'s> {
+    /// Parses the value that starts with `event`.
+    fn parse_value(
+        &mut self,
+        event: Event<'s>,
+        parser_span: Span,
+        events: &mut YamlEvents<'s>,
+        depth: usize,
+    ) -> Result<SourceValue, Diagnostic> {
+        let span = self.spans.convert_span(parser_span);
+        if depth > MAX_NESTING_DEPTH {
+            return Err(Diagnostic::error(
+                span,
+                format!("lists and tables nest more than {MAX_NESTING_DEPTH} deep"),
+            ));
+        }
+        let before = self.value_count;
+        self.value_count += 1;
+        if self.value_count > MAX_VALUES {
+            return Err(Diagnostic::error(span, format!("the file holds more than {MAX_VALUES} values")));
+        }
+        let (content, anchor) = match event {
+            Event::Scalar(path, _, anchor, Some(tag)) if tag.suffix == "include" && self.loader.is_some() => {
+                (self.parse_include(&path, &span)?.content, anchor)
+            }
+            Event::Scalar(text, style, anchor, _) => {
+                let is_null = style == saphyr_parser::ScalarStyle::Plain
+                    && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                // Keeps aliases of a long scalar from exhausting memory.
+                self.value_count += text.len() / SCALAR_BYTES_PER_VALUE;
+                (if is_null { SourceContent::Null } else { SourceContent::Scalar(text.into_owned()) }, anchor)
+            }
+            Event::Alias(anchor) => {
+                let anchored = self.anchors.iter().rev().find(|(number, ..)| *number == anchor);
+                let Some((_, value, count)) = anchored else {
+                    return Err(Diagnostic::error(span, "an alias of what was not named before"));
+                };
+                self.value_count += count;
+                if self.value_count > MAX_VALUES {
+                    return Err(Diagnostic::error(
+                        span,
+                        format!("the file holds more than {MAX_VALUES} values"),
+                    ));
+                }
+                return Ok(value.clone());
+            }
+            Event::SequenceStart(anchor, _) => {
+                let mut list = Vec::new();
+                loop {
+                    match self.next_event(events)? {
+                        (Event::SequenceEnd, _) => break,
+                        (event, parser_span) => {
+                            list.push(self.parse_value(event, parser_span, events, depth + 1)?)
+                        }
+                    }
+                }
+                (SourceContent::List(list), anchor)
+            }
+            Event::MappingStart(anchor, _) => {
+                (SourceContent::Table(self.parse_mapping(events, depth)?), anchor)
+            }
+            _ => return Err(Diagnostic::error(span, "the file ends within a value")),
+        };
+        let value = SourceValue { span, content };
+        if anchor != 0 {
+            self.anchors.push((anchor, value.clone(), self.value_count - before));
+        }
+        Ok(value)
+    }
+
+    /// Parses the file that an `!include` at `span` names.
+    fn parse_include(&self, path: &str, span: &SourceSpan) -> Result<SourceValue, Diagnostic> {
+        let source = self.spans.source;
+        let loaded = self.loader.ok_or_else(String::new);
+        let loaded =
+            loaded.and_then(|loader| loader.read_text(&resolve_relative_to(Path::new(&*source.path), path)));
+        let loaded = loaded.map_err(|reason| Diagnostic::error(span.clone(), reason))?;
+        if self.include_depth == MAX_NESTING_DEPTH {
+            return Err(Diagnostic::error(
+                span.clone(),
+                format!("files include one another more than {MAX_NESTING_DEPTH} deep"),
+            ));
+        }
+        parse_document(&loaded, self.loader, self.include_depth + 1)
+    }
+
+    /// Parses the entries of a mapping after its start event, and applies merge keys.
+    fn parse_mapping(
+        &mut self,
+        events: &mut YamlEvents<'s>,
+        depth: usize,
+    ) -> Result<Vec<SourceEntry>, Diagnostic> {
+        let mut entries: Vec<SourceEntry> = Vec::new();
+        let mut merged: Vec<Vec<SourceEntry>> = Vec::new();
+        loop {
+            let (event, parser_span) = self.next_event(events)?;
+            if matches!(event, Event::MappingEnd) {
+                break;
+            }
+            let key = self.parse_value(event, parser_span, events, depth + 1)?;
+            let (event, parser_span) = self.next_event(events)?;
+            let value = self.parse_value(event, parser_span, events, depth + 1)?;
+            let text = match key.content {
+                SourceContent::Scalar(text) => text,
+                SourceContent::Null => String::new(),
+                _ => return Err(Diagnostic::error(key.span, "a key that is no text")),
+            };
+            // The YAML 1.1 merge key, which octoDNS and others support.
+            if text == "<<" {
+                merged.push(value.elements().iter().flat_map(|value| value.entries().to_vec()).collect());
+                continue;
+            }
+            entries.push(SourceEntry { key: text, key_span: key.span, value });
+        }
+        // With several merge keys, the last takes precedence.
+        for entry in merged.into_iter().rev().flatten() {
+            if entries.iter().all(|existing| existing.key != entry.key) {
+                entries.push(entry);
+            }
+        }
+        Ok(entries)
+    }
+
+    fn next_event(&mut self, events: &mut YamlEvents<'s>) -> Result<(Event<'s>, Span), Diagnostic> {
+        match events.next_event() {
+            Some(event) => event.map_err(|error| self.spans.convert_error(&error)),
+            None => Err(Diagnostic::error(self.spans.end_span(), "the file ends within a value")),
+        }
+    }
+}
+
+/// Converts the parser's character offsets to byte offsets.
+struct YamlSpanMapper<'s> {
+    source: &'s Arc<SourceFile>,
+    /// The byte offset of each character. Empty if the text is ASCII.
+    char_offsets: Vec<usize>,
+}
+
+impl<'s> YamlSpanMapper<'s> {
+    fn new(source: &'s Arc<SourceFile>) -> YamlSpanMapper<'s> {
+        let text = &source.text;
+        let char_offsets = if text.is_ascii() {
+            Vec::new()
+        } else {
+            text.char_indices().map(|(offset, _)| offset).collect()
+        };
+        YamlSpanMapper { source, char_offsets }
+    }
+
+    fn byte_offset(&self, char_index: usize) -> usize {
+        let len = self.source.text.len();
+        if self.char_offsets.is_empty() {
+            char_index.min(len)
+        } else {
+            self.char_offsets.get(char_index).copied().unwrap_or(len)
+        }
+    }
+
+    fn convert_span(&self, parser_span: Span) -> SourceSpan {
+        let start = self.byte_offset(parser_span.start.index());
+        SourceSpan {
+            source: self.source.clone(),
+            range: start..self.byte_offset(parser_span.end.index()).max(start),
+        }
+    }
+
+    fn start_span(&self) -> SourceSpan {
+        SourceSpan { source: self.source.clone(), range: 0..0 }
+    }
+
+    fn end_span(&self) -> SourceSpan {
+        let end = self.source.text.len();
+        SourceSpan { source: self.source.clone(), range: end..end }
+    }
+
+    fn convert_error(&self, error: &ScanError) -> Diagnostic {
+        let offset = self.byte_offset(error.marker().index());
+        let message = format!("this is neither YAML nor JSON: {}", format_value(error.info()));
+        Diagnostic::error(SourceSpan { source: self.source.clone(), range: offset..offset }, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn yaml_source(text: &str) -> Arc<SourceFile> {
+        Arc::new(SourceFile { path: "a.yaml".into(), text: text.into() })
+    }
+
+    #[test]
+    fn json_with_tabs_and_escapes_is_read_as_yaml() {
+        let value = parse_first_document(&yaml_source(
+            "{\n\t\"Name\": \"\\\\052.example.com.\",\n\t\"TTL\": 60,\n\t\"A\": [ ]\n}\n",
+        ))
+        .unwrap();
+        assert_eq!(value.get_str("Name"), Some("\\052.example.com."));
+        assert_eq!(value.get_number::<u32>("TTL"), Some(60));
+        assert!(value.get("A").unwrap().elements().is_empty());
+    }
+
+    #[test]
+    fn aliases_and_merge_keys_are_expanded() {
+        let text = "é: &a {x: 1, y: 2}\nb: *a\nc:\n  <<: *a\n  x: 3\n";
+        let value = parse_first_document(&yaml_source(text)).unwrap();
+        assert_eq!(value.get("b").unwrap().get_str("y"), Some("2"));
+        assert_eq!(value.get("c").unwrap().get_str("x"), Some("3"));
+        assert_eq!(value.get("c").unwrap().get_str("y"), Some("2"));
+        assert_eq!(value.get("c").unwrap().get("x").unwrap().span.range, text.len() - 2..text.len() - 1);
+    }
+
+    #[test]
+    fn nested_aliases_do_not_exhaust_memory() {
+        let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
+        for level in 1..12 {
+            let before = level - 1;
+            let names = vec![format!("*a{before}"); 10].join(", ");
+            text += &format!("a{level}: &a{level} [{names}]\n");
+        }
+        assert!(parse_first_document(&yaml_source(&text)).unwrap_err().message.contains("more than"));
+    }
+}

@@ -1,0 +1,227 @@
+//! Parses the flags and prompt answers of `steerdns init`. Each error message includes a hint.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::{InitLocation, InitNameserver, InitNode, InitService};
+use crate::config::clusters::location::{
+    parse_coordinates, resolve_city, suggest_city, validate_coordinates,
+};
+use crate::config::text::idn;
+use crate::config::text::wording::{format_list, format_value, invalid_key_reason};
+use crate::dns::wire::name::Name;
+use crate::topology::geo::cities;
+
+/// Whether a check kind takes a request path.
+#[derive(Clone, Copy, PartialEq)]
+enum PathRequirement {
+    Never,
+    Optional,
+    Required,
+}
+
+/// The check kinds that need at most a port and a path, with their default ports.
+const KINDS: [(&str, Option<u16>, PathRequirement); 9] = [
+    ("tcp", None, PathRequirement::Never),
+    ("tls", Some(443), PathRequirement::Never),
+    ("http", Some(80), PathRequirement::Optional),
+    ("https", Some(443), PathRequirement::Optional),
+    ("hls", Some(80), PathRequirement::Required),
+    ("flv", Some(80), PathRequirement::Required),
+    ("rtmp", Some(1935), PathRequirement::Never),
+    ("rtmps", Some(443), PathRequirement::Never),
+    ("srt", None, PathRequirement::Never),
+];
+
+/// The check kind for each well-known port. Other ports get `tcp`, because guessing the wrong protocol would
+/// fail healthy nodes.
+const WELL_KNOWN_PORTS: [(u16, &str); 5] =
+    [(80, "http"), (8080, "http"), (443, "https"), (8443, "https"), (1935, "rtmp")];
+
+/// The check for a service that does not specify one.
+pub const DEFAULT_CHECK: &str = "http:80";
+
+/// Parses a zone or host name into lowercase ASCII without the trailing dot.
+///
+/// # Errors
+/// The name has an invalid label, has only one label, or ends in a number.
+pub fn parse_host_name(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let bare = text.strip_suffix('.').unwrap_or(text);
+    let name = idn::to_ascii_name(bare).unwrap_or_else(|| bare.into()).to_ascii_lowercase();
+    let invalid_name =
+        |reason: String| format!("`{}` is not a name like `live.example.com`: {reason}", format_value(text));
+    if let Some(problem) = name.split('.').find_map(invalid_key_reason) {
+        return Err(invalid_name(format!("a label {problem}")));
+    }
+    Name::parse(&name, Some(&Name::root())).map_err(|problem| invalid_name(problem.to_string()))?;
+    match name.rsplit_once('.') {
+        None => Err(invalid_name("it has only one label".into())),
+        Some((_, tld)) if tld.bytes().all(|byte| byte.is_ascii_digit()) => {
+            Err(invalid_name("it ends in a number".into()))
+        }
+        Some(_) => Ok(name),
+    }
+}
+
+/// Returns the cluster key for `name`, and its location if the name identifies a city. A city name that is
+/// not a valid label (`São Paulo`, `上海`) gets its airport code as the key.
+///
+/// # Errors
+/// The name is neither a label nor a city.
+pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), String> {
+    let name = name.trim();
+    match invalid_key_reason(name) {
+        None => Ok((name.to_ascii_lowercase(), cities::find_by_cluster_key(name).map(InitLocation::City))),
+        Some(problem) => match resolve_city(name) {
+            Ok(city) => Ok((city.airport_code().into(), Some(InitLocation::City(city)))),
+            Err((message, _)) => Err(format!("{message}, and as the name of a cluster it {problem}")),
+        },
+    }
+}
+
+/// Returns the error message for a cluster that has no `--place` and whose name does not identify a city.
+pub fn missing_location_message(key: &str) -> String {
+    let suggestion = suggest_city(key).map(|name| format!(" (there is `{name}`)")).unwrap_or_default();
+    format!(
+        "the name tells no place{suggestion}: add `--place {key}=CITY` or `--place {key}=LATITUDE,LONGITUDE`"
+    )
+}
+
+/// Parses a city, an airport code, or `latitude,longitude`.
+///
+/// # Errors
+/// The text is none of these.
+pub fn parse_location(text: &str) -> Result<InitLocation, String> {
+    let location = match parse_coordinates(text) {
+        Some((lat, lon)) => validate_coordinates(lat, lon).map(InitLocation::Point),
+        None => resolve_city(text).map(InitLocation::City),
+    };
+    location.map_err(|(message, hint)| format!("{message} ({hint})"))
+}
+
+/// Parses nodes separated by commas or spaces, each as `ADDRESS[+ADDRESS][@PROBE]`.
+///
+/// # Errors
+/// The list is empty, or a node is invalid.
+pub fn parse_nodes(text: &str) -> Result<Vec<InitNode>, String> {
+    let nodes = split_list(text).map(parse_node).collect::<Result<Vec<_>, _>>()?;
+    if nodes.is_empty() {
+        return Err("a cluster needs the address of at least one node".into());
+    }
+    Ok(nodes)
+}
+
+/// Parses `ADDRESS[+ADDRESS][@PROBE]`. Only the probe address may be a loopback address.
+fn parse_node(text: &str) -> Result<InitNode, String> {
+    let (served, probe) = text.split_once('@').map_or((text, None), |(served, probe)| (served, Some(probe)));
+    let addresses = parse_addresses(served)?;
+    if let Some(local) = addresses.iter().find(|address| address.is_loopback()) {
+        return Err(format!(
+            "no viewer reaches `{local}`: to try a node on this machine, write `192.0.2.11@127.0.0.1:8011`, the address for answers and \
+             the one for probes"
+        ));
+    }
+    match probe {
+        Some(probe) if probe.parse::<IpAddr>().is_err() && probe.parse::<SocketAddr>().is_err() => {
+            Err(format!("`{}` is neither an address nor an address and a port", format_value(probe)))
+        }
+        _ => Ok(InitNode { addresses, probe: probe.map(Into::into) }),
+    }
+}
+
+/// Parses nameservers separated by commas or spaces, each as `ADDRESS[+ADDRESS]` or a host name in another
+/// zone.
+///
+/// # Errors
+/// An entry is invalid, or is a name in `zone`, which would have no address record.
+pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, String> {
+    let parse_entry = |text: &str| match (parse_addresses(text), parse_host_name(text)) {
+        (Ok(addresses), _) => Ok(InitNameserver::InZone(addresses)),
+        (_, Ok(name)) if format!(".{name}").ends_with(&format!(".{zone}")) => {
+            Err(format!("`{name}` is in the zone: give the nameserver's address instead"))
+        }
+        (_, Ok(name)) => Ok(InitNameserver::External(name)),
+        (Err(message), Err(_)) => Err(message),
+    };
+    split_list(text).map(parse_entry).collect()
+}
+
+/// Returns the check kind for a well-known port.
+pub(super) fn kind_for_port(port: u16) -> Option<&'static str> {
+    WELL_KNOWN_PORTS.into_iter().find(|(known, _)| *known == port).map(|(_, kind)| kind)
+}
+
+/// Parses a service: `NAME[=KIND[:PORT][/PATH]]` or `NAME=PORT[/PATH]`.
+///
+/// # Errors
+/// The name is not a valid label, or the check's kind, port or path is missing or invalid.
+pub fn parse_service(text: &str) -> Result<InitService, String> {
+    let (name, check) = text.trim().split_once('=').unwrap_or((text.trim(), DEFAULT_CHECK));
+    if let Some(problem) = invalid_key_reason(name).filter(|_| name != "@") {
+        return Err(format!(
+            "the service `{}` {problem}: write the one label before the zone, such as `play`",
+            format_value(name)
+        ));
+    }
+    let (kind_and_port, path) =
+        check.find('/').map_or((check, None), |index| (&check[..index], Some(&check[index..])));
+    let (kind_name, port) =
+        kind_and_port.split_once(':').map_or((kind_and_port, None), |(kind, port)| (kind, Some(port)));
+    let (kind_name, port) = match kind_and_port.trim_start_matches(':') {
+        bare if !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_digit()) => {
+            let fallback = if path.is_some() { "http" } else { "tcp" };
+            (bare.parse().ok().and_then(kind_for_port).unwrap_or(fallback), Some(bare))
+        }
+        _ => (kind_name, port),
+    };
+    let Some((kind, default_port, path_requirement)) =
+        KINDS.into_iter().find(|(kind, ..)| kind.eq_ignore_ascii_case(kind_name))
+    else {
+        let kinds = format_list(&KINDS.map(|(kind, ..)| kind), "or");
+        return Err(format!(
+            "a check begins with a port or with {kinds}, not with `{}`",
+            format_value(kind_name)
+        ));
+    };
+    let port = match port {
+        Some(port) => port.parse().ok().filter(|port| *port != 0),
+        None => default_port,
+    };
+    let port =
+        port.ok_or_else(|| format!("`{}` needs a port from 1 to 65535: `{kind}:PORT`", format_value(check)))?;
+    let path = match (path_requirement, path) {
+        (PathRequirement::Never, Some(_)) => return Err(format!("a check of the kind `{kind}` has no path")),
+        (PathRequirement::Required, None) => {
+            return Err(format!("`{kind}` needs the path of a stream that always runs: `{kind}/live/…`"));
+        }
+        (_, path) => path,
+    };
+    let has_default_check = !text.contains('=');
+    Ok(InitService {
+        name: name.to_ascii_lowercase(),
+        kind,
+        port,
+        path: path.map(Into::into),
+        has_default_check,
+    })
+}
+
+/// Parses the addresses of one machine, joined by `+`.
+fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
+    let address = |text: &str| {
+        text.parse().map_err(|_| match text.parse::<SocketAddr>() {
+            Ok(socket) => {
+                format!("`{socket}` has a port, which answers cannot hold: write `{}`", socket.ip())
+            }
+            Err(_) => {
+                format!("`{}` is not an address like `192.0.2.11` or `2001:db8::11`", format_value(text))
+            }
+        })
+    };
+    text.split('+').map(address).collect()
+}
+
+/// Splits a list at whitespace and commas, including Chinese commas.
+fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c.is_whitespace() || ",，、".contains(c)).filter(|item| !item.is_empty())
+}

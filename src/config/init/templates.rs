@@ -1,0 +1,236 @@
+//! Renders the initial configuration files and the zone's delegation.
+
+use std::fmt::Display;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use super::comments::{CHINESE, ENGLISH, TemplateComments};
+use super::input::kind_for_port;
+use super::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitNameserver, InitService};
+use crate::config::clusters::location::{format_city, format_point};
+
+/// The column at which trailing comments start.
+const COMMENT_COLUMN: usize = 36;
+/// Placeholder nameserver addresses, used if the operator gives none (RFC 5737).
+const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4Addr::new(203, 0, 113, 53)];
+
+impl InitConfig {
+    /// Renders all files. Returns each path, relative to the directory of steerdns.toml, with its contents.
+    pub fn render_files(&self) -> Vec<(PathBuf, String)> {
+        vec![
+            ("steerdns.toml".into(), self.render_server_config()),
+            ("zones/clusters.toml".into(), self.render_clusters_config()),
+            (format!("zones/{}.toml", self.zone).into(), self.render_services_config()),
+            (format!("zones/{}.zone", self.zone).into(), self.render_zone_file()),
+        ]
+    }
+
+    /// Renders the NS and glue records for the parent zone, in master file format.
+    pub fn render_delegation(&self) -> String {
+        self.render_nameserver_records("")
+    }
+
+    fn comments(&self) -> &'static TemplateComments {
+        match self.language {
+            CommentLanguage::English => &ENGLISH,
+            CommentLanguage::Chinese => &CHINESE,
+        }
+    }
+
+    fn render_server_config(&self) -> String {
+        let comments = self.comments();
+        let lines = [
+            format!("# {}\n", comments.server),
+            append_comment(format!("listen = {}", format_toml_list(&self.listen)), comments.listen),
+            append_comment(format!("state = {}", format_toml_string(self.state)), comments.state),
+            append_comment("nsid = \"ns1\"", comments.nsid),
+            append_comment("\n[admin]", comments.admin),
+            format!("listen = {}\n\n[reload]", format_toml_string(self.admin)),
+            append_comment("losses = \"hold\"", comments.removals),
+            format!(
+                "\n# {}\n[geoip]\nbuiltin = \"regions\"\n# databases = [\"/var/lib/GeoIP/GeoLite2-City.mmdb\"]",
+                comments.geoip
+            ),
+            format!("\n# {}\n# [alert.to.oncall]", comments.alert),
+            "# kind = \"alertmanager\"\n# url = \"http://127.0.0.1:9093\"\n".into(),
+        ];
+        lines.join("\n")
+    }
+
+    fn render_clusters_config(&self) -> String {
+        let comments = self.comments();
+        let mut text = format!("# {}\n", comments.clusters);
+        if self.clusters.iter().flat_map(|cluster| &cluster.nodes).any(|node| node.probe.is_some()) {
+            text += &format!("# {}\n", comments.probe);
+        }
+        let checks: Vec<String> = self.services.iter().map(|service| self.render_check(service)).collect();
+        text += &format!("\n# {}\n{}", comments.check, checks.join("\n"));
+        text.extend(self.clusters.iter().map(|cluster| self.render_cluster(cluster)));
+        text
+    }
+
+    /// Renders the `[check.…]` table for `service`.
+    fn render_check(&self, service: &InitService) -> String {
+        let comments = self.comments();
+        let inferred = self.infer_probe_protocol().filter(|_| service.has_default_check);
+        let (kind, port) = inferred.unwrap_or((service.kind, service.port));
+        let kind_line = format!("kind = \"{kind}\"");
+        let mut lines = vec![
+            format!("[check.{}]", service.check_key()),
+            if kind == "tcp" { append_comment(kind_line, comments.tcp) } else { kind_line },
+            format!("port = {port}"),
+        ];
+        // Web servers select the site and the certificate by the name that players request.
+        match kind {
+            "http" | "https" | "hls" | "flv" | "rtmps" => {
+                lines.push(format!("host = \"{}\"", self.service_fqdn(service)))
+            }
+            "tls" => lines.push(format!("sni = \"{}\"", self.service_fqdn(service))),
+            _ => {}
+        }
+        if matches!((kind, port), ("hls" | "flv", 443)) {
+            lines.push("tls = true".into());
+        }
+        match (&service.path, kind) {
+            (Some(path), _) => lines.push(format!("path = {}", format_toml_string(path))),
+            (None, "http" | "https") => {
+                lines.push(append_comment("expect = { status = \"any\" }", comments.any_status))
+            }
+            (None, "rtmp" | "rtmps") => {
+                lines.push(append_comment("connect = false", comments.handshake_only))
+            }
+            (None, _) => {}
+        }
+        if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
+            lines.push(append_comment("verify = false", comments.any_certificate));
+        }
+        lines.join("\n") + "\n"
+    }
+
+    /// Infers the check kind and port, if all nodes are probed at well-known ports of the same protocol.
+    fn infer_probe_protocol(&self) -> Option<(&'static str, u16)> {
+        let nodes = self.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        let mut ports = nodes.map(|node| Some(node.probe.as_ref()?.parse::<SocketAddr>().ok()?.port()));
+        let first = ports.next()??;
+        let kind = kind_for_port(first)?;
+        ports.all(|port| port.and_then(kind_for_port) == Some(kind)).then_some((kind, first))
+    }
+
+    fn render_cluster(&self, InitCluster { key, location, nodes }: &InitCluster) -> String {
+        let coordinates_comment = self.comments().location;
+        let (location, comment) = match (location, self.language) {
+            (InitLocation::Point(point), _) => (format_point(*point), coordinates_comment.to_owned()),
+            (InitLocation::City(city), CommentLanguage::English) => {
+                (format_city(city), format!("or {coordinates_comment}: {}", format_point(city.point())))
+            }
+            (InitLocation::City(city), CommentLanguage::Chinese) => (
+                format_city(city),
+                format!(
+                    "{}；也可以写 [{coordinates_comment}]：{}",
+                    city.chinese_name,
+                    format_point(city.point())
+                ),
+            ),
+        };
+        let location = append_comment(format!("place = {location}"), &comment);
+        let mut text = format!("\n[cluster.{key}]\n{location}\n[cluster.{key}.node]\n");
+        for (number, node) in (1..).zip(nodes) {
+            let addresses = format_toml_list(&node.addresses);
+            text += &match &node.probe {
+                None => format!("{key}-{number} = {addresses}\n"),
+                Some(probe) => {
+                    let probes = format_toml_list(&vec![probe; node.addresses.len()]);
+                    format!("{key}-{number} = {{ addresses = {addresses}, probe = {probes} }}\n")
+                }
+            };
+        }
+        text
+    }
+
+    fn render_services_config(&self) -> String {
+        let comments = self.comments();
+        let has_ipv6 = |cluster: &InitCluster| {
+            cluster.nodes.iter().flat_map(|node| &node.addresses).any(IpAddr::is_ipv6)
+        };
+        let is_mixed = self.clusters.iter().any(has_ipv6) && !self.clusters.iter().all(has_ipv6);
+        let mut text = format!("# {}\n", comments.services);
+        for service in &self.services {
+            let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
+            let header = append_comment(format!("[service.{key}]"), &self.service_fqdn(service));
+            let ttl = append_comment("ttl = \"20s\"", comments.ttl);
+            text += &format!("\n{header}\ncheck = \"{}\"\n{ttl}\n", service.check_key());
+            if is_mixed {
+                text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
+            }
+        }
+        text
+    }
+
+    fn render_zone_file(&self) -> String {
+        let (comments, zone) = (self.comments(), &self.zone);
+        let (primary, _) = &self.nameserver_hosts()[0];
+        let example =
+            if self.nameservers.is_empty() { format!("    ; {}", comments.example) } else { String::new() };
+        format!(
+            "; {}\n\n$ORIGIN {zone}.\n$TTL 1h\n\n@  SOA  {primary} hostmaster (\n        1 1h 15m 2w 5m )    ; {}\n\n{}",
+            comments.zone,
+            comments.serial,
+            self.render_nameserver_records(&example)
+        )
+    }
+
+    /// Renders the NS records and the address records of in-zone nameservers. Appends `comment` to each
+    /// address record.
+    fn render_nameserver_records(&self, comment: &str) -> String {
+        let (hosts, apex) = (self.nameserver_hosts(), format!("{}.", self.zone));
+        let width = apex.len() + "ns1.".len();
+        let mut text: String =
+            hosts.iter().map(|(host, _)| format!("{apex:width$}  NS    {host}\n")).collect();
+        for (host, addresses) in &hosts {
+            for address in addresses {
+                let rtype = if address.is_ipv4() { "A" } else { "AAAA" };
+                text += &format!("{host:width$}  {rtype:4}  {address}{comment}\n");
+            }
+        }
+        text
+    }
+
+    /// Returns the absolute name and in-zone addresses of each nameserver. The result is never empty.
+    fn nameserver_hosts(&self) -> Vec<(String, Vec<IpAddr>)> {
+        let examples = EXAMPLE_NS_ADDRESSES.map(|address| InitNameserver::InZone(vec![address.into()]));
+        let nameservers = if self.nameservers.is_empty() { &examples[..] } else { &self.nameservers };
+        let host = |(number, nameserver): (usize, &InitNameserver)| match nameserver {
+            InitNameserver::InZone(addresses) => (format!("ns{number}.{}.", self.zone), addresses.clone()),
+            InitNameserver::External(name) => (format!("{name}."), Vec::new()),
+        };
+        (1..).zip(nameservers).map(host).collect()
+    }
+
+    /// Returns the fully qualified name of a service, without the trailing dot.
+    pub fn service_fqdn(&self, service: &InitService) -> String {
+        if service.name == "@" { self.zone.clone() } else { format!("{}.{}", service.name, self.zone) }
+    }
+}
+
+impl InitService {
+    /// Returns the name of the service's check: the service name, or `apex` for `@`.
+    fn check_key(&self) -> &str {
+        if self.name == "@" { "apex" } else { &self.name }
+    }
+}
+
+/// Appends an aligned comment to a TOML line.
+fn append_comment(line: impl AsRef<str>, comment: &str) -> String {
+    let line = line.as_ref();
+    let padding = COMMENT_COLUMN.saturating_sub(line.trim_start().chars().count()).max(2);
+    format!("{line}{:padding$}# {comment}", "")
+}
+
+/// Formats a TOML string. JSON escapes are also valid in TOML.
+fn format_toml_string(text: impl Display) -> String {
+    serde_json::Value::from(text.to_string()).to_string()
+}
+
+fn format_toml_list(items: &[impl Display]) -> String {
+    format!("[{}]", items.iter().map(format_toml_string).collect::<Vec<_>>().join(", "))
+}

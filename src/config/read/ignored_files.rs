@@ -1,0 +1,275 @@
+//! Reports files in the zone directory that the operator probably expects to be loaded, but that are ignored
+//! because of their names.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::zone_filename::{ZoneGuess, is_backup_name, looks_like_zone_file_name, normalize_toml_name};
+use crate::config::diagnostic::{Diagnostic, Severity, SourceFile};
+use crate::config::document::SpannedValue;
+use crate::config::read::filesystem::{CLUSTERS_FILE, FileSystem, has_config_extension};
+use crate::config::schema::EXPECTATIONS_SUFFIX;
+use crate::config::tables::csv;
+use crate::config::text::archives::ArchiveFormat;
+use crate::config::text::wording::{closest_match, format_and_more, format_value};
+use crate::dns::wire::name::Name;
+
+/// A zone file has one of these among its first tokens, including comments.
+const ZONE_FILE_KEYWORDS: [&str; 3] = ["SOA", INCLUDE, "$ORIGIN"];
+const INCLUDE: &str = "$INCLUDE";
+/// A warning requires a keyword within this many tokens, and a note requires one within `SCAN_BYTES_MAX`
+/// bytes.
+const SCAN_TOKENS_MAX: usize = 1000;
+const SCAN_BYTES_MAX: usize = 64 << 10;
+/// A clusters.toml or a zone's TOML file has a line that starts with one of these.
+const TOML_HEADERS: [&str; 6] = ["[service.", "[cluster.", "[check.", "[policy.", "[dnssec]", "[[expect"];
+/// Suffixes of documentation files, which may quote configuration.
+const DOCUMENT_SUFFIXES: [&str; 4] = [".md", ".rst", ".adoc", "readme"];
+/// File extensions that are not top-level domains.
+const NON_TLD_EXTENSIONS: [&str; 4] = ["txt", "db", "hosts", "rev"];
+/// The maximum number of directories listed per subdirectory of the zone directory. Symbolic links can form a
+/// cycle.
+const DIRECTORIES_MAX: usize = 64;
+
+/// Returns an error for each TOML file among the directory entries `names` that has no matching zone file.
+pub(super) fn find_orphaned_toml_files(
+    directory: &SpannedValue<PathBuf>,
+    names: &BTreeSet<String>,
+) -> Vec<Diagnostic> {
+    let stems: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix(".zone")).collect();
+    let diagnose = |name: &String| {
+        let stem = name.strip_suffix(EXPECTATIONS_SUFFIX).or_else(|| name.strip_suffix(".toml"));
+        let stem = stem.filter(|stem| *name != CLUSTERS_FILE && !stems.contains(stem))?;
+        let path = directory.value.join(name);
+        let diagnostic = Diagnostic::global_error(format!(
+            "`{}` has no master file beside it",
+            format_value(&path.to_string_lossy())
+        ));
+        Some(match closest_match(stem, stems.iter().copied().chain(["clusters"])) {
+            Some("clusters") => diagnostic.with_hint("the file of clusters is `clusters.toml`"),
+            Some(suggestion) => diagnostic.with_hint(format!("there is `{suggestion}.zone`")),
+            None => diagnostic.with_hint(format!("add `{}.zone`", format_value(stem))),
+        })
+    };
+    names.iter().filter_map(diagnose).collect()
+}
+
+/// Returns a note if no client would query the zone of the file `<stem>.zone`, because the file is named
+/// after a network or has an extra extension.
+pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str) -> Option<Diagnostic> {
+    let last = stem.rsplit('.').next()?;
+    let has_invalid_tld = last.parse::<u8>().is_ok()
+        || NON_TLD_EXTENSIONS.iter().any(|suffix| suffix.eq_ignore_ascii_case(last));
+    let guess = ZoneGuess::from_file_name(stem)
+        .filter(|guess| guess.stem != stem && (has_invalid_tld || guess.network.is_some()))?;
+    let message =
+        format!("no client asks for the zone of `{}`", format_path(directory, &format!("{stem}.zone")));
+    Some(Diagnostic::note(directory.span.clone(), message).with_hint(guess.rename_hint()))
+}
+
+/// Returns a diagnostic for each directory entry that looks like part of a zone's configuration but is not
+/// loaded, unless a zone file includes it. `zone_files` are the files that were loaded.
+pub(super) fn find_ignored_files(
+    directory: &SpannedValue<PathBuf>,
+    names: &BTreeSet<String>,
+    zone_files: &[Arc<SourceFile>],
+    fs: FileSystem<'_>,
+    lint_fs: FileSystem<'_>,
+) -> Vec<Diagnostic> {
+    let scanner = IgnoredFileScanner { directory, names, fs, lint_fs };
+    let (others, files): (Vec<&String>, Vec<&String>) = names
+        .iter()
+        .filter(|name| !name.starts_with('.') && !has_config_extension(name))
+        .partition(|name| name.ends_with('/'));
+    let mut included = BTreeSet::new();
+    let found: Vec<_> = files
+        .into_iter()
+        .filter_map(|name| Some((name, scanner.diagnose_file(name, &mut included)?)))
+        .collect();
+    if found.is_empty() && others.is_empty() {
+        return Vec::new();
+    }
+    let mut seen = BTreeSet::new();
+    let zone_files = zone_files.iter().filter(|source| seen.insert(&source.path));
+    included.extend(zone_files.flat_map(|source| included_file_names(&source.text)));
+    let found =
+        found.into_iter().filter(|(name, _)| !included.contains(*name)).map(|(_, diagnostic)| diagnostic);
+    found
+        .chain(
+            others
+                .into_iter()
+                .filter_map(|name| scanner.diagnose_non_file(name.trim_end_matches('/'), &included)),
+        )
+        .collect()
+}
+
+/// Inspects the entries of the zone directory that are not loaded.
+struct IgnoredFileScanner<'a> {
+    directory: &'a SpannedValue<PathBuf>,
+    names: &'a BTreeSet<String>,
+    /// Reads files that may get a warning. Backups include those files, and a restore accepts only files that
+    /// a load reads through this.
+    fs: FileSystem<'a>,
+    /// Reads all other files, which backups do not include.
+    lint_fs: FileSystem<'a>,
+}
+
+impl IgnoredFileScanner<'_> {
+    /// Returns a diagnostic that explains why file `name` is ignored, or `None` if it does not look like
+    /// configuration. Adds the files that it includes to `included`.
+    fn diagnose_file(&self, name: &str, included: &mut BTreeSet<String>) -> Option<Diagnostic> {
+        let note = |message: &str, hint: String| {
+            Diagnostic::note(
+                self.directory.span.clone(),
+                format!("`{}` {message}", format_path(self.directory, name)),
+            )
+            .with_hint(hint)
+        };
+        let superseded_by = |loaded: &str| {
+            note(
+                &format!("is not read, but `{loaded}` is"),
+                "move it out of the directory, or over that file".into(),
+            )
+        };
+        let (lower, should_warn) = (name.to_ascii_lowercase(), self.warrants_warning(name));
+        let read_from =
+            |fs: FileSystem<'_>| (fs.read_file)(&self.directory.value.join(name)).unwrap_or_default();
+        let bytes = should_warn.then(|| read_from(self.fs));
+        if is_backup_name(&lower) && (!should_warn || normalize_toml_name(name).is_some()) {
+            return None;
+        }
+        if let Some(toml) = normalize_toml_name(name) {
+            return Some(match self.names.contains(&toml) {
+                true => superseded_by(&toml),
+                false => note("is not read", format!("call it `{toml}`")),
+            });
+        }
+        let bytes = bytes.unwrap_or_else(|| read_from(self.lint_fs));
+        if DOCUMENT_SUFFIXES.iter().any(|suffix| lower.ends_with(suffix))
+            && !lower.starts_with("db.")
+            && !has_soa_record(&bytes)
+        {
+            return None;
+        }
+        let mut tokens = bytes.split(u8::is_ascii_whitespace).take(SCAN_TOKENS_MAX);
+        let should_warn = should_warn
+            && tokens.any(|token| {
+                ZONE_FILE_KEYWORDS.iter().any(|keyword| token.eq_ignore_ascii_case(keyword.as_bytes()))
+            });
+        let text = csv::decode_text(bytes[..bytes.len().min(SCAN_BYTES_MAX)].to_vec());
+        let is_zone_file = text
+            .split_whitespace()
+            .any(|token| ZONE_FILE_KEYWORDS.iter().any(|keyword| token.eq_ignore_ascii_case(keyword)));
+        if !should_warn
+            && text.lines().any(|line| {
+                TOML_HEADERS.iter().any(|header| line.trim_start_matches('\u{feff}').starts_with(header))
+            })
+        {
+            return Some(note("is not read", "TOML is read from `clusters.toml` and `<zone>.toml`".into()));
+        }
+        if !should_warn && !is_zone_file && !lower.contains(".zone.") && !lower.ends_with(".zone") {
+            return None;
+        }
+        included.extend(included_file_names(&String::from_utf8_lossy(&bytes)));
+        let guess = ZoneGuess::from_file(name, &text);
+        let loaded = guess
+            .as_ref()
+            .map(|guess| format!("{}.zone", guess.stem))
+            .filter(|loaded| self.names.contains(loaded));
+        let diagnostic = match (loaded, ArchiveFormat::detect(&bytes)) {
+            (Some(loaded), _) => superseded_by(&loaded),
+            (None, Some(archive)) => {
+                note(archive.error_message(), "only files `<zone>.zone` are read".into())
+            }
+            (None, None) => {
+                let generic_hint =
+                    || "call it after its zone: `example.com.zone`, `2.0.192.in-addr.arpa.zone`".into();
+                note(
+                    "is a master file, and is not read",
+                    guess.map_or_else(generic_hint, |guess| guess.rename_hint()),
+                )
+            }
+        };
+        Some(Diagnostic {
+            severity: if should_warn { Severity::Warning } else { Severity::Note },
+            ..diagnostic
+        })
+    }
+
+    /// Returns whether an ignored zone file with this name gets a warning, as in release 0.1. Others get a
+    /// note, which does not fail `check --strict`.
+    fn warrants_warning(&self, name: &str) -> bool {
+        let stem =
+            [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
+        let stem = stem.strip_prefix("db.").unwrap_or(stem);
+        let may_be_copy = ["~", "#", ".zone.", ".bak", ".old", ".orig", ".save", ".sw"]
+            .iter()
+            .any(|marker| name.contains(marker));
+        let is_name = stem.contains('.') && Name::parse(stem, Some(&Name::root())).is_ok();
+        is_name && !may_be_copy && !self.names.contains(&format!("{stem}.zone"))
+    }
+
+    /// Returns a note that explains why an entry other than a regular file is ignored. A directory is
+    /// classified by the file names in it, because operators often store old zones there.
+    fn diagnose_non_file(&self, name: &str, included: &BTreeSet<String>) -> Option<Diagnostic> {
+        let note = |message: String| {
+            Diagnostic::note(
+                self.directory.span.clone(),
+                format!("`{}` {message}", format_path(self.directory, name)),
+            )
+        };
+        let (mut queue, mut files) = (VecDeque::from([String::new()]), BTreeSet::new());
+        for _ in 0..DIRECTORIES_MAX {
+            let Some(subdir) = queue.pop_front() else { break };
+            let entries =
+                (self.fs.list_dir)(&self.directory.value.join(name).join(&subdir)).unwrap_or_default();
+            for entry in BTreeSet::from_iter(entries).into_iter().filter(|entry| !entry.starts_with('.')) {
+                if entry.ends_with('/') {
+                    queue.push_back(format!("{subdir}{entry}"));
+                } else if looks_like_zone_file_name(&entry) && !included.contains(&entry) {
+                    files.insert(format!("{subdir}{entry}"));
+                }
+            }
+        }
+        let Some(first) = files.first() else {
+            let note = note(
+                "is not read: it is a directory, a link that leads nowhere, or not named in UTF-8".into(),
+            );
+            return has_config_extension(name).then(|| note.with_hint("put the file itself there"));
+        };
+        let message = format!(
+            "holds `{}`{}, but directories below are not read",
+            format_value(first),
+            format_and_more(files.len() - 1)
+        );
+        let hint = "move or link what shall be served one level up; begin the directory's name with a dot to keep it quietly";
+        Some(note(message).with_hint(hint))
+    }
+}
+
+/// Formats the path of a file for a message, so that a long directory cannot truncate the file name.
+fn format_path(directory: &SpannedValue<PathBuf>, name: &str) -> String {
+    format!(
+        "{}/{}",
+        format_value(directory.value.to_string_lossy().trim_end_matches('/')),
+        format_value(name)
+    )
+}
+
+/// Returns whether a line looks like an actual SOA record, as opposed to prose that mentions one.
+fn has_soa_record(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SCAN_BYTES_MAX)]);
+    text.lines()
+        .any(|line| line.split_whitespace().take(4).any(|token| token == "SOA") && line.contains(['@', '(']))
+}
+
+/// Returns the names of the files that a zone file includes, without their directories.
+fn included_file_names(text: &str) -> Vec<String> {
+    let included = text.lines().filter_map(|line| {
+        let (directive, rest) = line.split_at_checked(INCLUDE.len())?;
+        let path = rest.split_whitespace().next().filter(|_| directive.eq_ignore_ascii_case(INCLUDE))?;
+        Some(path.split(';').next()?.trim_matches('"').rsplit('/').next()?.to_owned())
+    });
+    included.collect()
+}

@@ -1,0 +1,538 @@
+//! Reads and validates all configuration files, starting from steerdns.toml.
+//!
+//! ```text
+//! steerdns.toml -> zones/clusters.toml -> zones/*.zone, *.toml, *.expect.toml -> referenced files (RTT tables, prefixes, roots) -> validate
+//! ```
+//!
+//! This module does no I/O itself. The caller provides a [`FileSystem`].
+
+pub mod empty_file;
+pub(super) mod filesystem;
+pub(super) mod ignored_files;
+pub(super) mod secrets;
+pub(super) mod zone_filename;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use self::filesystem::CLUSTERS_FILE;
+use crate::config::clusters::policies::RawPolicy;
+use crate::config::clusters::{self, ClustersConfig};
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan, has_errors};
+use crate::config::document::{ParseStatus, SpannedValue};
+use crate::config::expect;
+use crate::config::schema;
+use crate::config::server::git::GitConfig;
+use crate::config::server::{self, ServerConfig, alerts};
+use crate::config::tables::{csv, rtt};
+use crate::config::text::archives::ArchiveFormat;
+use crate::config::text::idn;
+use crate::config::text::lines::lint_missing_final_newline;
+use crate::config::text::networks;
+use crate::config::text::wording::format_value;
+use crate::config::validate::{ParsedConfig, RawZone, ReferencedFiles, ValidatedConfig, validate_config};
+use crate::config::zone_config::{self, ServicePolicy, ZoneConfig};
+use crate::config::zonefile::encoding;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::Record;
+use crate::topology::cluster::ClusterId;
+
+pub use self::filesystem::{FileSystem, has_config_extension, parent_directory, zone_file_stem};
+
+/// The maximum size of a TOML file. The parser needs several times as much memory.
+pub const TOML_BYTES_MAX: usize = 16 << 20;
+/// A function that parses a zone file with the given origin, and returns its records and their spans.
+pub type ParseZoneFn<'z> =
+    dyn Fn(&Arc<SourceFile>, &Name, &mut Vec<Diagnostic>) -> (Vec<Record>, Vec<SourceSpan>) + 'z;
+
+/// A function that parses clusters.toml.
+pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
+
+/// The working copy to read from if `[git]` specifies a repository.
+#[derive(Clone, Copy)]
+pub enum WorkingCopy<'t> {
+    /// The working copy in this directory.
+    Directory(&'t Path),
+    /// The active working copy, which this function locates. It returns `None` if this machine has none yet.
+    Active(&'t dyn Fn(&GitConfig) -> Option<PathBuf>),
+}
+
+/// Reads and validates steerdns.toml at `config_path` and all files that it refers to. If it specifies a
+/// repository, those are read from `working_copy`.
+///
+/// The result is `None` if any diagnostic is an error. A valid configuration may still come with warnings.
+pub fn read_config(
+    config_path: &Path,
+    working_copy: WorkingCopy<'_>,
+    fs: FileSystem<'_>,
+    parse_zone: &ParseZoneFn<'_>,
+) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
+    read_config_with_parsers(config_path, working_copy, fs, fs, &clusters::parse_clusters_config, parse_zone)
+}
+
+/// Like [`read_config`], but with a custom parser for clusters.toml. Files that are inspected only to produce
+/// a note are read from `lint_fs`.
+pub fn read_config_with_parsers(
+    config_path: &Path,
+    working_copy: WorkingCopy<'_>,
+    fs: FileSystem<'_>,
+    lint_fs: FileSystem<'_>,
+    parse_clusters: &ParseClustersFn<'_>,
+    parse_zone: &ParseZoneFn<'_>,
+) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
+    let mut reader = ConfigReader {
+        working_copy,
+        checkout_dir: None,
+        fs,
+        lint_fs,
+        parse_clusters,
+        parse_zone,
+        diagnostics: Vec::new(),
+    };
+    let validated =
+        reader.parse_config(config_path).and_then(|parsed| validate_config(parsed, &mut reader.diagnostics));
+    (validated, reader.diagnostics)
+}
+
+/// The error message for a missing file.
+const NOT_FOUND_MESSAGE: &str = "does not exist";
+const NO_CONFIG_HINT: &str = "`--config FILE` names another; `steerdns demo` shows an example without any";
+const NO_COMMIT_HINT: &str =
+    "`steerdns serve` fetches it when it starts, `steerdns check --tree DIR` reads a working copy";
+
+/// Reads and parses the configuration files, collecting diagnostics.
+struct ConfigReader<'a> {
+    working_copy: WorkingCopy<'a>,
+    /// The directory of the working copy being read, or `None` if there is no repository.
+    checkout_dir: Option<PathBuf>,
+    fs: FileSystem<'a>,
+    lint_fs: FileSystem<'a>,
+    parse_clusters: &'a ParseClustersFn<'a>,
+    parse_zone: &'a ParseZoneFn<'a>,
+    diagnostics: Vec<Diagnostic>,
+}
+
+impl ConfigReader<'_> {
+    /// Parses steerdns.toml and every file that it refers to. Returns `None` if steerdns.toml, the working
+    /// copy or the zone directory is unavailable.
+    fn parse_config(&mut self, config_path: &Path) -> Option<ParsedConfig> {
+        let source = self.read_toml(config_path, None).or_else(|| {
+            let missing = self
+                .diagnostics
+                .last_mut()
+                .filter(|diagnostic| diagnostic.message.ends_with(NOT_FOUND_MESSAGE));
+            missing.into_iter().for_each(|diagnostic| diagnostic.hint = Some(NO_CONFIG_HINT.into()));
+            None
+        })?;
+        let mut server = server::parse_server_config(&source, &mut self.diagnostics);
+        let tree = match (self.working_copy, &server.git) {
+            (WorkingCopy::Active(_), None) => None,
+            (WorkingCopy::Active(find), Some(git)) => Some((git, find(&git.value))),
+            (WorkingCopy::Directory(tree), Some(git)) => Some((git, Some(tree.to_owned()))),
+            (WorkingCopy::Directory(_), None) => {
+                let message = format!(
+                    "`[git]` is not in `{}`: the zones come from no repository",
+                    format_value(&source.path)
+                );
+                self.report_file_error(message, "a server that runs with it must be restarted to do without");
+                return None;
+            }
+        };
+        if let Some((git, tree)) = tree {
+            let Some(tree) = tree else {
+                // An error in steerdns.toml has already been reported, and may be the cause.
+                if !has_errors(&self.diagnostics) {
+                    let diagnostic =
+                        Diagnostic::error(git.span.clone(), "no commit of the repository is here yet");
+                    self.diagnostics.push(diagnostic.with_hint(NO_COMMIT_HINT));
+                }
+                return None;
+            };
+            self.checkout_dir = Some(tree.clone());
+            server.set_working_copy(tree);
+        }
+        let directory = server.zones.clone();
+        let names = match (self.fs.list_dir)(&directory.value) {
+            Ok(names) => BTreeSet::from_iter(names),
+            Err(error) => {
+                self.report_unreadable(&directory.value, Some(directory.span), &error);
+                return None;
+            }
+        };
+        let clusters = match self.read_optional_toml(&directory, &names, CLUSTERS_FILE) {
+            OptionalFile::Read(source) => (self.parse_clusters)(&source, &mut self.diagnostics),
+            OptionalFile::Missing => clusters::missing_clusters_config(),
+            OptionalFile::Unreadable => {
+                ClustersConfig { parse_status: ParseStatus::Partial, ..clusters::missing_clusters_config() }
+            }
+        };
+        server.check_secrets =
+            clusters.checks.iter().flat_map(|check| check.secrets.paths()).cloned().collect();
+        let zones = self.read_zones(&directory, &names);
+        let includes = self.read_referenced_files(&server, &clusters, &zones);
+        Some(ParsedConfig { server, clusters, zones, includes })
+    }
+
+    /// Reads all zones in `directory`, whose entries are `names`, and reports files that are ignored.
+    fn read_zones(&mut self, directory: &SpannedValue<PathBuf>, names: &BTreeSet<String>) -> Vec<RawZone> {
+        let mut zones: BTreeMap<Name, (String, RawZone)> = BTreeMap::new();
+        let mut zone_files = Vec::new();
+        let stems = names.iter().filter_map(|name| Some((name, name.strip_suffix(".zone")?)));
+        for (file, stem) in stems {
+            let path = directory.value.join(file);
+            let origin = match Name::parse(stem, Some(&Name::root())) {
+                Ok(_) if stem.contains(char::is_control) => Err("it has control characters".to_owned()),
+                parsed => parsed.map_err(|error| error.to_string()),
+            };
+            let origin = match origin {
+                Ok(origin) => origin,
+                Err(error) => {
+                    let message = format!(
+                        "`{}` is not named after a zone: {error}",
+                        format_value(&path.to_string_lossy())
+                    );
+                    self.report_file_error(message, "e.g. `live.example.com.zone`");
+                    continue;
+                }
+            };
+            if let Some((other, _)) = zones.get(&origin) {
+                let message =
+                    format!("`{}` and `{}` are the same zone", format_value(other), format_value(file));
+                self.report_file_error(message, "leave one of them out");
+                continue;
+            }
+            if let Some(ascii) = idn::to_ascii_name(stem).filter(|_| !stem.is_ascii()) {
+                let message =
+                    format!("no client asks for the zone of `{}`", format_value(&path.to_string_lossy()));
+                let hint = format!("call it `{ascii}.zone` (RFC 5891)");
+                self.diagnostics.push(Diagnostic::warning(directory.span.clone(), message).with_hint(hint));
+            }
+            self.diagnostics.extend(ignored_files::lint_zone_file_name(directory, stem));
+            let Some(source) = self.read_zone_source(&path) else { continue };
+            let (records, record_spans) = (self.parse_zone)(&source, &origin, &mut self.diagnostics);
+            let sources = record_spans.chunk_by(|a, b| Arc::ptr_eq(&a.source, &b.source));
+            zone_files.extend(sources.map(|same| Arc::clone(&same[0].source)).chain([source]));
+            let steering = match self.read_optional_toml(directory, names, &format!("{stem}.toml")) {
+                OptionalFile::Read(source) => {
+                    zone_config::parse_zone_config(&source, &origin, &mut self.diagnostics)
+                }
+                OptionalFile::Missing => ZoneConfig::default(),
+                OptionalFile::Unreadable => {
+                    ZoneConfig { parse_status: ParseStatus::Partial, ..ZoneConfig::default() }
+                }
+            };
+            let expectations = match self.read_optional_toml(
+                directory,
+                names,
+                &format!("{stem}{}", schema::EXPECTATIONS_SUFFIX),
+            ) {
+                OptionalFile::Read(source) => {
+                    expect::parse_expectations(&source, &origin, &mut self.diagnostics)
+                }
+                OptionalFile::Missing | OptionalFile::Unreadable => Vec::new(),
+            };
+            let zone = RawZone {
+                origin: origin.clone(),
+                records,
+                record_spans,
+                steering,
+                expectations,
+                exposed_names: HashSet::new(),
+            };
+            zones.insert(origin, (file.clone(), zone));
+        }
+        if zones.is_empty() && !has_errors(&self.diagnostics) {
+            let message =
+                format!("no master file is in `{}`", format_value(&directory.value.to_string_lossy()));
+            let diagnostic = Diagnostic::error(directory.span.clone(), message);
+            self.diagnostics.push(diagnostic.with_hint("e.g. `live.example.com.zone`"));
+        }
+        self.diagnostics.extend(ignored_files::find_orphaned_toml_files(directory, names));
+        self.diagnostics.extend(ignored_files::find_ignored_files(
+            directory,
+            names,
+            &zone_files,
+            self.fs,
+            self.lint_fs,
+        ));
+        zones.into_values().map(|(_, zone)| zone).collect()
+    }
+
+    /// Reads each RTT table, prefix file, certificate and secret that the TOML files refer to, once. The
+    /// loader reads GeoIP databases and geofeeds.
+    fn read_referenced_files(
+        &mut self,
+        server: &ServerConfig,
+        file: &ClustersConfig,
+        zones: &[RawZone],
+    ) -> ReferencedFiles {
+        let mut includes = ReferencedFiles::default();
+        let zone_policies = zones.iter().flat_map(|zone| policies_in_zone(&zone.steering));
+        let policies: Vec<&RawPolicy> = file.policies.iter().chain(zone_policies).collect();
+        // `clusters::parse_clusters_config` has already reported more clusters than an ID can represent.
+        let ids = (0..=u16::MAX).map(ClusterId).zip(&file.clusters);
+        let ids: BTreeMap<&str, ClusterId> = ids.map(|(id, cluster)| (&*cluster.key.value, id)).collect();
+        for path in dedup_paths(policies.iter().filter_map(|policy| policy.rtt.as_ref())) {
+            let Some(source) = self.read_table_source(path) else {
+                let last = self.diagnostics.last_mut().expect("it was told just now");
+                last.external_file = Some(path.value.to_string_lossy().into());
+                continue;
+            };
+            // Use a relative path, because an alert about the table outlives the commit's working copy.
+            let name = server.working_copy.as_ref().and_then(|tree| path.value.strip_prefix(tree).ok());
+            let name = name.map_or_else(|| source.path.clone(), |name| name.to_string_lossy().into());
+            let (table, diagnostics) = rtt::parse_rtt_table(&source, &name, &ids);
+            self.diagnostics.extend(diagnostics.into_iter().chain(lint_missing_final_newline(&source)));
+            includes.rtt.insert(path.value.clone(), table);
+        }
+        let rules = policies.iter().flat_map(|policy| &policy.rules);
+        for path in dedup_paths(rules.filter_map(|rule| rule.prefix_file.as_ref())) {
+            let Some(source) = self.read_table_source(path) else { continue };
+            includes
+                .prefixes
+                .insert(path.value.clone(), networks::parse_prefix_file(&source, &mut self.diagnostics));
+            self.diagnostics.extend(lint_missing_final_newline(&source));
+        }
+        let roots = file.checks.iter().filter_map(|check| check.roots.as_ref());
+        let identities = file.checks.iter().filter_map(|check| check.secrets.client_identity.as_ref());
+        for path in dedup_paths(roots.chain(identities.map(|files| &files.certificate))) {
+            match (self.fs.read_file)(&path.value) {
+                Ok(pem)
+                    if pem
+                        .windows(PEM_CERTIFICATE_HEADER.len())
+                        .any(|window| window == PEM_CERTIFICATE_HEADER) =>
+                {
+                    includes.certificates.insert(path.value.clone(), pem.into());
+                }
+                Ok(_) => {
+                    let message =
+                        format!("`{}` holds no certificate", format_value(&path.value.to_string_lossy()));
+                    self.diagnostics.push(
+                        Diagnostic::error(path.span.clone(), message).with_hint("PEM, as openssl writes it"),
+                    );
+                }
+                Err(error) => self.report_unreadable(&path.value, Some(path.span.clone()), &error),
+            }
+        }
+        for path in dedup_paths(server.secret_files()) {
+            match (self.fs.read_file)(&path.value) {
+                Ok(bytes) => _ = includes.secrets.insert(path.value.clone(), bytes),
+                Err(error) => {
+                    self.report_unreadable(&path.value, Some(path.span.clone()), &error);
+                    let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
+                    if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
+                        diagnostic.hint =
+                            Some("to revoke a token, remove its key as well: until then it holds".into());
+                    }
+                }
+            }
+        }
+        includes.alerts = alerts::resolve_alerts(&server.alert, self.fs.read_file, &mut self.diagnostics);
+        includes
+    }
+
+    /// Reads the TOML file `name` in the zone directory, if it is among the directory's entries, `names`.
+    fn read_optional_toml(
+        &mut self,
+        directory: &SpannedValue<PathBuf>,
+        names: &BTreeSet<String>,
+        name: &str,
+    ) -> OptionalFile {
+        match names.contains(name).then(|| self.read_toml(&directory.value.join(name), None)) {
+            None => OptionalFile::Missing,
+            Some(None) => OptionalFile::Unreadable,
+            Some(Some(source)) => OptionalFile::Read(source),
+        }
+    }
+
+    /// Reads a TOML file as UTF-8 text, enforcing the size limit.
+    fn read_toml(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
+        let source = self.read_utf8(path, reference_span)?;
+        if source.text.len() > TOML_BYTES_MAX {
+            let message =
+                format!("`{}` is larger than {} MiB", format_value(&source.path), TOML_BYTES_MAX >> 20);
+            self.report_file_error(message, "is this a TOML file?");
+            return None;
+        }
+        Some(source)
+    }
+
+    /// Reads and decodes the text of a zone file.
+    fn read_zone_source(&mut self, path: &Path) -> Option<Arc<SourceFile>> {
+        let bytes = self.read_bytes(path, None)?;
+        match encoding::decode_zone_file(&path.to_string_lossy(), bytes) {
+            Ok((source, warning)) => {
+                self.diagnostics.extend(warning);
+                Some(source)
+            }
+            Err(message) => {
+                let path = format_value(&path.to_string_lossy());
+                self.diagnostics.push(Diagnostic::global_error(format!("`{path}` {message}")));
+                None
+            }
+        }
+    }
+
+    /// Reads the text of an RTT table or prefix file, detecting its encoding.
+    fn read_table_source(&mut self, path: &SpannedValue<PathBuf>) -> Option<Arc<SourceFile>> {
+        let (bytes, name) = (self.read_bytes(&path.value, Some(&path.span))?, path.value.to_string_lossy());
+        if let Some(archive) = ArchiveFormat::detect(&bytes) {
+            self.diagnostics.push(Diagnostic::error(
+                path.span.clone(),
+                format!("`{}` {}", format_value(&name), archive.error_message()),
+            ));
+            return None;
+        }
+        Some(Arc::new(SourceFile { path: name.into(), text: csv::decode_text(bytes) }))
+    }
+
+    /// Reads a file, reporting a failure at `reference_span`, where another file refers to it.
+    fn read_bytes(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Vec<u8>> {
+        let result = (self.fs.read_file)(path);
+        result.map_err(|error| self.report_unreadable(path, reference_span.cloned(), &error)).ok()
+    }
+
+    /// Reads a file as UTF-8 text, reporting a read failure at `reference_span`, where another file refers to
+    /// it.
+    fn read_utf8(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
+        let bytes = self.read_bytes(path, reference_span)?;
+        let display_path: Arc<str> = path.to_string_lossy().into();
+        match String::from_utf8(bytes) {
+            Ok(text) => Some(Arc::new(SourceFile { path: display_path, text })),
+            Err(error) => {
+                let offset = error.utf8_error().valid_up_to();
+                let text = String::from_utf8_lossy(error.as_bytes()).into_owned();
+                let source = Arc::new(SourceFile { path: display_path, text });
+                let diagnostic = Diagnostic::error(
+                    SourceSpan { source, range: offset..offset + 1 },
+                    "this is not UTF-8 text",
+                );
+                self.diagnostics.push(diagnostic.with_hint("save the file as UTF-8"));
+                None
+            }
+        }
+    }
+
+    fn report_unreadable(&mut self, path: &Path, reference_span: Option<SourceSpan>, error: &io::Error) {
+        // The working copy's path means nothing to an operator, so show the path within the commit.
+        let relative = self.checkout_dir.as_ref().and_then(|commit| path.strip_prefix(commit).ok());
+        let (path, suffix) = relative.map_or((path, ""), |relative| (relative, " in the commit"));
+        let path = format_value(&path.to_string_lossy());
+        let message = match error.kind() {
+            io::ErrorKind::NotFound => format!("`{path}` {NOT_FOUND_MESSAGE}{suffix}"),
+            io::ErrorKind::PermissionDenied => format!("`{path}` may not be read by this user"),
+            _ => format!("`{path}` cannot be read: {error}"),
+        };
+        self.diagnostics.push(Diagnostic { span: reference_span, ..Diagnostic::global_error(message) });
+    }
+
+    /// Reports an error about a whole file, without a span.
+    fn report_file_error(&mut self, message: String, hint: &str) {
+        let hint = Some(hint.to_owned());
+        self.diagnostics.push(Diagnostic { hint, ..Diagnostic::global_error(message) });
+    }
+}
+
+/// The result of reading an optional file in the zone directory.
+enum OptionalFile {
+    Read(Arc<SourceFile>),
+    Missing,
+    /// The file exists but cannot be read, which has been reported. Definitions that it may contain are not
+    /// reported as missing.
+    Unreadable,
+}
+
+/// The line that starts a PEM certificate (RFC 7468 §5.1).
+const PEM_CERTIFICATE_HEADER: &[u8] = b"-----BEGIN CERTIFICATE-----";
+
+/// Returns the policies that a zone's TOML file defines, including inline ones.
+fn policies_in_zone(file: &ZoneConfig) -> impl Iterator<Item = &RawPolicy> {
+    let inline = file.services.iter().filter_map(|service| match &service.policy {
+        ServicePolicy::Inline(policy) => Some(&**policy),
+        ServicePolicy::Named(_) | ServicePolicy::Invalid => None,
+    });
+    file.policies.iter().chain(inline)
+}
+
+/// Removes duplicate paths, keeping the first reference to each.
+fn dedup_paths<'w>(paths: impl Iterator<Item = &'w SpannedValue<PathBuf>>) -> Vec<&'w SpannedValue<PathBuf>> {
+    let mut seen = BTreeSet::new();
+    paths.filter(|path| seen.insert(&path.value)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::schema::{FileSchema, KeyPresence, TableSchema, ValueType};
+
+    /// Returns an example value that includes all nested tables, with one table for each `kind`.
+    fn expanded_example(form: &'static ValueType) -> String {
+        match form {
+            ValueType::Table(table) => format!("{{ {} }}", example_lines(table, None).join(", ")),
+            ValueType::List(element) | ValueType::NonEmptyList(element) => {
+                format!("[{}]", expanded_example(element))
+            }
+            ValueType::AnyOf(forms) => expanded_example(
+                forms.iter().find(|form| matches!(form, ValueType::Table(_))).unwrap_or(&forms[0]),
+            ),
+            ValueType::Map(_, ValueType::Table(table)) => {
+                let kinds = table.keys.iter().find_map(|key| match key.value_type {
+                    ValueType::Enum(choices) if key.name == "kind" => Some(choices),
+                    _ => None,
+                });
+                let Some(kinds) = kinds else {
+                    return format!("{{ a = {{ {} }} }}", example_lines(table, None).join(", "));
+                };
+                let kind_table =
+                    |kind: &&str| format!("{kind} = {{ {} }}", example_lines(table, Some(*kind)).join(", "));
+                format!("{{ {} }}", kinds.iter().map(kind_table).collect::<Vec<_>>().join(", "))
+            }
+            ValueType::Map(_, element) => format!("{{ a = {} }}", expanded_example(element)),
+            plain => plain.example(),
+        }
+    }
+
+    /// Returns example `key = value` lines for a table's required keys and nested tables.
+    fn example_lines(table: &'static TableSchema, kind: Option<&str>) -> Vec<String> {
+        let keys = table.keys.iter().filter(|key| key.is_allowed_for_kind(kind));
+        let line = |key: &'static schema::KeySchema| {
+            let value = match kind.filter(|_| key.name == "kind") {
+                Some(kind) => format!("{kind:?}"),
+                None => expanded_example(&key.value_type),
+            };
+            let is_needed = matches!(key.presence, KeyPresence::Required) || value.contains('{');
+            is_needed.then(|| format!("{} = {value}", key.name))
+        };
+        keys.filter_map(line).collect()
+    }
+
+    // `TableSchema::finish` panics if a parser skips a key of the schema, and `TableSchema::take` panics if
+    // it reads a key that the schema lacks.
+    #[test]
+    fn every_schema_key_is_parsed() {
+        let origin = Name::parse("live.example.com.", None).unwrap();
+        let source = |file: &FileSchema| {
+            let text = example_lines(file.root, None).join("\n");
+            Arc::new(SourceFile { path: file.name.into(), text })
+        };
+        let diagnostics = &mut Vec::new();
+        server::parse_server_config(&source(&schema::SERVER), diagnostics);
+        clusters::parse_clusters_config(&source(&schema::CLUSTERS), diagnostics);
+        // A dynamic zone has no services.
+        let (dynamic, others): (Vec<_>, Vec<_>) =
+            example_lines(schema::ZONE.root, None).into_iter().partition(|line| line.starts_with("dynamic"));
+        for text in [dynamic.join("\n"), others.join("\n")] {
+            zone_config::parse_zone_config(
+                &Arc::new(SourceFile { path: schema::ZONE.name.into(), text }),
+                &origin,
+                diagnostics,
+            );
+        }
+        expect::parse_expectations(&source(&schema::EXPECTATIONS), &origin, diagnostics);
+        let unknown: Vec<&Diagnostic> =
+            diagnostics.iter().filter(|diagnostic| diagnostic.message.contains("is not a key")).collect();
+        assert!(unknown.is_empty(), "{unknown:?}");
+    }
+}

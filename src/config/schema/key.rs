@@ -1,0 +1,315 @@
+//! The types that define the schema. Parsers, the JSON Schema and docs/keys.md all take a key's range,
+//! default and example from here.
+
+/// The keys allowed in a TOML table.
+#[derive(Debug)]
+pub struct TableSchema {
+    /// The table's own keys, in the order of docs/keys.md. A key that depends on `kind` has one entry per
+    /// variation.
+    pub keys: &'static [KeySchema],
+    /// Another table whose keys are also allowed here.
+    pub extends: Option<&'static TableSchema>,
+}
+
+impl TableSchema {
+    /// Creates a schema with only these keys.
+    pub(super) const fn new(keys: &'static [KeySchema]) -> TableSchema {
+        TableSchema { keys, extends: None }
+    }
+
+    /// Returns all allowed keys, including those from `extends`.
+    pub fn all_keys(&self) -> impl Iterator<Item = &'static KeySchema> + use<> {
+        self.keys.iter().chain(self.extends.map_or(&[][..], |extended| extended.keys))
+    }
+
+    /// Returns the keys allowed for `kind`, or all keys if it is `None`.
+    pub fn keys_for_kind(&self, kind: Option<&str>) -> impl Iterator<Item = &'static KeySchema> {
+        self.all_keys().filter(move |key| kind.is_none() || key.is_allowed_for_kind(kind))
+    }
+}
+
+/// The schema of one key.
+#[derive(Clone, Copy, Debug)]
+pub struct KeySchema {
+    /// The name of the key.
+    pub name: &'static str,
+    /// The type and range of the value.
+    pub value_type: ValueType,
+    /// Whether the key is required, and its default.
+    pub presence: KeyPresence,
+    /// What the key does, and when to change it.
+    pub description: &'static str,
+    /// The values of `kind` for which the key is allowed; empty means all.
+    pub kinds: &'static [&'static str],
+    /// An example value in TOML, if the type's own example is not clear enough.
+    example: Option<&'static str>,
+}
+
+/// Whether a key is required, and what applies if it is absent.
+#[derive(Clone, Copy, Debug)]
+pub enum KeyPresence {
+    /// The key is required.
+    Required,
+    /// The key is required unless one of these keys is present.
+    RequiredUnless(&'static [&'static str]),
+    /// The key has this default, in source form.
+    HasDefault(&'static str),
+    /// The key has no default, or its description explains what applies.
+    Optional,
+}
+
+/// The type and allowed range of a configuration value.
+#[derive(Clone, Copy, Debug)]
+pub enum ValueType {
+    /// `true` or `false`.
+    Boolean,
+    /// A string: its description and an example.
+    Text(&'static str, &'static str),
+    /// A string that may contain a secret and is never echoed in messages: its description and an example.
+    Secret(&'static str, &'static str),
+    /// An integer: the inclusive minimum and maximum.
+    Integer(i64, i64),
+    /// A number: the inclusive minimum and maximum, and excluded values.
+    Number(f64, f64, &'static [f64]),
+    /// A duration: the inclusive minimum and maximum.
+    Duration(&'static str, &'static str),
+    /// One of these keywords.
+    Enum(&'static [&'static str]),
+    /// Latitude and longitude.
+    Coordinates,
+    /// A list.
+    List(&'static ValueType),
+    /// A list with at least one element.
+    NonEmptyList(&'static ValueType),
+    /// A value of any of these types.
+    AnyOf(&'static [ValueType]),
+    /// A table of known keys.
+    Table(&'static TableSchema),
+    /// A table with user-defined keys: an example key, and the type of the values.
+    Map(&'static str, &'static ValueType),
+}
+
+impl ValueType {
+    /// Returns the alternatives of a [`ValueType::AnyOf`], or else just this type.
+    pub fn alternatives(&'static self) -> &'static [ValueType] {
+        match self {
+            ValueType::AnyOf(value_types) => value_types,
+            single => std::slice::from_ref(single),
+        }
+    }
+
+    /// Returns whether a value of this type, or part of it, may be a secret.
+    pub fn may_contain_secret(&self) -> bool {
+        match self {
+            ValueType::Secret(..) => true,
+            ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
+                element.may_contain_secret()
+            }
+            ValueType::AnyOf(value_types) => value_types.iter().any(ValueType::may_contain_secret),
+            // A table is not secret as a whole: each of its keys has its own type.
+            _ => false,
+        }
+    }
+
+    /// Formats `text` as a TOML value of this type: strings are quoted, and everything else is unchanged.
+    pub fn format_toml_value(&self, text: &str) -> String {
+        match self {
+            ValueType::Text(..) | ValueType::Secret(..) | ValueType::Duration(..) | ValueType::Enum(_) => {
+                format!("{text:?}")
+            }
+            ValueType::AnyOf([first, ..]) => first.format_toml_value(text),
+            _ => text.to_owned(),
+        }
+    }
+
+    /// Returns an example value in TOML.
+    pub fn example(&self) -> String {
+        match self {
+            ValueType::Boolean => "true".into(),
+            ValueType::Text(_, text) | ValueType::Secret(_, text) => format!("{text:?}"),
+            ValueType::Integer(min, _) => min.to_string(),
+            ValueType::Number(..) => "0.5".into(),
+            ValueType::Duration(min, _) => format!("{min:?}"),
+            ValueType::Enum(keywords) => format!("{:?}", keywords[0]),
+            ValueType::Coordinates => "[1.35, 103.82]".into(),
+            ValueType::List(element) | ValueType::NonEmptyList(element) => format!("[{}]", element.example()),
+            ValueType::AnyOf(value_types) => value_types[0].example(),
+            ValueType::Map(name, element) => {
+                format!("{{ {} = {} }}", format_toml_key(name), element.example())
+            }
+            ValueType::Table(table) => {
+                let required = table.keys.iter().enumerate().filter(|(index, key)| match key.presence {
+                    KeyPresence::Required => true,
+                    // For alternative keys, the first one is enough.
+                    KeyPresence::RequiredUnless(others) => {
+                        table.keys[..*index].iter().all(|earlier| !others.contains(&earlier.name))
+                    }
+                    KeyPresence::HasDefault(_) | KeyPresence::Optional => false,
+                });
+                format!("{{ {} }}", required.map(|(_, key)| key.example()).collect::<Vec<_>>().join(", "))
+            }
+        }
+    }
+
+    /// Describes the allowed values, for messages and documentation.
+    pub fn describe(&self) -> String {
+        match self {
+            ValueType::Boolean => "`true` or `false`".into(),
+            ValueType::Text(description, _) | ValueType::Secret(description, _) => (*description).into(),
+            ValueType::Integer(min, max) => format!("{min} to {max}"),
+            ValueType::Number(min, max, excluded) => match (excluded.contains(min), excluded.contains(max)) {
+                _ if *min == f64::MIN => "number".into(),
+                (true, _) if *max == f64::MAX => format!("more than {min}"),
+                (true, true) => format!("more than {min} and less than {max}"),
+                (true, false) => format!("more than {min} and at most {max}"),
+                (false, true) => format!("{min} to less than {max}"),
+                (false, false) => format!("{min} to {max}"),
+            },
+            ValueType::Duration(min, max) => format!("`{min}` to `{max}`"),
+            ValueType::Enum(keywords) => {
+                keywords.iter().map(|keyword| format!("`{keyword}`")).collect::<Vec<_>>().join(", ")
+            }
+            ValueType::Coordinates => "[latitude, longitude]".into(),
+            ValueType::List(element) | ValueType::NonEmptyList(element) => {
+                format!("list of: {}", element.describe())
+            }
+            ValueType::AnyOf(value_types) => {
+                value_types.iter().map(ValueType::describe).collect::<Vec<_>>().join("; or ")
+            }
+            ValueType::Table(_) => "table".into(),
+            ValueType::Map(_, element) => format!("by name: {}", element.describe()),
+        }
+    }
+}
+
+/// Formats a TOML key, quoting it unless it is a valid bare key.
+pub(super) fn format_toml_key(name: &str) -> String {
+    let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_bare { name.to_owned() } else { format!("{name:?}") }
+}
+
+/// Extracts the keywords from a table of keywords and their variants.
+pub(super) const fn enum_keywords<T: Copy, const N: usize>(
+    variants: &[(&'static str, T); N],
+) -> [&'static str; N] {
+    let mut keywords = [""; N];
+    let mut index = 0;
+    while index < N {
+        keywords[index] = variants[index].0;
+        index += 1;
+    }
+    keywords
+}
+
+/// Defines an optional key. An empty `default` means that it has none.
+pub(super) const fn optional_key(
+    name: &'static str,
+    value_type: ValueType,
+    default: &'static str,
+    description: &'static str,
+) -> KeySchema {
+    let presence = if default.is_empty() { KeyPresence::Optional } else { KeyPresence::HasDefault(default) };
+    KeySchema { name, value_type, presence, description, kinds: &[], example: None }
+}
+
+/// Defines a required key.
+pub(super) const fn required_key(
+    name: &'static str,
+    value_type: ValueType,
+    description: &'static str,
+) -> KeySchema {
+    KeySchema { presence: KeyPresence::Required, ..optional_key(name, value_type, "", description) }
+}
+
+/// Defines a key that is required unless one of `others` is present.
+pub(super) const fn required_key_unless(
+    name: &'static str,
+    others: &'static [&'static str],
+    value_type: ValueType,
+    description: &'static str,
+) -> KeySchema {
+    KeySchema {
+        presence: KeyPresence::RequiredUnless(others),
+        ..optional_key(name, value_type, "", description)
+    }
+}
+
+impl KeySchema {
+    /// Restricts the key to these values of `kind`.
+    pub(super) const fn for_kinds(self, kinds: &'static [&'static str]) -> KeySchema {
+        KeySchema { kinds, ..self }
+    }
+
+    /// Sets the example value, in TOML, replacing the one derived from the type.
+    pub(super) const fn with_example(self, example: &'static str) -> KeySchema {
+        KeySchema { example: Some(example), ..self }
+    }
+
+    /// Returns whether the key is allowed for `kind`.
+    pub fn is_allowed_for_kind(&self, kind: Option<&str>) -> bool {
+        self.kinds.is_empty() || kind.is_some_and(|kind| self.kinds.contains(&kind))
+    }
+
+    /// Returns an example `key = value` line.
+    pub fn example(&self) -> String {
+        let value = self.example.map_or_else(|| self.value_type.example(), str::to_owned);
+        format!("{} = {value}", self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::schema::FILES;
+    use crate::config::text::duration;
+
+    /// Returns whether `default` is a valid value of `value_type`.
+    fn is_valid_default(value_type: &'static ValueType, default: &str) -> bool {
+        value_type.alternatives().iter().any(|value_type| match value_type {
+            ValueType::Boolean => default.parse::<bool>().is_ok(),
+            ValueType::Integer(min, max) => {
+                default.parse().is_ok_and(|integer: i64| (min..=max).contains(&&integer))
+            }
+            ValueType::Number(min, max, excluded) => default
+                .parse()
+                .is_ok_and(|number: f64| (min..=max).contains(&&number) && !excluded.contains(&number)),
+            ValueType::Duration(min, max) => {
+                let [min, default, max] = [min, default, max].map(duration::parse_duration);
+                min.is_some() && min <= default && default <= max
+            }
+            ValueType::Enum(keywords) => keywords.contains(&default),
+            ValueType::Text(..) | ValueType::Secret(..) => true,
+            ValueType::Coordinates | ValueType::AnyOf(_) => false,
+            ValueType::List(_) | ValueType::NonEmptyList(_) => default.starts_with('['),
+            ValueType::Table(_) | ValueType::Map(..) => default == "{}",
+        })
+    }
+
+    fn assert_valid_defaults(table: &'static TableSchema) {
+        for key in table.keys {
+            if let KeyPresence::HasDefault(default) = key.presence {
+                assert!(is_valid_default(&key.value_type, default), "{}: {default}", key.name);
+            }
+            assert_valid_nested_schema(&key.value_type);
+        }
+    }
+
+    fn assert_valid_nested_schema(value_type: &'static ValueType) {
+        match value_type {
+            ValueType::Duration(min, max) => {
+                assert!(duration::parse_duration(min).unwrap() < duration::parse_duration(max).unwrap())
+            }
+            ValueType::Table(table) => assert_valid_defaults(table),
+            ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
+                assert_valid_nested_schema(element)
+            }
+            ValueType::AnyOf(value_types) => value_types.iter().for_each(assert_valid_nested_schema),
+            _ => {}
+        }
+    }
+
+    #[test]
+    fn every_default_is_in_its_range() {
+        FILES.iter().for_each(|file| assert_valid_defaults(file.root));
+    }
+}

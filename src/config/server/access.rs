@@ -1,0 +1,53 @@
+//! Parses the admin API tokens in `[admin]` of steerdns.toml.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::authority::plan::access::AdminRole;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+
+/// The parsed access settings of the admin listener. Token files have not been read.
+#[derive(Clone, Debug, Default)]
+pub struct RawAdminAccess {
+    /// The tokens.
+    pub tokens: Vec<RawAdminToken>,
+    /// The span of `read = "token"`; `None` if read-only requests need no token.
+    pub read_auth_span: Option<SourceSpan>,
+}
+
+/// A parsed admin token definition.
+#[derive(Clone, Debug)]
+pub struct RawAdminToken {
+    /// The name of the token's owner in the audit log.
+    pub name: Arc<str>,
+    /// What the token permits.
+    pub role: AdminRole,
+    /// The file that holds the token.
+    pub file: SpannedValue<PathBuf>,
+}
+
+/// Takes `read`, `push_token_file` and `token` from the `[admin]` table.
+pub(super) fn parse_admin_access(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> RawAdminAccess {
+    let read = table.peek("read");
+    let read_requires_token = table.take_enum("read", &[("anyone", false), ("token", true)], diagnostics);
+    let push = table.take("push_token_file").and_then(|value| value.parse_path(diagnostics));
+    let push = push.map(|file| RawAdminToken { name: "push_token_file".into(), role: AdminRole::Push, file });
+    let tokens =
+        push.into_iter().chain(table.take_named_entries("token", diagnostics, parse_admin_token)).collect();
+    RawAdminAccess { tokens, read_auth_span: read.filter(|_| read_requires_token).map(|value| value.span) }
+}
+
+fn parse_admin_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAdminToken> {
+    let name = value.parse_key_as_label("token", diagnostics).value;
+    let mut table = value.parse_named_table("token", diagnostics)?;
+    let file = table.take_required("file", diagnostics).and_then(|value| value.parse_path(diagnostics));
+    let role = table
+        .take_required("role", diagnostics)
+        .and_then(|value| value.parse_enum(&AdminRole::NAMES, diagnostics));
+    table.finish(diagnostics);
+    Some(RawAdminToken { name, role: role?, file: file? })
+}

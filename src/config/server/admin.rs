@@ -1,0 +1,68 @@
+//! Parses `[admin]` in steerdns.toml: the HTTP listener for operators and tools.
+
+use std::net::SocketAddr;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::server::access::{RawAdminAccess, parse_admin_access};
+use crate::config::text::values::parse_listen_address;
+use crate::config::text::wording::invalid_key_reason;
+use crate::steering::client::unroutable_prefix_len;
+
+/// The settings of the admin listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdminConfig {
+    /// The address of the listener.
+    pub listen: SocketAddr,
+    /// Lowercase host names that requests may use, in addition to IP addresses, `localhost` and the NSID.
+    /// Other names are rejected to prevent DNS rebinding.
+    pub allowed_hosts: Vec<String>,
+}
+
+/// Parses `[admin]` and stores its tokens in `access`. The address must differ from those in `dns_listen`.
+pub(super) fn parse_admin(
+    mut table: TableReader<'_>,
+    dns_listen: &[SpannedValue<SocketAddr>],
+    access: &mut RawAdminAccess,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<AdminConfig> {
+    let value = table.take_required("listen", diagnostics);
+    let allowed_hosts = table.take("names").map(|value| value.parse_list(diagnostics));
+    let allowed_hosts =
+        allowed_hosts.iter().flatten().filter_map(|value| parse_host_name(value, diagnostics)).collect();
+    *access = parse_admin_access(&mut table, diagnostics);
+    table.finish(diagnostics);
+    let value = value?;
+    let address = parse_listen_address(&value, diagnostics)?;
+    if let Some(conflict) = dns_listen.iter().find(|socket| socket.value == address && address.port() != 0) {
+        let message = format!("`{address}` answers queries: it cannot be the admin address, too");
+        diagnostics.push(
+            Diagnostic::error(value.span, message)
+                .with_related(conflict.span.clone(), "queries are answered here"),
+        );
+    } else if address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none() {
+        let message = match access.read_auth_span {
+            Some(_) => format!("tokens travel to `{address}` unencrypted: anyone on the path can read them"),
+            None => {
+                format!(
+                    "`{address}` serves `/metrics` and `/status` to every network that reaches it, without a password"
+                )
+            }
+        };
+        let hint = "listen on loopback or in a network of your own, or restrict access by a firewall";
+        diagnostics.push(Diagnostic::warning(value.span, message).with_hint(hint));
+    }
+    Some(AdminConfig { listen: address, allowed_hosts })
+}
+
+/// Parses a host name without a port, and lowercases it.
+fn parse_host_name(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let name = text.strip_suffix('.').unwrap_or(text);
+    if name.split('.').any(|label| invalid_key_reason(label).is_some()) {
+        diagnostics
+            .push(value.invalid_value_error("a host name").with_hint("without a port: `ns1.example.com`"));
+        return None;
+    }
+    Some(name.to_ascii_lowercase())
+}

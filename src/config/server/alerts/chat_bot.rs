@@ -1,0 +1,79 @@
+//! Parses DingTalk, Feishu and WeCom chat bot receivers: the signing secret and the users to mention.
+
+use std::path::PathBuf;
+
+use super::raw::RECEIVERS_MAX;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader, enforce_max_count, reject_duplicates};
+use crate::observability::alert::receiver::{ChatBotConfig, ChatPlatform};
+
+/// Maximum length of a phone number or user ID, in bytes.
+const MENTION_BYTES_MAX: usize = 64;
+
+/// Parses a chat bot receiver. Returns the bot without its signing secret, and the path of the secret file.
+pub(super) fn parse_chat_bot(
+    table: &mut TableReader<'_>,
+    platform: ChatPlatform,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (ChatBotConfig, Option<SpannedValue<PathBuf>>) {
+    let (mut secret, mut raw_mentions) = (table.take("secret_file"), table.take("mobiles"));
+    if let Some(value) = secret.take_if(|_| platform == ChatPlatform::WeCom) {
+        let diagnostic =
+            Diagnostic::warning(value.key_span, "`secret_file` does nothing: WeCom has no signatures");
+        diagnostics
+            .push(diagnostic.with_hint("its key stands in `token_file`, with `key={{token}}` in `url`"));
+    }
+    if platform == ChatPlatform::Feishu {
+        if let Some(value) = raw_mentions {
+            let message = "`mobiles` do nothing: a robot of Feishu cannot mention a phone number";
+            diagnostics
+                .push(Diagnostic::warning(value.key_span, message).with_hint("name people in `open_ids`"));
+        }
+        raw_mentions = table.take("open_ids");
+    }
+    let mentions =
+        raw_mentions.map(|value| parse_mentions(&value, platform, diagnostics)).unwrap_or_default();
+    (
+        ChatBotConfig { platform, secret: None, mentions },
+        secret.and_then(|value| value.parse_path(diagnostics)),
+    )
+}
+
+/// Parses the list of users to mention, and reports duplicates.
+fn parse_mentions(
+    value: &ConfigValue<'_>,
+    platform: ChatPlatform,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<String> {
+    let elements = value.parse_list(diagnostics);
+    enforce_max_count(elements.len(), RECEIVERS_MAX, "people", &value.span, diagnostics);
+    let elements = elements
+        .iter()
+        .filter_map(|element| Some(element.with_span(parse_mention(element, platform, diagnostics)?)))
+        .collect();
+    reject_duplicates(elements, diagnostics).into_iter().map(|element| element.value).collect()
+}
+
+/// Parses a user to mention: an open ID for Feishu, otherwise a phone number.
+fn parse_mention(
+    value: &ConfigValue<'_>,
+    platform: ChatPlatform,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let (is_valid, expected) = match platform {
+        ChatPlatform::Feishu => (
+            text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
+            "an ID such as `ou_7d8a6e6d`, or `all`",
+        ),
+        ChatPlatform::DingTalk | ChatPlatform::WeCom => (
+            text == "@all" || text.bytes().all(|byte| byte.is_ascii_digit() || b"+-".contains(&byte)),
+            "a phone number without blanks, or `@all`",
+        ),
+    };
+    if !is_valid || text.len() > MENTION_BYTES_MAX {
+        diagnostics.push(value.invalid_value_error(expected));
+        return None;
+    }
+    Some(text.to_owned())
+}

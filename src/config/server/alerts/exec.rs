@@ -1,0 +1,119 @@
+//! Parses `exec` receivers and the format of their `env_file`.
+
+use super::body::{parse_expected_response, parse_json_body};
+use super::raw::RawDeliveryMethod;
+use crate::config::clusters::checks::exec::{command_elements, parse_program_path};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::TableReader;
+use crate::observability::alert::message::{PLACEHOLDERS, TOKEN_PLACEHOLDER};
+use crate::observability::alert::receiver::{ExecReceiverConfig, SecretString};
+use crate::observability::alert::template::MessageTemplate;
+
+/// Maximum size of `env_file`, in bytes. The kernel cannot start a program with a variable twice this size.
+const ENV_FILE_BYTES_MAX: usize = 64 * 1024;
+
+pub(super) fn parse_exec_receiver(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawDeliveryMethod> {
+    let args = table
+        .take_required("command", diagnostics)
+        .map(|value| command_elements(&value, diagnostics))
+        .unwrap_or_default();
+    let mut command =
+        Vec::from_iter(args.first().and_then(|arg| parse_program_path(arg, diagnostics)).map(SecretString));
+    for arg in args.iter().skip(1) {
+        let Some(text) = arg.parse_string(diagnostics) else { continue };
+        // Text from a failed node could inject an option or shell code into an argument.
+        if MessageTemplate::parse(text, &PLACEHOLDERS)
+            .is_ok_and(|template| PLACEHOLDERS.iter().any(|name| template.has_placeholder(name)))
+        {
+            let diagnostic =
+                Diagnostic::error(arg.span.clone(), "placeholders are not replaced in `command`");
+            diagnostics.push(
+                diagnostic.with_hint("write them in `body`, which the program reads from its standard input"),
+            );
+        }
+        command.push(SecretString(text.to_owned()));
+    }
+    let env_file = table.take("env_file").and_then(|value| value.parse_path(diagnostics));
+    let timeout = table.take_duration("timeout", diagnostics);
+    let expect = table.take_table("expect", "`expect`", diagnostics).map(|mut table| {
+        if let Some(status) = table.take("status") {
+            diagnostics.push(
+                Diagnostic::error(status.key_span, "a program must exit with status 0")
+                    .with_hint("leave `status` out"),
+            );
+        }
+        parse_expected_response(table, Vec::new(), diagnostics)
+    });
+    let value = table.take("body");
+    let body = parse_json_body(value.as_ref(), diagnostics)?;
+    if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
+        let diagnostic = Diagnostic::error(value.span, "a program has no `{{token}}`");
+        diagnostics.push(diagnostic.with_hint("its secrets stand in `env_file`"));
+    }
+    let notifier = ExecReceiverConfig { command, environment: Vec::new(), body, timeout, expect };
+    Some(RawDeliveryMethod::Exec { notifier, env_file })
+}
+
+/// Parses an `env_file`: one `NAME=value` per line, with optional `export` and quotes, and full-line
+/// comments. Nothing is expanded. Errors never quote the file.
+pub(super) fn parse_env_file(text: &str) -> Result<Vec<(String, SecretString)>, String> {
+    if text.len() > ENV_FILE_BYTES_MAX {
+        return Err(format!("is longer than {} KiB", ENV_FILE_BYTES_MAX / 1024));
+    }
+    let lines = text.lines().map(str::trim).zip(1..);
+    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with(['#', ';']));
+    let variables = lines.map(|(line, line_number)| {
+        parse_env_line(line).map_err(|message| format!("has {message} in line {line_number}"))
+    });
+    variables.collect::<Result<Vec<_>, _>>().and_then(|variables| match variables.is_empty() {
+        true => Err("is empty".into()),
+        false => Ok(variables),
+    })
+}
+
+/// Parses one `NAME=value` line. The error is a phrase that describes the problem.
+fn parse_env_line(line: &str) -> Result<(String, SecretString), &'static str> {
+    let is_name = |name: &str| {
+        name.starts_with(|first: char| !first.is_ascii_digit())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    let parts = line.strip_prefix("export ").unwrap_or(line).split_once('=');
+    let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
+    let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("no `NAME=value`")?;
+    let value = match value.chars().next() {
+        Some(quote @ ('"' | '\'')) => {
+            value[1..].strip_suffix(quote).ok_or("a value that does not end with its quote")?
+        }
+        _ => value,
+    };
+    if value.contains(|character: char| character.is_control() && character != '\t') {
+        return Err("a control character");
+    }
+    Ok((name.to_owned(), SecretString(value.to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn env_file_accepts_systemd_and_shell_syntax() {
+        let variables =
+            parse_env_file("# keys\r\nID=a=b\r\n\r\nexport KEY = \"x $y\"\n; old\nNONE=\nSIGN='直播'")
+                .unwrap();
+        let variables: Vec<_> = variables.iter().map(|(name, value)| (&**name, &*value.0)).collect();
+        assert_eq!(variables, [("ID", "a=b"), ("KEY", "x $y"), ("NONE", ""), ("SIGN", "直播")]);
+        for (text, message) in [
+            ("A=1\ns3cret", "has no `NAME=value` in line 2"),
+            ("=s3cret", "has no `NAME=value` in line 1"),
+            ("A=\"", "has a value that does not end with its quote in line 1"),
+            ("A=s3\0cret", "has a control character in line 1"),
+            ("# nothing\n", "is empty"),
+        ] {
+            assert_eq!(parse_env_file(text).unwrap_err(), message);
+        }
+    }
+}

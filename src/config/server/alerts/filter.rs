@@ -1,0 +1,52 @@
+//! Parses a receiver's alert filter: `severity`, `alerts` and `regions`.
+
+use std::sync::Arc;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::text::wording::closest_match;
+use crate::observability::alert::condition::{AlertKind, AlertSeverity};
+use crate::observability::alert::filter::AlertFilter;
+
+/// Parses the filter. Also returns its regions with their spans, to be validated against clusters.toml later.
+pub(super) fn parse_alert_filter(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (AlertFilter, Vec<SpannedValue<Arc<str>>>) {
+    let min_severity = table.take_enum("severity", &AlertSeverity::ALL, diagnostics);
+    let kinds = table.take("alerts").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let kinds = kinds.iter().filter_map(|value| parse_alert_kind(value, min_severity, diagnostics)).collect();
+    let raw_regions = table.take("regions").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let raw_regions: Vec<_> =
+        raw_regions.iter().filter_map(|value| value.parse_reference(diagnostics)).collect();
+    let regions = raw_regions.iter().map(|region| Arc::clone(&region.value)).collect();
+    (AlertFilter { min_severity, kinds, regions }, raw_regions)
+}
+
+/// Parses an alert name. Warns if its severity is below `min_severity`.
+fn parse_alert_kind(
+    value: &ConfigValue<'_>,
+    min_severity: AlertSeverity,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<AlertKind> {
+    let name = value.parse_non_empty_string(diagnostics)?;
+    let Some(kind) = AlertKind::ALL.into_iter().find(|kind| kind.name() == name) else {
+        let hint = match closest_match(name, AlertKind::ALL.map(AlertKind::name)) {
+            Some(suggestion) => format!("there is `{suggestion}`"),
+            None => "docs/alerts.md lists them".into(),
+        };
+        diagnostics.push(
+            Diagnostic::error(
+                value.span.clone(),
+                format!("no alert is called `{}`", value.format_redacted()),
+            )
+            .with_hint(hint),
+        );
+        return None;
+    };
+    if kind.severity() < min_severity {
+        let message = format!("`{name}` is never sent here: its severity is `{}`", kind.severity().name());
+        diagnostics.push(Diagnostic::warning(value.span.clone(), message).with_hint("leave `severity` out"));
+    }
+    Some(kind)
+}

@@ -1,0 +1,128 @@
+//! Parses `[alert]` in steerdns.toml: alert timing and receivers.
+
+mod body;
+mod chat_bot;
+mod exec;
+mod filter;
+mod mail;
+mod raw;
+mod resolve;
+mod webhook;
+
+use self::body::template_diagnostic;
+use self::exec::parse_exec_receiver;
+use self::filter::parse_alert_filter;
+use self::mail::parse_email_receiver;
+pub use self::raw::RawAlertConfig;
+use self::raw::{RECEIVERS_MAX, RawDeliveryMethod, RawReceiver, ReceiverKindTag};
+pub use self::resolve::resolve_alerts;
+use self::webhook::parse_http_receiver;
+use crate::config::diagnostic::{self, Diagnostic};
+use crate::config::document::{ConfigValue, TableReader};
+use crate::observability::alert::receiver::{ChatPlatform, MailTls};
+use crate::observability::alert::runbook::{ALERT_PLACEHOLDER, RunbookLink};
+use crate::observability::alert::template::MessageTemplate;
+use crate::observability::alert::timing::AlertTiming;
+
+/// Maximum length of the runbook URL, in bytes. Every message includes it, and WeCom limits a message to 2048
+/// bytes.
+const RUNBOOK_BYTES_MAX: usize = 512;
+/// The values of `kind`.
+const KINDS: [(&str, ReceiverKindTag); 9] = [
+    ("alertmanager", ReceiverKindTag::Alertmanager),
+    ("webhook", ReceiverKindTag::Webhook),
+    ("slack", ReceiverKindTag::Slack),
+    ("pagerduty", ReceiverKindTag::PagerDuty),
+    ("dingtalk", ReceiverKindTag::ChatBot(ChatPlatform::DingTalk)),
+    ("feishu", ReceiverKindTag::ChatBot(ChatPlatform::Feishu)),
+    ("wecom", ReceiverKindTag::ChatBot(ChatPlatform::WeCom)),
+    ("exec", ReceiverKindTag::Exec),
+    ("email", ReceiverKindTag::Email),
+];
+
+/// Parses `[alert]`.
+pub fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawAlertConfig {
+    let timing = AlertTiming {
+        hold: table.take_duration("hold", diagnostics),
+        resolve_after: table.take_duration("resolve_after", diagnostics),
+        group_wait: table.take_duration("group_wait", diagnostics),
+        repeat: table.take_duration("repeat", diagnostics),
+    };
+    let database_age = table.take_duration("database_age", diagnostics);
+    let measurements_age = table.take_duration("measurements_age", diagnostics);
+    let runbook =
+        table.take("runbook").and_then(|value| parse_runbook(&value, diagnostics)).unwrap_or_default();
+    if let Some(to) = table.peek("to") {
+        let count = to.parse_entries(&mut Vec::new()).len();
+        if count > RECEIVERS_MAX {
+            let message = format!("{count} receivers are more than {RECEIVERS_MAX}");
+            diagnostics.push(Diagnostic::error(to.key_span, message));
+        }
+    }
+    let receivers = table.take_named_entries("to", diagnostics, parse_receiver);
+    table.finish(diagnostics);
+    RawAlertConfig { timing, database_age, measurements_age, runbook, receivers }
+}
+
+fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RunbookLink> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    if text.len() > RUNBOOK_BYTES_MAX {
+        diagnostics.push(Diagnostic::error(
+            value.span.clone(),
+            format!("`runbook` is longer than {RUNBOOK_BYTES_MAX} octets"),
+        ));
+        return None;
+    }
+    let parsed =
+        MessageTemplate::parse(text, &[ALERT_PLACEHOLDER]).map(|template| RunbookLink(template.into()));
+    parsed.map_err(|error| diagnostics.push(template_diagnostic(value, &error, &[ALERT_PLACEHOLDER]))).ok()
+}
+
+/// Parses one `[alert.to.…]` entry. Returns `None` if its delivery settings are invalid.
+fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawReceiver> {
+    let name = value.parse_key_as_label("receiver", diagnostics).value;
+    let mut table = value.parse_named_table("receiver", diagnostics)?;
+    let kind = table.take_kind(&KINDS, diagnostics);
+    let (filter, regions) = parse_alert_filter(&mut table, diagnostics);
+    // Alertmanager decides this for each of its own receivers.
+    let send_resolved =
+        kind == Some(ReceiverKindTag::Alertmanager) || table.take_bool("send_resolved", diagnostics);
+    let start_index = diagnostics.len();
+    let roots_value = (kind != Some(ReceiverKindTag::Exec)).then(|| table.take("roots")).flatten();
+    let roots = roots_value.as_ref().and_then(|value| value.parse_path(diagnostics));
+    let (token, delivery) = match kind {
+        Some(ReceiverKindTag::Email) => {
+            let password = table.take("password_file").and_then(|value| value.parse_path(diagnostics));
+            let delivery = parse_email_receiver(&mut table, password.is_some(), diagnostics);
+            (password, delivery)
+        }
+        Some(ReceiverKindTag::Exec) => (None, parse_exec_receiver(&mut table, diagnostics)),
+        Some(kind) => {
+            table.reject_key(
+                "password_file",
+                "`password_file` is not a key of this kind of receiver",
+                "its secret stands in `token_file`",
+                diagnostics,
+            );
+            let file = table.take("token_file");
+            let token = file.as_ref().and_then(|value| value.parse_path(diagnostics));
+            (token, parse_http_receiver(&mut table, kind, file.as_ref(), diagnostics))
+        }
+        None => (None, None),
+    };
+    table.finish(diagnostics);
+    let is_valid = diagnostics[start_index..]
+        .iter()
+        .all(|diagnostic| diagnostic.severity != diagnostic::Severity::Error);
+    let delivery = delivery.filter(|_| is_valid)?;
+    let plaintext_reason = match &delivery {
+        RawDeliveryMethod::Http { url, .. } if !url.is_tls => Some("where `url` is `http://`"),
+        RawDeliveryMethod::Email { mail, .. } if mail.tls == MailTls::None => Some("with `tls = \"none\"`"),
+        _ => None,
+    };
+    if let (Some(value), Some(plaintext_reason)) = (roots_value, plaintext_reason) {
+        let message = format!("`roots` do nothing {plaintext_reason}: nothing is encrypted");
+        diagnostics.push(Diagnostic::warning(value.key_span, message));
+    }
+    Some(RawReceiver { name, filter, regions, send_resolved, token_file: token, roots_file: roots, delivery })
+}

@@ -1,0 +1,112 @@
+//! The parsed form of `[alert]`, before the files that it refers to are read.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::document::SpannedValue;
+use crate::observability::alert::filter::AlertFilter;
+use crate::observability::alert::receiver::{
+    ChatBotConfig, ChatPlatform, DeliveryCriteria, EmailConfig, ExecReceiverConfig,
+};
+use crate::observability::alert::runbook::RunbookLink;
+use crate::observability::alert::template::{BodyEscaping, MessageTemplate};
+use crate::observability::alert::timing::AlertTiming;
+
+/// Maximum number of receivers, and of recipients per email.
+pub(super) const RECEIVERS_MAX: usize = 64;
+
+/// The parsed `[alert]` table.
+#[derive(Clone, Debug)]
+pub struct RawAlertConfig {
+    pub(super) timing: AlertTiming,
+    pub(super) database_age: Duration,
+    pub(super) measurements_age: Duration,
+    pub(super) runbook: RunbookLink,
+    pub(super) receivers: Vec<RawReceiver>,
+}
+
+impl RawAlertConfig {
+    /// Returns the files that hold tokens, passwords, signing secrets and environment variables.
+    pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
+        self.receivers.iter().flat_map(|receiver| {
+            let other = match &receiver.delivery {
+                RawDeliveryMethod::Http { payload: RawPayload::ChatBot(_, file), .. }
+                | RawDeliveryMethod::Exec { env_file: file, .. } => file.as_ref(),
+                _ => None,
+            };
+            receiver.token_file.iter().chain(other)
+        })
+    }
+
+    /// Returns the regions that receivers filter on.
+    pub fn regions(&self) -> impl Iterator<Item = &SpannedValue<Arc<str>>> {
+        self.receivers.iter().flat_map(|receiver| &receiver.regions)
+    }
+}
+
+/// A parsed receiver whose files have not been read.
+#[derive(Clone, Debug)]
+pub(super) struct RawReceiver {
+    pub(super) name: Arc<str>,
+    pub(super) filter: AlertFilter,
+    /// The regions of `filter`, with their spans.
+    pub(super) regions: Vec<SpannedValue<Arc<str>>>,
+    pub(super) send_resolved: bool,
+    /// The file with the secret that replaces `{{token}}`, or with the password.
+    pub(super) token_file: Option<SpannedValue<PathBuf>>,
+    pub(super) roots_file: Option<SpannedValue<PathBuf>>,
+    pub(super) delivery: RawDeliveryMethod,
+}
+
+/// How a receiver is notified, without its secrets.
+#[derive(Clone, Debug)]
+pub(super) enum RawDeliveryMethod {
+    /// If `user` is set, the token is the password for Basic authentication.
+    Http {
+        url: ReceiverUrl,
+        headers: Vec<(String, MessageTemplate)>,
+        user: Option<String>,
+        expect: Option<DeliveryCriteria>,
+        payload: RawPayload,
+    },
+    Exec {
+        notifier: ExecReceiverConfig,
+        env_file: Option<SpannedValue<PathBuf>>,
+    },
+    Email {
+        mail: EmailConfig,
+        user: Option<String>,
+    },
+}
+
+/// The payload of requests to an HTTP receiver.
+#[derive(Clone, Debug)]
+pub(super) enum RawPayload {
+    /// The list of firing alerts, for Alertmanager.
+    Alerts,
+    Body(MessageTemplate, BodyEscaping),
+    /// A chat bot message, and the file with the signing secret.
+    ChatBot(ChatBotConfig, Option<SpannedValue<PathBuf>>),
+}
+
+/// The value of a receiver's `kind` key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReceiverKindTag {
+    Alertmanager,
+    Webhook,
+    Slack,
+    PagerDuty,
+    ChatBot(ChatPlatform),
+    Exec,
+    Email,
+}
+
+/// The parts of a receiver's URL.
+#[derive(Clone, Debug)]
+pub(super) struct ReceiverUrl {
+    pub(super) is_tls: bool,
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) path: MessageTemplate,
+}

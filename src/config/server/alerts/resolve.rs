@@ -1,0 +1,197 @@
+//! Reads the files that `[alert]` refers to, and builds the receivers.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::exec::parse_env_file;
+use super::raw::{RawAlertConfig, RawDeliveryMethod, RawPayload, RawReceiver, ReceiverUrl};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::SpannedValue;
+use crate::config::text::wording::format_value;
+use crate::observability::alert::receiver::{
+    AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig,
+    SecretString, WebhookEndpoint,
+};
+use crate::observability::alert::template::MessageTemplate;
+
+/// Maximum length of a secret, in bytes.
+const SECRET_BYTES_MAX: usize = 4096;
+
+/// Builds the alerting configuration, reading secrets and certificates with `read_file`. A receiver with an
+/// unusable file is reported and skipped.
+pub fn resolve_alerts(
+    raw: &RawAlertConfig,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> AlertingConfig {
+    let mut receivers = BTreeMap::new();
+    for receiver in &raw.receivers {
+        let Some(delivery) = resolve_delivery(receiver, read_file, diagnostics) else { continue };
+        let RawReceiver { name, filter, send_resolved, .. } = receiver.clone();
+        let runbook = raw.runbook.clone();
+        receivers.insert(
+            Arc::clone(&name),
+            Arc::new(AlertReceiver { name, filter, send_resolved, runbook, delivery }),
+        );
+    }
+    let RawAlertConfig { timing, database_age, measurements_age, .. } = *raw;
+    AlertingConfig {
+        timing,
+        max_database_age: database_age,
+        max_measurement_age: measurements_age,
+        receivers,
+    }
+}
+
+/// Builds a receiver's delivery method from its settings and files. Returns `None` if a file is unusable.
+fn resolve_delivery(
+    receiver: &RawReceiver,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DeliveryMethod> {
+    let is_password = matches!(receiver.delivery, RawDeliveryMethod::Email { .. });
+    let token = read_optional_file(&receiver.token_file, |path| {
+        read_secret_file(path, is_password, read_file, diagnostics)
+    })?;
+    let roots = read_optional_file(&receiver.roots_file, |path| {
+        read_root_certificates(path, read_file, diagnostics)
+    })?;
+    Some(match receiver.delivery.clone() {
+        RawDeliveryMethod::Http { url, headers, user, expect, payload } => {
+            let value = |_: &str| token.as_ref().map(|token| token.0.clone());
+            let render = |template: &MessageTemplate| SecretString(template.render(&value));
+            let mut headers: Vec<_> =
+                headers.iter().map(|(name, value)| (name.clone(), render(value))).collect();
+            if let Some((user, SecretString(password))) = user.zip(token.as_ref()) {
+                let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+                headers.push(("authorization".into(), SecretString(basic)));
+            }
+            let path = render(&url.path);
+            let ReceiverUrl { is_tls, host, port, .. } = url;
+            let hook =
+                WebhookEndpoint { is_tls, host, port, path, headers, token, root_certs: roots, expect };
+            match payload {
+                RawPayload::Alerts => {
+                    let path = &hook.path.0;
+                    let (base_path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+                    let path =
+                        SecretString(format!("{}/api/v2/alerts{query}", base_path.trim_end_matches('/')));
+                    DeliveryMethod::Alertmanager(WebhookEndpoint { path, ..hook })
+                }
+                RawPayload::Body(body, escaping) => DeliveryMethod::Webhook(hook, body, escaping),
+                RawPayload::ChatBot(bot, secret_file) => {
+                    let secret = read_optional_file(&secret_file, |path| {
+                        read_secret_file(path, false, read_file, diagnostics)
+                    })?;
+                    DeliveryMethod::ChatBot(hook, ChatBotConfig { secret, ..bot })
+                }
+            }
+        }
+        RawDeliveryMethod::Exec { notifier, env_file } => {
+            let environment = read_optional_file(&env_file, |path| {
+                parse_env_file(&read_text_file(path, read_file, diagnostics)?)
+                    .map_err(|problem| diagnostics.push(file_error(path, &problem)))
+                    .ok()
+            })?;
+            DeliveryMethod::Exec(ExecReceiverConfig {
+                environment: environment.unwrap_or_default(),
+                ..notifier
+            })
+        }
+        RawDeliveryMethod::Email { mail, user } => {
+            DeliveryMethod::Email(EmailConfig { login: user.zip(token), root_certs: roots, ..mail })
+        }
+    })
+}
+
+/// Applies `read` to an optional path. Returns `Some(None)` if there is no path, and `None` if the file is
+/// unusable.
+fn read_optional_file<T>(
+    path: &Option<SpannedValue<PathBuf>>,
+    read: impl FnOnce(&SpannedValue<PathBuf>) -> Option<T>,
+) -> Option<Option<T>> {
+    path.as_ref().map_or(Some(None), |path| read(path).map(Some))
+}
+
+/// Builds an error whose message is the file's path followed by `problem`.
+fn file_error(path: &SpannedValue<PathBuf>, problem: &str) -> Diagnostic {
+    Diagnostic::error(
+        path.span.clone(),
+        format!("`{}` {problem}", format_value(&path.value.to_string_lossy())),
+    )
+}
+
+/// Reads a UTF-8 file, and strips the byte order mark that Windows editors add.
+fn read_text_file(
+    path: &SpannedValue<PathBuf>,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let Ok(text) = String::from_utf8(read_file_bytes(path, read_file, diagnostics)?) else {
+        diagnostics.push(file_error(path, "is not text").with_hint("save it as UTF-8"));
+        return None;
+    };
+    Some(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Reads a file that holds one secret. A password may be any single line; other secrets must be printable
+/// ASCII without spaces.
+fn read_secret_file(
+    path: &SpannedValue<PathBuf>,
+    is_password: bool,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SecretString> {
+    let text = read_text_file(path, read_file, diagnostics)?;
+    let mut reject = |problem: &str| {
+        diagnostics.push(file_error(path, problem));
+        None
+    };
+    match text.trim() {
+        "" => reject("is empty"),
+        text if text.len() > SECRET_BYTES_MAX => reject("is too long for a secret"),
+        // The secret is inserted into headers, URLs and JSON, where spaces and line breaks are unsafe.
+        text if is_password && text.contains(char::is_control) => reject("holds more than one line"),
+        text if !is_password && !text.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            reject("holds more than one word of ASCII")
+        }
+        text => Some(SecretString(text.to_owned())),
+    }
+}
+
+/// Reads a PEM file, which must contain at least one certificate.
+fn read_root_certificates(
+    path: &SpannedValue<PathBuf>,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Arc<[u8]>> {
+    let pem = read_file_bytes(path, read_file, diagnostics)?;
+    let marker = b"-----BEGIN CERTIFICATE-----";
+    if !pem.windows(marker.len()).any(|window| window == marker) {
+        diagnostics.push(file_error(path, "holds no certificate").with_hint("PEM, as openssl writes it"));
+        return None;
+    }
+    Some(pem.into())
+}
+
+fn read_file_bytes(
+    path: &SpannedValue<PathBuf>,
+    read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Vec<u8>> {
+    let span: SourceSpan = path.span.clone();
+    let display_path = format_value(&path.value.to_string_lossy());
+    let describe_error = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => format!("`{display_path}` does not exist"),
+        io::ErrorKind::PermissionDenied => format!("`{display_path}` may not be read by this user"),
+        _ => format!("`{display_path}` cannot be read: {error}"),
+    };
+    read_file(&path.value)
+        .map_err(|error| diagnostics.push(Diagnostic::error(span, describe_error(error))))
+        .ok()
+}

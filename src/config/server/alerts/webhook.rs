@@ -1,0 +1,286 @@
+//! Parses HTTP receivers: URL, headers and authentication.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use super::body::{
+    builtin_template, parse_expected_response, parse_form_body, parse_json_body, template_diagnostic,
+};
+use super::chat_bot::parse_chat_bot;
+use super::raw::{RawDeliveryMethod, RawPayload, ReceiverKindTag, ReceiverUrl};
+use crate::config::clusters::checks::expect::{parse_status_range, parse_status_ranges};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, TableReader};
+use crate::config::text::wording::format_value;
+use crate::observability::alert::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
+use crate::observability::alert::template::{BodyEscaping, MessageTemplate};
+
+/// The content type that selects form encoding for placeholders.
+const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
+
+/// Parses a receiver that is notified over HTTP. A token that no template uses is sent as a bearer token.
+pub(super) fn parse_http_receiver(
+    table: &mut TableReader<'_>,
+    kind: ReceiverKindTag,
+    token_file: Option<&ConfigValue<'_>>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawDeliveryMethod> {
+    let value = if kind == ReceiverKindTag::PagerDuty {
+        table.take("url")
+    } else {
+        table.take_required("url", diagnostics)
+    };
+    let url = match value {
+        Some(value) => value
+            .parse_non_empty_string(diagnostics)
+            .and_then(|text| parse_url_value(text, &value, diagnostics)),
+        None if kind == ReceiverKindTag::PagerDuty => {
+            Some(table.default_value("url", |url| parse_url(url).ok()))
+        }
+        None => None,
+    };
+    let mut headers =
+        table.take("headers").map(|value| parse_header_templates(&value, diagnostics)).unwrap_or_default();
+    let has_authorization = headers.iter().any(|(name, _)| name == "authorization");
+    let user = (kind == ReceiverKindTag::Webhook).then(|| table.take("user")).flatten();
+    let user = user.and_then(|value| parse_basic_auth_user(&value, has_authorization, diagnostics));
+    let expect = table.take_table("expect", "`expect`", diagnostics).map(|mut table| {
+        let status = table.take("status").map(|value| parse_status_ranges(&value, diagnostics));
+        let status = status.unwrap_or_else(|| {
+            table.default_value("status", |default| Some(vec![parse_status_range(default)?]))
+        });
+        parse_expected_response(table, status, diagnostics)
+    });
+    let payload = parse_payload(table, kind, &headers, diagnostics);
+    let (url, payload) = (url?, payload?);
+    if !url.is_tls && !is_loopback_host(&url.host) {
+        if let Some(file) = token_file {
+            let diagnostic = Diagnostic::error(file.key_span.clone(), "a token is not sent without TLS");
+            diagnostics.push(diagnostic.with_hint("write `https://` in `url`, or leave `token_file` out"));
+        } else if let RawPayload::ChatBot(_, Some(file)) = &payload {
+            // A chat bot's signature covers only a timestamp, so an eavesdropper could reuse it to post any
+            // text for an hour.
+            let diagnostic = Diagnostic::error(file.span.clone(), "a signature is not sent without TLS");
+            diagnostics.push(diagnostic.with_hint("write `https://` in `url`"));
+        }
+    }
+    let body = if let RawPayload::Body(body, _) = &payload { Some(body) } else { None };
+    let templates = body.into_iter().chain(headers.iter().map(|(_, value)| value)).chain([&url.path]);
+    let is_used =
+        templates.into_iter().any(|template| template.has_placeholder(TOKEN_PLACEHOLDER)) || user.is_some();
+    match token_file {
+        None if is_used => table.report_missing("token_file", diagnostics),
+        Some(file) if !is_used && matches!(payload, RawPayload::ChatBot(..)) => {
+            let diagnostic = Diagnostic::error(file.key_span.clone(), "the token is used nowhere");
+            diagnostics.push(diagnostic.with_hint("write `{{token}}` in its place in `url`"));
+        }
+        Some(file) if !is_used && has_authorization => {
+            let diagnostic = Diagnostic::error(file.key_span.clone(), "the token is used nowhere");
+            diagnostics
+                .push(diagnostic.with_hint("write `{{token}}` in a header, in the body or in the URL"));
+        }
+        Some(_) if !is_used => {
+            headers.push(("authorization".into(), token_template("Bearer {{token}}")));
+        }
+        _ => {}
+    }
+    Some(RawDeliveryMethod::Http { url, headers, user, expect, payload })
+}
+
+/// Parses the request payload for a receiver of `kind`. `headers` selects between form and JSON encoding.
+fn parse_payload(
+    table: &mut TableReader<'_>,
+    kind: ReceiverKindTag,
+    headers: &[(String, MessageTemplate)],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawPayload> {
+    let is_form = |(name, value): &(String, MessageTemplate)| {
+        let value = value.render(&|_| None);
+        name == "content-type"
+            && value
+                .split(';')
+                .next()
+                .is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case(FORM_CONTENT_TYPE))
+    };
+    let (body, escaping) = match kind {
+        ReceiverKindTag::Webhook => match table.take("body") {
+            Some(value) if headers.iter().any(is_form) => parse_form_body(&value, diagnostics)?,
+            value => (parse_json_body(value.as_ref(), diagnostics)?, BodyEscaping::Json),
+        },
+        ReceiverKindTag::Slack => (builtin_template(SLACK_BODY), BodyEscaping::Json),
+        ReceiverKindTag::PagerDuty => (builtin_template(PAGERDUTY_BODY), BodyEscaping::Json),
+        ReceiverKindTag::ChatBot(platform) => {
+            let (bot, secret_file) = parse_chat_bot(table, platform, diagnostics);
+            return Some(RawPayload::ChatBot(bot, secret_file));
+        }
+        ReceiverKindTag::Alertmanager | ReceiverKindTag::Exec | ReceiverKindTag::Email => {
+            return Some(RawPayload::Alerts);
+        }
+    };
+    Some(RawPayload::Body(body, escaping))
+}
+
+/// Parses the user name for Basic authentication (RFC 7617 §2).
+fn parse_basic_auth_user(
+    value: &ConfigValue<'_>,
+    has_authorization: bool,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<String> {
+    let user = value.parse_non_empty_string(diagnostics)?;
+    if user.contains(':') {
+        // Do not echo the value: a password may follow the colon.
+        diagnostics.push(
+            Diagnostic::error(value.span.clone(), "`user` has a colon")
+                .with_hint("the password stands in `token_file`"),
+        );
+    } else if has_authorization {
+        let diagnostic = Diagnostic::error(
+            value.key_span.clone(),
+            "`user` makes the header `Authorization`, which `headers` has, too",
+        );
+        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+    }
+    Some(user.to_owned())
+}
+
+/// Parses a built-in template whose only placeholder is `{{token}}`.
+fn token_template(text: &str) -> MessageTemplate {
+    MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]).expect("`{{token}}` is a known placeholder")
+}
+
+/// Parses a receiver's URL, such as `http://host:port/path` or `https://[v6]/`, and reports errors at
+/// `value`.
+fn parse_url_value(
+    text: &str,
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ReceiverUrl> {
+    match parse_url(text) {
+        Ok(url) => Some(url),
+        Err(reason) => {
+            // The error does not quote the URL, which may contain a secret.
+            let diagnostic =
+                Diagnostic::error(value.span.clone(), format!("`url` is no URL of http or https: {reason}"));
+            diagnostics.push(diagnostic.with_hint("e.g. `\"https://hooks.example.com/services\"`"));
+            None
+        }
+    }
+}
+
+/// Splits an HTTP(S) URL into its parts, or returns the reason why it is invalid.
+fn parse_url(text: &str) -> Result<ReceiverUrl, String> {
+    let (is_tls, rest) = match text.split_once("://") {
+        Some(("http", rest)) => (false, rest),
+        Some(("https", rest)) => (true, rest),
+        _ => return Err("it begins with `http://` or `https://`".into()),
+    };
+    // The path is a template, since it may contain the secret as `{{token}}`.
+    let end = rest.find(['/', '?']).unwrap_or(rest.len());
+    let (authority, path) = rest.split_at(end);
+    if authority.contains('@') {
+        return Err("secrets do not stand in it: use `token_file`".into());
+    }
+    let (host, port) = split_host_port(authority)?;
+    if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+        return Err("its path has spaces, `#` or letters beyond ASCII".into());
+    }
+    let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+    let path = MessageTemplate::parse(&path, &[TOKEN_PLACEHOLDER]).map_err(|error| error.to_string())?;
+    Ok(ReceiverUrl { is_tls, host, port: port.unwrap_or(if is_tls { 443 } else { 80 }), path })
+}
+
+/// Returns whether `host` is a loopback host. Secrets may be sent there without TLS, because they never cross
+/// a network.
+pub(super) fn is_loopback_host(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Splits `host`, `host:port` or `[v6]:port` into the host, without brackets, and the port, if there is one.
+pub(super) fn split_host_port(text: &str) -> Result<(String, Option<u16>), String> {
+    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, rest)) if rest.is_empty() || rest.starts_with(':') => (host, rest.strip_prefix(':')),
+        _ => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
+    };
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let is_host = match text.starts_with('[') {
+        true => host.parse::<Ipv6Addr>().is_ok(),
+        false => !host.is_empty() && host.bytes().all(is_name_byte),
+    };
+    if !is_host {
+        return Err("it names no host".into());
+    }
+    let port = port.map(|port| {
+        port.parse::<u16>().ok().filter(|port| *port > 0).ok_or("its port is not a number from 1 to 65535")
+    });
+    Ok((host.to_owned(), port.transpose()?))
+}
+
+/// Parses request headers, whose values may contain `{{token}}`.
+fn parse_header_templates(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<(String, MessageTemplate)> {
+    let mut headers: Vec<(String, MessageTemplate)> = Vec::new();
+    for entry in value.parse_entries(diagnostics) {
+        let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+        let name = entry.key.to_ascii_lowercase();
+        // RFC 9110 §5.1.
+        if name.is_empty() || !name.bytes().all(is_token_byte) {
+            // Do not echo the key: it may be a whole header line that includes a secret.
+            let message = "a key of `headers` is not the name of a header";
+            diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
+        } else if ["host", "content-length", "connection", "transfer-encoding"].contains(&&*name) {
+            let message = format!("`{}` is written by steerdns itself", format_value(entry.key));
+            diagnostics.push(Diagnostic::error(entry.key_span.clone(), message).with_hint("leave it out"));
+        } else if headers.iter().any(|(other, _)| *other == name) {
+            let message = format!("the header `{}` stands here twice", format_value(entry.key));
+            diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
+        } else if let Some(text) = entry.parse_string(diagnostics) {
+            if !text.is_ascii() {
+                diagnostics.push(entry.invalid_value_error("of ASCII alone"));
+                continue;
+            }
+            match MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]) {
+                Ok(template) => headers.push((name, template)),
+                Err(error) => diagnostics.push(template_diagnostic(&entry, &error, &[TOKEN_PLACEHOLDER])),
+            }
+        }
+    }
+    headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observability::alert::message::{RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
+
+    #[test]
+    fn splits_valid_urls_and_rejects_invalid_ones() {
+        let url = |text: &str| {
+            let url = parse_url(text).unwrap();
+            (url.is_tls, url.host, url.port, url.path.render(&|_| Some("secret".into())))
+        };
+        assert_eq!(url("http://127.0.0.1:9093"), (false, "127.0.0.1".into(), 9093, "/".into()));
+        assert_eq!(url("https://a.example/b?c=d"), (true, "a.example".into(), 443, "/b?c=d".into()));
+        assert_eq!(url("http://[::1]:80/x"), (false, "::1".into(), 80, "/x".into()));
+        assert_eq!(url("https://a/{{token}}").3, "/secret");
+        for invalid in [
+            "a.example",
+            "ftp://a",
+            "http://",
+            "http://u:p@a",
+            "http://a:0",
+            "http://a:x",
+            "http://a/ b",
+            "http://[x]/",
+        ] {
+            assert!(parse_url(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn builtin_bodies_are_valid_json() {
+        for body in [WEBHOOK_BODY, SLACK_BODY, PAGERDUTY_BODY] {
+            builtin_template(body).validate_json(&RAW_JSON_PLACEHOLDERS).unwrap();
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Parses `[fleet]` in steerdns.toml (the other nameservers of the same zones) and `[vantage]` in
+//! clusters.toml (their locations).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::config::clusters::location::parse_location;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::text::values::parse_listen_address;
+use crate::config::text::wording::{format_value, invalid_key_reason};
+use crate::topology::geo::location::GeoPoint;
+
+/// This server's identity in the fleet, and how it reaches its peers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FleetConfig {
+    /// The name of this server: one label.
+    pub name: Arc<str>,
+    /// The region of this server. All servers without a region form one region.
+    pub region: Option<Arc<str>>,
+    /// The address that peers connect to; `None` if this server only makes outbound connections.
+    pub listen: Option<SocketAddr>,
+    /// Servers to connect to: `host:port`.
+    pub peers: Vec<Arc<str>>,
+}
+
+/// A parsed vantage point: a region of the fleet's nameservers.
+#[derive(Clone, Debug)]
+pub struct RawVantage {
+    /// The region's name, which `region` in steerdns.toml refers to.
+    pub key: SpannedValue<Arc<str>>,
+    /// The location of the region's nameservers.
+    pub location: GeoPoint,
+    /// The span of `place`.
+    pub location_span: SourceSpan,
+}
+
+pub(in crate::config) fn parse_vantage(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawVantage> {
+    let key = value.parse_key_as_label("vantage", diagnostics);
+    let mut table = value.parse_named_table("vantage", diagnostics)?;
+    let location = table
+        .take_required("place", diagnostics)
+        .and_then(|value| Some((parse_location(&value, diagnostics)?, value.span)));
+    table.finish(diagnostics);
+    location.map(|(location, location_span)| RawVantage { key, location, location_span })
+}
+
+pub(super) fn parse_fleet(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SpannedValue<FleetConfig> {
+    let span = table.span().clone();
+    let name = table.take_required("name", diagnostics).and_then(|value| value.parse_label(diagnostics));
+    let region =
+        table.take("region").and_then(|value| value.parse_label(diagnostics)).map(|region| region.value);
+    let listen = table.take("listen").and_then(|value| parse_listen_address(&value, diagnostics));
+    let peers = table.take("peers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let peers: Vec<Arc<str>> = peers.iter().filter_map(|value| parse_peer(value, diagnostics)).collect();
+    table.finish(diagnostics);
+    if listen.is_none() && peers.is_empty() {
+        let diagnostic = Diagnostic::warning(
+            span.clone(),
+            "`[fleet]` has neither `listen` nor `peers`: this server stays alone",
+        );
+        diagnostics.push(diagnostic.with_hint("e.g. `listen = \"[::]:7946\"`, and `peers` on the others"));
+    }
+    let name = name.map_or_else(|| Arc::from(""), |name| name.value);
+    SpannedValue { value: FleetConfig { name, region, listen, peers }, span }
+}
+
+/// Parses `host:port`, where the host is a name or an IP address.
+fn parse_peer(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let is_name = |host: &str| {
+        let host = host.strip_suffix('.').unwrap_or(host);
+        !host.is_empty() && host.split('.').all(|label| invalid_key_reason(label).is_none())
+    };
+    let is_valid = match (text.parse::<SocketAddr>(), text.rsplit_once(':')) {
+        (Ok(socket), _) => socket.port() != 0,
+        (_, Some((host, port))) => is_name(host) && port.parse::<u16>().is_ok_and(|port| port != 0),
+        _ => false,
+    };
+    if !is_valid {
+        let message = format!("`{}` is not a host and a port", format_value(text));
+        diagnostics.push(
+            Diagnostic::error(value.span.clone(), message)
+                .with_hint("e.g. `\"ns2.example.com:7946\"` or `\"[2001:db8::2]:7946\"`"),
+        );
+        return None;
+    }
+    Some(text.into())
+}

@@ -1,0 +1,175 @@
+//! Parses `[https]` in steerdns.toml: the listeners for encrypted queries.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{SpannedValue, TableReader, reject_duplicates};
+use crate::config::text::networks::take_prefix_list;
+use crate::config::text::values::{parse_listen_address, take_ttl};
+use crate::steering::client::unroutable_prefix_len;
+use crate::topology::geo::location::Prefix;
+
+/// The settings of the HTTPS, DNS over TLS and DNS over QUIC listeners.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpsConfig {
+    /// The listen addresses for HTTP requests: DNS over HTTPS, HTTPDNS and Content Steering.
+    pub listen: Vec<SocketAddr>,
+    /// The listen addresses for DNS over TLS.
+    pub dot: Vec<SocketAddr>,
+    /// The listen addresses for DNS over QUIC.
+    pub doq: Vec<SocketAddr>,
+    /// The certificate and key; `None` if a proxy terminates TLS and `listen` serves plain HTTP.
+    pub identity: Option<TlsIdentityFiles>,
+    /// The networks of trusted proxies, which pass the client address by the PROXY protocol or a header.
+    pub proxies: Vec<Prefix>,
+    /// The header in which proxies pass the client address; `None` accepts either.
+    pub client_header: Option<ClientHeader>,
+    /// How long a connection may be idle before it is closed.
+    pub idle_timeout: Duration,
+    /// Maximum connections per client; at most `max_connections`.
+    pub max_per_client: u32,
+    /// Maximum connections to `listen` and `dot` combined, and separately to each `doq` address.
+    pub max_connections: u32,
+    /// Maximum TTL of steering manifests, in seconds. Players that poll too often get a longer one.
+    pub ttl_secs: u32,
+    /// How long players take to leave a drained cluster, or to fail back to a better one.
+    pub drain: Duration,
+}
+
+/// A header in which a proxy passes the client address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientHeader {
+    /// `Forwarded` (RFC 7239).
+    Forwarded,
+    /// `X-Forwarded-For`.
+    XForwardedFor,
+}
+
+impl ClientHeader {
+    /// All variants, with their keywords in steerdns.toml.
+    pub const ALL: [(&'static str, ClientHeader); 2] =
+        [("forwarded", ClientHeader::Forwarded), ("x-forwarded-for", ClientHeader::XForwardedFor)];
+}
+
+/// The files of a TLS certificate and its private key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsIdentityFiles {
+    /// The certificate and its chain.
+    pub certificate: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}
+
+/// Parses `[https]`. Returns `None` if it has no listen address.
+pub(super) fn parse_https(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<HttpsConfig>> {
+    let span = table.span().clone();
+    let mut all_addresses: Vec<SpannedValue<SocketAddr>> = Vec::new();
+    let mut take_addresses = |table: &mut TableReader<'_>, key, diagnostics: &mut Vec<Diagnostic>| {
+        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+        let addresses: Vec<_> = elements
+            .iter()
+            .filter_map(|element| Some(element.with_span(parse_listen_address(element, diagnostics)?)))
+            .collect();
+        all_addresses.extend(addresses.iter().cloned());
+        addresses
+    };
+    let listen = take_addresses(&mut table, "listen", diagnostics);
+    let dot = take_addresses(&mut table, "dot_listen", diagnostics);
+    let doq = reject_duplicates(take_addresses(&mut table, "doq_listen", diagnostics), diagnostics);
+    if all_addresses.is_empty() {
+        let diagnostic = Diagnostic::error(span.clone(), "`[https]` names no address");
+        diagnostics.push(diagnostic.with_hint("e.g. `listen = [\"0.0.0.0:443\", \"[::]:443\"]`"));
+    }
+    // `listen` and `dot_listen` both use TCP, so they cannot share an address. Port 0 is exempt: each gets a
+    // different port.
+    let tcp_addresses = listen.iter().chain(&dot).filter(|address| address.value.port() != 0);
+    reject_duplicates(tcp_addresses.cloned().collect(), diagnostics);
+    let proxies = take_prefix_list(&mut table, "proxies", diagnostics);
+    let client_header =
+        table.take("client_header").and_then(|value| value.parse_enum(&ClientHeader::ALL, diagnostics));
+    let mut path = |key, diagnostics: &mut Vec<Diagnostic>| {
+        table.take(key).and_then(|value| value.parse_path(diagnostics))
+    };
+    let identity = match (path("certificate", diagnostics), path("key", diagnostics)) {
+        (Some(certificate), Some(key)) => {
+            Some(TlsIdentityFiles { certificate: certificate.value, key: key.value })
+        }
+        (Some(unpaired), None) | (None, Some(unpaired)) => {
+            let diagnostic = Diagnostic::error(unpaired.span, "a certificate and its key belong together");
+            diagnostics
+                .push(diagnostic.with_hint("`certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"));
+            None
+        }
+        (None, None) => {
+            let tls_listener = dot.first().or(doq.first());
+            if let Some(tls_listener) = tls_listener {
+                let diagnostic =
+                    Diagnostic::error(tls_listener.span.clone(), "DNS over TLS and QUIC need a certificate");
+                diagnostics.push(
+                    diagnostic.with_hint("`certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
+                );
+            }
+            let public_listener = listen.iter().find(|address| {
+                address.value.ip().is_unspecified() || unroutable_prefix_len(address.value.ip()).is_none()
+            });
+            if let Some(public_listener) = public_listener.filter(|_| tls_listener.is_none()) {
+                let message = format!(
+                    "`{}` answers HTTP without TLS: that is for a proxy which ends TLS",
+                    public_listener.value
+                );
+                let hint = "name a `certificate` and its `key`, or listen where only the proxy connects";
+                diagnostics.push(Diagnostic::warning(public_listener.span.clone(), message).with_hint(hint));
+            } else if let Some(listener) =
+                listen.first().filter(|_| tls_listener.is_none() && proxies.is_empty())
+            {
+                let message = "without a `certificate`, a proxy must end TLS, but `proxies` names none: all its clients would have its address";
+                let diagnostic = Diagnostic::warning(listener.span.clone(), message);
+                diagnostics.push(diagnostic.with_hint("name it, e.g. `proxies = [\"127.0.0.1\"]`"));
+            }
+            None
+        }
+    };
+    let per_client = table.peek("per_client");
+    let listen_is_empty = listen.is_empty();
+    let values = |addresses: Vec<SpannedValue<SocketAddr>>| {
+        addresses.into_iter().map(|address| address.value).collect()
+    };
+    let https = HttpsConfig {
+        listen: values(listen),
+        dot: values(dot),
+        doq: values(doq),
+        identity,
+        proxies,
+        client_header,
+        idle_timeout: table.take_duration("idle", diagnostics),
+        max_per_client: table.take_integer("per_client", diagnostics),
+        max_connections: table.take_integer("connections", diagnostics),
+        ttl_secs: take_ttl(&mut table, &span, diagnostics).value,
+        drain: table.take_duration("drain", diagnostics),
+    };
+    if !listen_is_empty && https.idle_timeout.as_secs() <= https.ttl_secs.into() {
+        let message = format!(
+            "players ask again after {} s, and their connections end when they were idle for {} s: each request may need a new one",
+            https.ttl_secs,
+            https.idle_timeout.as_secs()
+        );
+        diagnostics
+            .push(Diagnostic::warning(span.clone(), message).with_hint("let `idle` be longer than `ttl`"));
+    }
+    table.finish(diagnostics);
+    if let Some(value) = per_client.filter(|_| https.max_per_client > https.max_connections) {
+        let message = format!(
+            "`per_client` is {}, and there are only {} in all",
+            https.max_per_client, https.max_connections
+        );
+        diagnostics.push(
+            Diagnostic::error(value.span, message).with_hint("`per_client` must not exceed `connections`"),
+        );
+    }
+    (!all_addresses.is_empty()).then_some(SpannedValue { value: https, span })
+}

@@ -1,0 +1,173 @@
+//! Parses `[log]` and `[dnstap]` in steerdns.toml.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::document::{TableReader, parse_document};
+use crate::config::schema;
+use crate::config::text::values::parse_peer_address;
+
+/// Logging settings.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct LogConfig {
+    /// The minimum severity that is logged.
+    pub level: LogLevel,
+    /// The format of the log.
+    pub format: LogFormat,
+    /// Query logging; `None` disables it.
+    pub queries: Option<QueryLogConfig>,
+}
+
+impl Default for LogConfig {
+    /// Returns the defaults from the schema of steerdns.toml.
+    fn default() -> LogConfig {
+        let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
+        parse_document(&empty, &schema::SERVER, &mut Vec::new(), |mut root, diagnostics| {
+            parse_log(&mut root, diagnostics)
+        })
+        .0
+    }
+}
+
+/// The severity of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogLevel {
+    /// Failures that stop or degrade the service.
+    Error,
+    /// Conditions that need an operator's attention.
+    Warn,
+    /// Health status changes, reloads, startup and shutdown.
+    Info,
+    /// Every probe.
+    Debug,
+    /// Everything.
+    Trace,
+}
+
+impl LogLevel {
+    /// Returns the level's keyword in steerdns.toml.
+    pub fn as_str(self) -> &'static str {
+        LEVELS.into_iter().find(|(_, level)| *level == self).map_or("info", |(keyword, _)| keyword)
+    }
+}
+
+/// The format of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Text on a terminal, structured fields under journald, otherwise JSON.
+    Auto,
+    /// Human-readable lines.
+    Text,
+    /// One JSON object per line.
+    Json,
+    /// Structured messages, sent to the journald socket.
+    Journald,
+}
+
+/// Query logging settings.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct QueryLogConfig {
+    /// The probability that a query is logged.
+    pub sample: f64,
+    /// Maximum number of queries logged per second.
+    pub per_second: u32,
+    /// Whether full addresses are logged, rather than their /24 or /56.
+    pub full_addresses: bool,
+}
+
+/// The `[dnstap]` settings.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DnstapConfig {
+    /// Where the dnstap collector listens.
+    pub endpoint: DnstapEndpoint,
+    /// The probability that a query is sent.
+    pub sample: f64,
+}
+
+/// Where the dnstap collector listens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DnstapEndpoint {
+    /// On a Unix socket.
+    Unix(PathBuf),
+    /// Over TCP.
+    Tcp(SocketAddr),
+}
+
+impl fmt::Display for DnstapEndpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DnstapEndpoint::Unix(path) => write!(f, "{}", path.display()),
+            DnstapEndpoint::Tcp(address) => write!(f, "{address}"),
+        }
+    }
+}
+
+/// The values of `log.level`.
+const LEVELS: [(&str, LogLevel); 5] = [
+    ("error", LogLevel::Error),
+    ("warn", LogLevel::Warn),
+    ("info", LogLevel::Info),
+    ("debug", LogLevel::Debug),
+    ("trace", LogLevel::Trace),
+];
+
+/// The values of `log.format`.
+const FORMATS: [(&str, LogFormat); 4] = [
+    ("auto", LogFormat::Auto),
+    ("text", LogFormat::Text),
+    ("json", LogFormat::Json),
+    ("journald", LogFormat::Journald),
+];
+
+/// Parses `[log]`. `log = "debug"` is shorthand for setting only the level.
+pub(super) fn parse_log(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> LogConfig {
+    let is_shorthand = root.peek("log").is_some_and(|value| value.as_str().is_some());
+    let shorthand_level = is_shorthand.then(|| root.take_enum("log", &LEVELS, diagnostics));
+    let mut table = root.take_section("log", diagnostics);
+    let level = table.take_enum("level", &LEVELS, diagnostics);
+    let queries = table.take_table("queries", "`[log.queries]`", diagnostics);
+    let log = LogConfig {
+        level: shorthand_level.unwrap_or(level),
+        format: table.take_enum("format", &FORMATS, diagnostics),
+        queries: queries.map(|table| self::parse_query_log(table, diagnostics)),
+    };
+    table.finish(diagnostics);
+    log
+}
+
+fn parse_query_log(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> QueryLogConfig {
+    let queries = QueryLogConfig {
+        sample: table.take_number("sample", diagnostics),
+        per_second: table.take_integer("per_second", diagnostics),
+        full_addresses: table.take_enum("addresses", &[("cut", false), ("whole", true)], diagnostics),
+    };
+    table.finish(diagnostics);
+    queries
+}
+
+/// Parses `[dnstap]`.
+pub(super) fn parse_dnstap(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DnstapConfig> {
+    let (socket, address) = (table.take("socket"), table.take("address"));
+    let sample = table.take_number("sample", diagnostics);
+    if socket.is_none() && address.is_none() {
+        table.report_missing("socket", diagnostics);
+    }
+    table.finish(diagnostics);
+    if let (Some(socket), Some(address)) = (&socket, &address) {
+        let diagnostic =
+            Diagnostic::error(address.key_span.clone(), "`[dnstap]` has a `socket` and an `address`");
+        let diagnostic = diagnostic.with_related(socket.key_span.clone(), "the socket");
+        diagnostics.push(diagnostic.with_hint("one of them reads: leave the other out"));
+    }
+    let socket =
+        socket.and_then(|value| value.parse_path(diagnostics)).map(|path| DnstapEndpoint::Unix(path.value));
+    let address =
+        address.and_then(|value| parse_peer_address(&value, "e.g. `\"192.0.2.9:6000\"`", diagnostics));
+    Some(DnstapConfig { endpoint: socket.or(address.map(DnstapEndpoint::Tcp))?, sample })
+}

@@ -1,0 +1,571 @@
+//! Parses steerdns.toml, the server configuration.
+
+pub mod access;
+pub mod admin;
+pub mod alerts;
+pub mod fleet;
+pub mod git;
+pub mod https;
+pub mod logs;
+pub mod rrl_cookies;
+pub mod transfers;
+pub mod udp;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::access::RawAdminAccess;
+use self::admin::AdminConfig;
+use self::alerts::RawAlertConfig;
+use self::fleet::{FleetConfig, parse_fleet};
+use self::git::{GitConfig, parse_git};
+use self::https::{HttpsConfig, TlsIdentityFiles, parse_https};
+use self::logs::{DnstapConfig, LogConfig};
+use self::rrl_cookies::{CookiesSection, RrlSection};
+use self::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret, parse_transfer, parse_tsig_key};
+use self::udp::{UdpConfig, parse_udp};
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::document::{
+    ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, normalize_path, parse_document,
+    reject_duplicates, resolve_relative_path,
+};
+use crate::config::schema;
+use crate::config::text::networks::take_prefix_list;
+use crate::config::text::values::{parse_listen_address, parse_peer_address};
+use crate::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
+use crate::topology::geo::embedded::BuiltinTable;
+use crate::topology::geo::location::Prefix;
+
+/// Maximum NSID length: it must fit in a 512-byte response together with the longest name.
+const NSID_BYTES_MAX: usize = 64;
+/// Minimum size of response buffers, regardless of `edns.size`.
+const BUFFER_BYTES_MIN: u16 = 1232;
+
+/// The validated settings of steerdns.toml. [`schema`] defines the range, default and description of each.
+#[derive(Clone, Debug)]
+pub struct ServerConfig {
+    /// The UDP and TCP listen addresses; at least one, without duplicates.
+    pub listen: Vec<SocketAddr>,
+    /// The directory of the zone files. With `[git]` it is within the repository.
+    pub zones: SpannedValue<PathBuf>,
+    /// The directory for state that survives a restart.
+    pub state: PathBuf,
+    /// The answer to NSID, `id.server` and `hostname.bind`; 1 to 64 bytes. `None`: no answer.
+    pub nsid: Option<Arc<str>>,
+    /// UDP settings.
+    pub udp: UdpConfig,
+    /// TCP settings.
+    pub tcp: TcpConfig,
+    /// The encrypted listeners, if any.
+    pub https: Option<SpannedValue<HttpsConfig>>,
+    /// Maximum UDP response size, in bytes. The default avoids fragmentation (RFC 9715).
+    pub edns_size: u16,
+    /// The networks of resolvers whose ECS options are ignored.
+    pub ecs_distrust: Vec<Prefix>,
+    /// GeoIP databases and geofeeds.
+    pub geoip: GeoipConfig,
+    /// Whether responses omit all optional records.
+    pub minimal_responses: bool,
+    /// Response rate limiting.
+    pub rrl: RrlSection,
+    /// DNS cookies.
+    pub cookies: CookiesSection,
+    /// The TSIG keys.
+    pub keys: Vec<RawTsigKey>,
+    /// Transfer settings for zones without their own `[transfer]`.
+    pub transfer: RawTransferConfig,
+    /// The user, and optionally the group, to switch to after binding the ports.
+    pub user: Option<SpannedValue<RunAsUser>>,
+    /// The networks that may query `_why.<service>`.
+    pub explain_allow: Vec<Prefix>,
+    /// Isolation detection: when the server distrusts its own probes.
+    pub isolation: IsolationConfig,
+    /// The resolvers for external targets; empty means the system resolvers.
+    pub resolvers: Vec<SocketAddr>,
+    /// The admin listener, which serves `/metrics` and `/status`, if any.
+    pub admin: Option<AdminConfig>,
+    /// The tokens of the admin listener.
+    pub access: RawAdminAccess,
+    /// The repository that provides zones, databases and geofeeds; `None` if they are local files.
+    pub git: Option<SpannedValue<GitConfig>>,
+    /// The Git working copy from which zones, databases and geofeeds were read, if any.
+    pub working_copy: Option<PathBuf>,
+    /// The secret files of the checks in clusters.toml; empty until that file is read.
+    pub check_secrets: Vec<SpannedValue<PathBuf>>,
+    /// Reload settings.
+    pub reload: ReloadConfig,
+    /// Logging settings.
+    pub log: LogConfig,
+    /// The dnstap output, if any.
+    pub dnstap: Option<DnstapConfig>,
+    /// Fleet membership; `None` for a standalone server.
+    pub fleet: Option<SpannedValue<FleetConfig>>,
+    /// Alert timing and receivers.
+    pub alert: RawAlertConfig,
+}
+
+impl ServerConfig {
+    /// Returns the server's name in alerts: its NSID, or `steerdns` if it has none.
+    pub fn name(&self) -> Arc<str> {
+        self.nsid.clone().unwrap_or_else(|| "steerdns".into())
+    }
+
+    /// Returns the certificate and key files of `[https]`, if any.
+    pub fn tls_identity(&self) -> Option<&TlsIdentityFiles> {
+        self.https.as_ref()?.value.identity.as_ref()
+    }
+
+    /// Returns the files that hold TSIG secrets, cookie secrets, admin tokens and check secrets.
+    pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
+        let keys = self.keys.iter().filter_map(|key| match &key.secret {
+            RawTsigSecret::File(path) => Some(path),
+            RawTsigSecret::Inline(_) | RawTsigSecret::Invalid => None,
+        });
+        let cookies = self.cookies.secret_file.as_ref().filter(|_| self.cookies.enabled);
+        let tokens = self.access.tokens.iter().map(|token| &token.file);
+        keys.chain(cookies).chain(tokens).chain(&self.check_secrets)
+    }
+
+    /// Resolves the relative paths of zones, databases and geofeeds against a Git working copy. Absolute
+    /// paths are unchanged.
+    pub(super) fn set_working_copy(&mut self, working_copy: PathBuf) {
+        let databases = self.geoip.databases.iter_mut().chain(&mut self.geoip.geofeeds);
+        databases.chain([&mut self.zones]).for_each(|path| path.value = working_copy.join(&path.value));
+        self.working_copy = Some(working_copy);
+    }
+
+    /// Returns the settings that differ in `other` and take effect only after a restart.
+    pub fn changes_requiring_restart(&self, other: &ServerConfig) -> Vec<&'static str> {
+        let changed = [
+            ("`listen`", self.listen != other.listen),
+            ("`state`", self.state != other.state),
+            ("`[udp]`", self.udp != other.udp),
+            ("`[tcp]`", self.tcp != other.tcp),
+            (
+                "`[https]`",
+                self.https.as_ref().map(|https| &https.value)
+                    != other.https.as_ref().map(|https| &https.value),
+            ),
+            ("`[admin]`", self.admin != other.admin),
+            ("`log.format`", self.log.format != other.log.format),
+            (
+                "`[fleet]`",
+                self.fleet.as_ref().map(|fleet| &fleet.value)
+                    != other.fleet.as_ref().map(|fleet| &fleet.value),
+            ),
+            ("`[git]`", self.git.as_ref().map(|git| &git.value) != other.git.as_ref().map(|git| &git.value)),
+            (
+                "`user`",
+                self.user.as_ref().map(|user| &user.value) != other.user.as_ref().map(|user| &user.value),
+            ),
+            // Buffers are allocated at startup, so only a larger size needs a restart.
+            ("`edns.size`", self.edns_size.max(BUFFER_BYTES_MIN) < other.edns_size),
+        ];
+        changed.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key).collect()
+    }
+}
+
+/// The system user and group that the server runs as.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunAsUser {
+    /// The user's name.
+    pub user: String,
+    /// The group's name; `None` means the user's own group.
+    pub group: Option<String>,
+}
+
+/// The `[tcp]` settings (RFC 7766).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TcpConfig {
+    /// The idle timeout (RFC 7766 §6.2.3).
+    pub idle_timeout: Duration,
+    /// Maximum connections per client; at most `max_connections`.
+    pub max_per_client: u32,
+    /// Maximum connections in total. Each may use 148 KiB.
+    pub max_connections: u32,
+}
+
+/// The `[reload]` settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReloadConfig {
+    /// Whether changed files are reloaded automatically.
+    pub watch: bool,
+    /// How long files must stay unchanged before they are reloaded.
+    pub debounce: Duration,
+    /// How a destructive change is handled.
+    pub removal_policy: RemovalPolicy,
+}
+
+/// How to handle a configuration that removes services, most clusters or most addresses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RemovalPolicy {
+    /// Apply the configuration, and raise an alert that lists the removals.
+    #[default]
+    Alert,
+    /// Hold the configuration until an operator confirms it.
+    Hold,
+}
+
+impl RemovalPolicy {
+    /// All variants, with their keywords in steerdns.toml.
+    pub const ALL: [(&str, RemovalPolicy); 2] =
+        [("tell", RemovalPolicy::Alert), ("hold", RemovalPolicy::Hold)];
+}
+
+/// The `[geoip]` settings.
+#[derive(Clone, Debug, Default)]
+pub struct GeoipConfig {
+    /// The built-in table; `None` if the key is not set, which selects the default.
+    pub builtin: Option<BuiltinTable>,
+    /// GeoIP databases: each field comes from the first that has it.
+    pub databases: Vec<SpannedValue<PathBuf>>,
+    /// Geofeeds (RFC 8805), which override the databases.
+    pub geofeeds: Vec<SpannedValue<PathBuf>>,
+}
+
+impl GeoipConfig {
+    /// Returns the built-in table that is in use, if any.
+    pub fn active_builtin_table(&self) -> Option<BuiltinTable> {
+        self.builtin.unwrap_or_default().effective_table(self.databases.len())
+    }
+}
+
+/// Parses steerdns.toml. Invalid values are reported and replaced by their defaults.
+pub fn parse_server_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ServerConfig {
+    let (server, parse_status) =
+        parse_document(source, &schema::SERVER, diagnostics, |table, diagnostics| {
+            parse_root_table(source, table, diagnostics)
+        });
+    match extract_state_dir(source).filter(|_| parse_status == ParseStatus::Partial) {
+        Some(state) => ServerConfig { state, ..server },
+        None => server,
+    }
+}
+
+/// Extracts the state directory from the `state =` line, even if the rest of the file is invalid. Commands
+/// need it to find a running server and the last known good configuration.
+pub fn extract_state_dir(source: &SourceFile) -> Option<PathBuf> {
+    let sets_state = |line: &&str| {
+        let value = line.trim_start().strip_prefix("state").map(str::trim_start);
+        value.is_some_and(|value| value.starts_with('='))
+    };
+    source.text.lines().filter(sets_state).find_map(|line| {
+        let single_line =
+            Arc::new(SourceFile { path: Arc::clone(&source.path), text: line.trim().to_owned() });
+        let path = |mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>| {
+            table.take("state")?.parse_path(diagnostics)
+        };
+        Some(parse_document(&single_line, &schema::SERVER, &mut Vec::new(), path).0?.value)
+    })
+}
+
+fn parse_root_table(
+    source: &Arc<SourceFile>,
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ServerConfig {
+    let resolve_local = |text: &str| resolve_relative_path(&source.path, text);
+    let listen = table
+        .take_required("listen", diagnostics)
+        .map(|value| parse_listen_addresses(&value, diagnostics))
+        .unwrap_or_default();
+    let has_state = table.peek("state").is_some();
+    let state = table.take_string("state", diagnostics).map(resolve_local);
+    let git = table
+        .take_table("git", "`[git]`", diagnostics)
+        .map(|table| parse_git(table, &source.path, &state.value, diagnostics));
+    // With `[git]`, these paths are relative to the root of the repository.
+    let resolve_zone_path: &dyn Fn(&str) -> PathBuf =
+        if git.is_some() { &|text: &str| text.into() } else { &resolve_local };
+    let zones = table.take_string("zones", diagnostics).map(resolve_zone_path);
+    let mut access = RawAdminAccess::default();
+    let admin = table.take_table("admin", "`[admin]`", diagnostics);
+    let admin = admin.and_then(|table| admin::parse_admin(table, &listen, &mut access, diagnostics));
+    let dnstap = table.take_table("dnstap", "`[dnstap]`", diagnostics);
+    let https =
+        table.take_table("https", "`[https]`", diagnostics).and_then(|table| parse_https(table, diagnostics));
+    let fleet =
+        table.take_table("fleet", "`[fleet]`", diagnostics).map(|table| parse_fleet(table, diagnostics));
+    if has_state {
+        let local_zones = git.is_none().then_some(&*zones.value);
+        validate_dedicated_state_dir(&state, Path::new(&*source.path), local_zones, diagnostics);
+    }
+    let (isolation, resolvers) = parse_health(table.take_section("health", diagnostics), diagnostics);
+    let server = ServerConfig {
+        zones,
+        state: state.value,
+        nsid: table.take("nsid").and_then(|value| parse_nsid(&value, diagnostics)),
+        udp: parse_udp(table.take_section("udp", diagnostics), diagnostics),
+        tcp: parse_tcp(table.take_section("tcp", diagnostics), diagnostics),
+        https,
+        edns_size: parse_edns_size(table.take_section("edns", diagnostics), diagnostics),
+        ecs_distrust: parse_ecs_distrust(table.take_section("ecs", diagnostics), diagnostics),
+        geoip: parse_geoip(table.take_section("geoip", diagnostics), resolve_zone_path, diagnostics),
+        explain_allow: parse_explain_allow(table.take_section("explain", diagnostics), diagnostics),
+        isolation,
+        resolvers,
+        admin,
+        access,
+        git,
+        working_copy: None,
+        check_secrets: Vec::new(),
+        reload: parse_reload(table.take_section("reload", diagnostics), diagnostics),
+        log: logs::parse_log(&mut table, diagnostics),
+        dnstap: dnstap.and_then(|table| logs::parse_dnstap(table, diagnostics)),
+        minimal_responses: table.take_bool("minimal_responses", diagnostics),
+        rrl: rrl_cookies::parse_rrl(table.take_section("rrl", diagnostics), diagnostics),
+        cookies: rrl_cookies::parse_cookies(table.take_section("cookies", diagnostics), diagnostics),
+        keys: table.take_named_entries("key", diagnostics, parse_tsig_key),
+        transfer: parse_transfer(table.take_section("transfer", diagnostics), diagnostics),
+        user: table.take("user").and_then(|value| parse_user(&value, diagnostics)),
+        fleet,
+        alert: alerts::parse_alerts(table.take_section("alert", diagnostics), diagnostics),
+        listen: listen.into_iter().map(|socket| socket.value).collect(),
+    };
+    table.finish(diagnostics);
+    server
+}
+
+/// Reports a state directory that contains steerdns.toml or the zones: only the server can read it, and a
+/// restore replaces its contents. `zones` is `None` if they come from a repository.
+fn validate_dedicated_state_dir(
+    state: &SpannedValue<PathBuf>,
+    config: &Path,
+    zones: Option<&Path>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let is_within = |path: &Path| normalize_path(path).starts_with(normalize_path(&state.value));
+    let contents = match zones {
+        _ if is_within(config) => "steerdns.toml is",
+        Some(zones) if is_within(zones) => "the zones are",
+        _ => return,
+    };
+    let diagnostic =
+        Diagnostic::error(state.span.clone(), format!("`state` is a directory that {contents} in, too"));
+    diagnostics.push(diagnostic.with_hint("give it one of its own: `state = \"state\"`"));
+}
+
+/// Parses `user` or `user:group`.
+fn parse_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<RunAsUser>> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
+    if user.is_empty() || group.is_some_and(str::is_empty) {
+        diagnostics.push(value.invalid_value_error("a user, or a user and a group: `steerdns:dns`"));
+        return None;
+    }
+    Some(value.with_span(RunAsUser { user: user.into(), group: group.map(str::to_owned) }))
+}
+
+fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> TcpConfig {
+    let per_client = table.peek("per_client");
+    let tcp = TcpConfig {
+        idle_timeout: table.take_duration("idle", diagnostics),
+        max_per_client: table.take_integer("per_client", diagnostics),
+        max_connections: table.take_integer("connections", diagnostics),
+    };
+    table.finish(diagnostics);
+    if let Some(value) = per_client.filter(|_| tcp.max_per_client > tcp.max_connections) {
+        let message = format!(
+            "`per_client` is {}, and there are only {} in all",
+            tcp.max_per_client, tcp.max_connections
+        );
+        diagnostics.push(
+            Diagnostic::error(value.span, message).with_hint("`per_client` must not exceed `connections`"),
+        );
+    }
+    tcp
+}
+
+fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ReloadConfig {
+    let (watch, settle) = (table.peek("watch"), table.peek("settle"));
+    let reload = ReloadConfig {
+        watch: table.take_bool("watch", diagnostics),
+        debounce: table.take_duration("settle", diagnostics),
+        removal_policy: table.take_enum("losses", &RemovalPolicy::ALL, diagnostics),
+    };
+    table.finish(diagnostics);
+    let is_watch_off = !reload.watch && watch.is_none_or(|value| value.is_bool());
+    if let Some(value) = settle.filter(|_| is_watch_off) {
+        let diagnostic = Diagnostic::warning(value.key_span, "`settle` does nothing without `watch = true`");
+        diagnostics.push(diagnostic.with_hint("files are read at SIGHUP and `steerdns reload` alone"));
+    }
+    reload
+}
+
+fn parse_edns_size(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> u16 {
+    let size = table.take_integer("size", diagnostics);
+    table.finish(diagnostics);
+    size
+}
+
+/// Parses `[ecs]`, and returns the networks of resolvers whose ECS options are ignored.
+fn parse_ecs_distrust(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<Prefix> {
+    let distrust = take_prefix_list(&mut table, "distrust", diagnostics);
+    table.finish(diagnostics);
+    distrust
+}
+
+/// Parses `[geoip]`. `resolve_path` resolves the paths of databases and geofeeds.
+fn parse_geoip(
+    mut table: TableReader<'_>,
+    resolve_path: &dyn Fn(&str) -> PathBuf,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> GeoipConfig {
+    let mut paths = |key: &'static str| {
+        let elements = table.take(key).map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+        elements
+            .iter()
+            .filter_map(|element| {
+                Some(element.with_span(resolve_path(element.parse_non_empty_string(diagnostics)?)))
+            })
+            .collect()
+    };
+    let (databases, geofeeds) = (paths("databases"), paths("geofeeds"));
+    let builtin = table.take("builtin").and_then(|value| value.parse_enum(&BuiltinTable::ALL, diagnostics));
+    table.finish(diagnostics);
+    GeoipConfig { builtin, databases, geofeeds }
+}
+
+/// Parses `[explain]`, and returns the networks that may query `_why.<service>`.
+fn parse_explain_allow(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<Prefix> {
+    let allow = take_prefix_list(&mut table, "allow", diagnostics);
+    table.finish(diagnostics);
+    allow
+}
+
+/// Parses `[health]` into the isolation detection settings and the resolvers for external targets.
+fn parse_health(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (IsolationConfig, Vec<SocketAddr>) {
+    let raw_distrust = table.peek("distrust");
+    let share = table.take_number("distrust", diagnostics);
+    let elements = table.take("canaries").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let hint = "e.g. `\"9.9.9.9:53\"` or `\"[2620:fe::fe]:53\"`";
+    let canary =
+        |element: &ConfigValue<'_>| Some(element.with_span(parse_peer_address(element, hint, diagnostics)?));
+    let addresses: Vec<_> = elements.iter().filter_map(canary).collect();
+    enforce_max_count(addresses.len(), MAX_CANARIES, "canaries", table.span(), diagnostics);
+    let canaries = reject_duplicates(addresses, diagnostics);
+    if let Some(value) = raw_distrust.filter(|_| elements.is_empty()) {
+        let message = "`distrust` does nothing without `canaries`";
+        let hint = "name servers that always answer, e.g. `canaries = [\"9.9.9.9:53\", \"1.1.1.1:53\"]`";
+        diagnostics.push(Diagnostic::warning(value.key_span, message).with_hint(hint));
+    }
+    let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let hint = "e.g. `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
+    let resolvers =
+        resolvers.iter().filter_map(|element| parse_peer_address(element, hint, diagnostics)).collect();
+    table.finish(diagnostics);
+    (
+        IsolationConfig {
+            threshold: share,
+            canaries: canaries.into_iter().map(|canary| canary.value).collect(),
+        },
+        resolvers,
+    )
+}
+
+fn parse_nsid(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    if text.len() > NSID_BYTES_MAX {
+        diagnostics.push(value.invalid_value_error(&format!("at most {NSID_BYTES_MAX} octets")));
+        return None;
+    }
+    Some(text.into())
+}
+
+fn parse_listen_addresses(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<SocketAddr>> {
+    let elements = value.parse_list(diagnostics);
+    let socket =
+        |element: &ConfigValue<'_>| Some(element.with_span(parse_listen_address(element, diagnostics)?));
+    let sockets = elements.iter().filter_map(socket).collect();
+    reject_duplicates(sockets, diagnostics)
+}
+
+#[cfg(test)]
+mod tests {
+    use self::logs::{DnstapEndpoint, LogFormat, LogLevel, QueryLogConfig};
+    use super::udp::UdpEngine;
+    use super::*;
+
+    fn parse_valid_config(text: &str) -> ServerConfig {
+        let mut diagnostics = Vec::new();
+        let source = Arc::new(SourceFile { path: "/etc/steerdns/steerdns.toml".into(), text: text.into() });
+        let server = parse_server_config(&source, &mut diagnostics);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        server
+    }
+
+    #[test]
+    fn only_listen_is_required() {
+        let server = parse_valid_config("listen = [\"[::1]:0\"]");
+        assert_eq!(server.listen, ["[::1]:0".parse().unwrap()]);
+        assert_eq!(server.zones.value, PathBuf::from("/etc/steerdns/zones"));
+        assert_eq!(server.state, PathBuf::from("/etc/steerdns/state"));
+        assert_eq!(server.udp, UdpConfig { threads: 0, engine: UdpEngine::Auto, xdp: None });
+        assert_eq!(
+            server.tcp,
+            TcpConfig { idle_timeout: Duration::from_secs(10), max_per_client: 32, max_connections: 1024 }
+        );
+        assert_eq!((server.edns_size, server.admin), (1232, None));
+        assert_eq!((server.log, server.dnstap), (LogConfig::default(), None));
+        assert_eq!(format!("{:?}", server.explain_allow), "[127.0.0.0/8, ::1/128]");
+        assert_eq!(
+            server.reload,
+            ReloadConfig {
+                watch: false,
+                debounce: Duration::from_secs(2),
+                removal_policy: RemovalPolicy::Alert
+            }
+        );
+    }
+
+    #[test]
+    fn parses_all_keys() {
+        let server = parse_valid_config(
+            "listen = [\"127.0.0.1:53\"]\nzones = \"/srv/zones\"\nnsid = \"sin\"\n\
+             log = { level = \"debug\", format = \"json\", queries = { sample = 0.5, per_second = 7, addresses = \"whole\" } }\n\
+             dnstap = { socket = \"dnstap.sock\", sample = 0.01 }\n\
+             udp = { threads = 4, engine = \"portable\" }\n\
+             tcp = { idle = \"30s\", per_client = 2, connections = 10 }\nedns = { size = 1024 }\n\
+             ecs = { distrust = [\"198.51.100.0/24\", \"2001:db8:53::/48\"] }\n\
+             geoip = { databases = [\"a.mmdb\"], geofeeds = [\"b.csv\"] }\n\
+             explain = { allow = [\"192.0.2.0/24\"] }\n\
+             reload = { watch = true, settle = \"30s\", losses = \"hold\" }\n\
+             admin = { listen = \"127.0.0.1:9353\", names = [\"Sin-ns1.example.com.\"] }",
+        );
+        assert_eq!(server.zones.value, PathBuf::from("/srv/zones"));
+        assert_eq!(server.nsid.as_deref(), Some("sin"));
+        assert_eq!(server.udp, UdpConfig { threads: 4, engine: UdpEngine::Portable, xdp: None });
+        assert_eq!(
+            server.tcp,
+            TcpConfig { idle_timeout: Duration::from_secs(30), max_per_client: 2, max_connections: 10 }
+        );
+        assert_eq!(server.edns_size, 1024);
+        assert_eq!(format!("{:?}", server.ecs_distrust), "[198.51.100.0/24, 2001:db8:53::/48]");
+        let queries = Some(QueryLogConfig { sample: 0.5, per_second: 7, full_addresses: true });
+        assert_eq!(server.log, LogConfig { level: LogLevel::Debug, format: LogFormat::Json, queries });
+        let reader = DnstapEndpoint::Unix("/etc/steerdns/dnstap.sock".into());
+        assert_eq!(server.dnstap, Some(DnstapConfig { endpoint: reader, sample: 0.01 }));
+        assert_eq!(server.geoip.databases[0].value, PathBuf::from("/etc/steerdns/a.mmdb"));
+        assert_eq!(server.geoip.geofeeds[0].value, PathBuf::from("/etc/steerdns/b.csv"));
+        assert_eq!(format!("{:?}", server.explain_allow), "[192.0.2.0/24]");
+        let reload = ReloadConfig {
+            watch: true,
+            debounce: Duration::from_secs(30),
+            removal_policy: RemovalPolicy::Hold,
+        };
+        assert_eq!(server.reload, reload);
+        let names = vec!["sin-ns1.example.com".to_owned()];
+        assert_eq!(
+            server.admin,
+            Some(AdminConfig { listen: "127.0.0.1:9353".parse().unwrap(), allowed_hosts: names })
+        );
+    }
+}

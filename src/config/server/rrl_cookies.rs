@@ -1,0 +1,61 @@
+//! Parses `[rrl]` and `[cookies]`: rate limits for unverified client addresses, and the cookies that verify
+//! them.
+
+use std::path::PathBuf;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{SpannedValue, TableReader};
+use crate::config::text::networks::take_prefix_list;
+use crate::topology::geo::location::Prefix;
+
+/// The `[rrl]` settings: response rate limiting.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RrlSection {
+    /// Responses of one kind allowed per network per second; 0 disables the limit.
+    pub rate: u32,
+    /// Above `rate`, every nth response is sent empty with TC set; 0: none, 1: all.
+    pub slip: u32,
+    /// The prefix length that groups IPv4 clients into one network.
+    pub ipv4_prefix_len: u8,
+    /// The prefix length that groups IPv6 clients into one network.
+    pub ipv6_prefix_len: u8,
+    /// Networks that are exempt from the limit.
+    pub allow: Vec<Prefix>,
+}
+
+/// The `[cookies]` settings: DNS cookies.
+#[derive(Clone, Debug)]
+pub struct CookiesSection {
+    /// Whether the server sends and checks cookies.
+    pub enabled: bool,
+    /// The file with the secrets. If `None`, the server generates a secret and stores it in the state
+    /// directory.
+    pub secret_file: Option<SpannedValue<PathBuf>>,
+}
+
+/// Parses `[rrl]`.
+pub fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RrlSection {
+    let rrl = RrlSection {
+        rate: table.take_integer("rate", diagnostics),
+        slip: table.take_integer("slip", diagnostics),
+        ipv4_prefix_len: table.take_integer("ipv4", diagnostics),
+        ipv6_prefix_len: table.take_integer("ipv6", diagnostics),
+        allow: take_prefix_list(&mut table, "allow", diagnostics),
+    };
+    table.finish(diagnostics);
+    rrl
+}
+
+/// Parses `[cookies]`.
+pub fn parse_cookies(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> CookiesSection {
+    let enabled = table.take_bool("enabled", diagnostics);
+    let file = table.take("secret_file");
+    let secret_file = file.as_ref().and_then(|value| value.parse_path(diagnostics));
+    table.finish(diagnostics);
+    if let Some(file) = file.filter(|_| !enabled) {
+        let diagnostic =
+            Diagnostic::warning(file.key_span, "`secret_file` does nothing while cookies are off");
+        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+    }
+    CookiesSection { enabled, secret_file }
+}

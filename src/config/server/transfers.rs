@@ -1,0 +1,219 @@
+//! Parses `[transfer]` and the TSIG keys that secondaries sign with.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::read::secrets;
+use crate::config::text::networks::parse_prefix;
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::tsig::TsigAlgorithm;
+use crate::topology::geo::location::Prefix;
+
+/// The default port of a secondary.
+const DEFAULT_PORT: u16 = 53;
+
+/// A parsed TSIG key definition.
+#[derive(Clone, Debug)]
+pub struct RawTsigKey {
+    /// The key's name, the same on both sides.
+    pub name: SpannedValue<Name>,
+    /// The MAC algorithm, or the default.
+    pub algorithm: TsigAlgorithm,
+    /// The span of `algorithm`. If `None`, the secret file may specify the algorithm.
+    pub algorithm_span: Option<SourceSpan>,
+    /// The key's secret.
+    pub secret: RawTsigSecret,
+}
+
+/// The source of a TSIG secret.
+#[derive(Clone)]
+pub enum RawTsigSecret {
+    /// The secret is in the configuration file.
+    Inline(Vec<u8>),
+    /// The secret is in a separate file.
+    File(SpannedValue<PathBuf>),
+    /// The secret is missing or invalid. An error has been reported.
+    Invalid,
+}
+
+impl std::fmt::Debug for RawTsigSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            RawTsigSecret::Inline(_) => f.write_str("a secret"),
+            RawTsigSecret::File(path) => write!(f, "a secret in {}", path.value.display()),
+            RawTsigSecret::Invalid => f.write_str("no secret"),
+        }
+    }
+}
+
+/// The parsed `[transfer]` table.
+#[derive(Clone, Debug, Default)]
+pub struct RawTransferConfig {
+    /// The span of `notify`.
+    pub notify_span: Option<SourceSpan>,
+    /// The clients that may transfer zones.
+    pub allow: Vec<RawTransferGrant>,
+    /// The secondaries that receive NOTIFY.
+    pub notify: Vec<RawNotifyTarget>,
+    /// Whether transfers over TLS require TLS 1.3 and the ALPN `dot` (RFC 9103).
+    pub strict_tls: bool,
+}
+
+/// An ACL entry for zone transfers. A client must match all fields.
+#[derive(Clone, Debug)]
+pub struct RawTransferGrant {
+    /// The clients' network; `None`: any.
+    pub from: Option<Prefix>,
+    /// The key that the clients sign with; `None`: they need none.
+    pub key: Option<SpannedValue<Name>>,
+}
+
+/// A secondary that receives NOTIFY.
+#[derive(Clone, Debug)]
+pub struct RawNotifyTarget {
+    /// The address of the secondary.
+    pub address: SocketAddr,
+    /// The key that NOTIFY is signed with.
+    pub key: Option<SpannedValue<Name>>,
+}
+
+/// Parses one `[key."…"]` entry.
+pub fn parse_tsig_key(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawTsigKey> {
+    let name = parse_key_name_text(value.key, &value.key_span, diagnostics);
+    let mut table = value.parse_named_table("key", diagnostics)?;
+    let algorithm_span = table.peek("algorithm").map(|value| value.span);
+    let algorithm = table.take_enum("algorithm", &TsigAlgorithm::ALL, diagnostics);
+    let inline = table.take("secret");
+    let file = table.take("secret_file");
+    let secret = match (&inline, &file) {
+        (Some(inline), None) => {
+            inline.parse_string(diagnostics).and_then(|text| match secrets::decode_tsig_secret(text) {
+                Ok(bytes) => Some(RawTsigSecret::Inline(bytes)),
+                Err(error) => {
+                    diagnostics.push(Diagnostic::error(inline.span.clone(), format!("the secret {error}")));
+                    None
+                }
+            })
+        }
+        (None, Some(file)) => file.parse_path(diagnostics).map(RawTsigSecret::File),
+        (Some(inline), Some(file)) => {
+            let diagnostic =
+                Diagnostic::error(file.key_span.clone(), "a key has a `secret` or a `secret_file`, not both");
+            diagnostics.push(diagnostic.with_related(inline.key_span.clone(), "the other one"));
+            None
+        }
+        (None, None) => {
+            table.report_missing("secret_file", diagnostics);
+            None
+        }
+    };
+    table.finish(diagnostics);
+    let secret = secret.unwrap_or(RawTsigSecret::Invalid);
+    Some(RawTsigKey { name: name?, algorithm, algorithm_span, secret })
+}
+
+/// Parses `[transfer]`.
+pub fn parse_transfer(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawTransferConfig {
+    let allow = table.take("allow").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let allow = allow.iter().filter_map(|value| parse_transfer_grant(value, diagnostics)).collect();
+    let notify = table.take("notify");
+    let notify_span = notify.as_ref().map(|value| value.key_span.clone());
+    let notify = notify.map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let notify = notify.iter().filter_map(|value| parse_notify_target(value, diagnostics)).collect();
+    let strict_tls = table.take_bool("strict_tls", diagnostics);
+    table.finish(diagnostics);
+    RawTransferConfig { notify_span, allow, notify, strict_tls }
+}
+
+/// Parses an element of `allow`: a network, or a table with `from`, `key` or both.
+fn parse_transfer_grant(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawTransferGrant> {
+    if !value.is_table() {
+        return parse_prefix(value, diagnostics).map(|from| RawTransferGrant { from: Some(from), key: None });
+    }
+    let mut table = value.parse_table("`allow`", diagnostics)?;
+    let from_value = table.take("from");
+    let from = from_value.as_ref().and_then(|value| parse_prefix(value, diagnostics));
+    let key_value = table.take("key");
+    let key = key_value.as_ref().and_then(|value| parse_tsig_key_name(value, diagnostics));
+    // A table with only an unknown key is not empty; `finish` reports that key.
+    if table.is_empty() {
+        table.report_missing("key", diagnostics);
+    }
+    table.finish(diagnostics);
+    let is_valid = from.is_some() == from_value.is_some() && key.is_some() == key_value.is_some();
+    (is_valid && (from.is_some() || key.is_some())).then_some(RawTransferGrant { from, key })
+}
+
+/// Parses an element of `notify`: an address, or a table with `address` and an optional `key`.
+fn parse_notify_target(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawNotifyTarget> {
+    if !value.is_table() {
+        return parse_nameserver_address(value, diagnostics)
+            .map(|address| RawNotifyTarget { address, key: None });
+    }
+    let mut table = value.parse_table("`notify`", diagnostics)?;
+    let address = table
+        .take_required("address", diagnostics)
+        .and_then(|value| parse_nameserver_address(&value, diagnostics));
+    let key = table.take("key").and_then(|value| parse_tsig_key_name(&value, diagnostics));
+    table.finish(diagnostics);
+    Some(RawNotifyTarget { address: address?, key })
+}
+
+/// Parses a nameserver's IP address, with an optional port that defaults to 53.
+pub(in crate::config) fn parse_nameserver_address(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SocketAddr> {
+    let text = value.parse_string(diagnostics)?;
+    let address = text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+    let address = address.or_else(|| Some(SocketAddr::new(text.parse::<IpAddr>().ok()?, DEFAULT_PORT)));
+    let is_unicast = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast();
+    let address = address.filter(|address| is_unicast(address.ip()));
+    if address.is_none() {
+        let diagnostic = value.invalid_value_error("the address of one nameserver, or an address and a port");
+        diagnostics.push(
+            diagnostic
+                .with_hint("e.g. `\"192.0.2.7\"` or `\"[2001:db8::7]:5353\"`; host names are not looked up"),
+        );
+    }
+    address
+}
+
+pub(in crate::config) fn parse_tsig_key_name(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<Name>> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    parse_key_name_text(text, &value.span, diagnostics)
+}
+
+/// Parses `text` as a TSIG key name: a domain name, with an optional trailing dot.
+fn parse_key_name_text(
+    text: &str,
+    span: &SourceSpan,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<Name>> {
+    match Name::parse(text, Some(&Name::root())) {
+        Ok(name) if name != Name::root() => Some(SpannedValue { value: name, span: span.clone() }),
+        Ok(_) => {
+            diagnostics.push(Diagnostic::error(span.clone(), "the root is no name of a key"));
+            None
+        }
+        Err(error) => {
+            diagnostics.push(Diagnostic::error(
+                span.clone(),
+                format!("`{}` is not a name: {error}", format_value(text)),
+            ));
+            None
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Parses `[udp]` in steerdns.toml: UDP worker threads and the I/O engine.
+
+use std::sync::Arc;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+
+/// Maximum length of an interface name (Linux `IFNAMSIZ`, without the terminating NUL).
+const INTERFACE_BYTES_MAX: usize = 15;
+
+/// The `[udp]` settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UdpConfig {
+    /// Worker threads per listen address; 0 means one per core.
+    pub threads: u16,
+    /// The I/O engine for UDP sockets.
+    pub engine: UdpEngine,
+    /// XDP in front of the sockets; `None` if sockets handle all queries.
+    pub xdp: Option<XdpConfig>,
+}
+
+/// An implementation of UDP socket I/O.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UdpEngine {
+    /// `mmsg` on Linux, `portable` elsewhere.
+    Auto,
+    /// Batched I/O with recvmmsg and sendmmsg; Linux only.
+    Mmsg,
+    /// One datagram per system call; all platforms.
+    Portable,
+    /// hickory-server.
+    Hickory,
+}
+
+impl UdpEngine {
+    /// Returns the name of the engine that actually runs on this platform.
+    pub fn effective_name(self) -> &'static str {
+        match self {
+            UdpEngine::Auto | UdpEngine::Mmsg if cfg!(target_os = "linux") => "mmsg",
+            UdpEngine::Hickory => "hickory",
+            _ => "portable",
+        }
+    }
+}
+
+/// The settings of `engine = "xdp"`.
+#[derive(Clone, Debug)]
+pub struct XdpConfig {
+    /// The name of the interface on which queries arrive.
+    pub interface: SpannedValue<Arc<str>>,
+    /// Whether the NIC may access the server's memory directly, if its driver supports it.
+    pub zero_copy: bool,
+}
+
+/// Compares values and ignores source spans.
+impl PartialEq for XdpConfig {
+    fn eq(&self, other: &XdpConfig) -> bool {
+        (&self.interface.value, self.zero_copy) == (&other.interface.value, other.zero_copy)
+    }
+}
+
+impl Eq for XdpConfig {}
+
+/// The values of `udp.engine`. `None` selects XDP in front of the default engine.
+const ENGINES: [(&str, Option<UdpEngine>); 5] = [
+    ("auto", Some(UdpEngine::Auto)),
+    ("mmsg", Some(UdpEngine::Mmsg)),
+    ("portable", Some(UdpEngine::Portable)),
+    ("hickory", Some(UdpEngine::Hickory)),
+    ("xdp", None),
+];
+
+pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> UdpConfig {
+    let raw_engine = table.peek("engine");
+    let (threads, engine) =
+        (table.take_integer("threads", diagnostics), table.take_enum("engine", &ENGINES, diagnostics));
+    let (raw_interface, zero_copy) = (table.take("interface"), table.take_bool("zero_copy", diagnostics));
+    table.finish(diagnostics);
+    let interface = raw_interface.as_ref().and_then(|value| parse_interface_name(value, diagnostics));
+    match (engine, raw_engine, raw_interface) {
+        (None, Some(raw_engine), None) => diagnostics.push(
+            Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` needs an interface")
+                .with_hint("name the one on which queries arrive: `interface = \"eth0\"`"),
+        ),
+        // Only a note, so that changing `engine` is enough to turn XDP off.
+        (Some(_), _, Some(raw_interface)) => {
+            diagnostics.push(Diagnostic::note(
+                raw_interface.span,
+                "`interface` has no effect without `engine = \"xdp\"`",
+            ));
+        }
+        _ => {}
+    }
+    let xdp = interface.filter(|_| engine.is_none()).map(|interface| XdpConfig { interface, zero_copy });
+    UdpConfig { threads, engine: engine.unwrap_or(UdpEngine::Auto), xdp }
+}
+
+/// Parses a valid Linux network interface name.
+fn parse_interface_name(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<Arc<str>>> {
+    let name = value.parse_non_empty_string(diagnostics)?;
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | ':');
+    if name.len() > INTERFACE_BYTES_MAX || name.contains(is_forbidden) || matches!(name, "." | "..") {
+        diagnostics
+            .push(value.invalid_value_error("the name of one interface, as `ip link` shows it: `eth0`"));
+        return None;
+    }
+    Some(value.with_span(name.into()))
+}

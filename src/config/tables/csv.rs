@@ -1,0 +1,322 @@
+//! A lenient CSV parser for published feeds and spreadsheet exports: RFC 4180 and common variants.
+//!
+//! ```text
+//! encoding    UTF-8, UTF-16 with a byte order mark, else Latin-1 (Windows-1252 differs only in 0x80 to 0x9F)
+//! line ends   LF, CRLF or CR
+//! separators  comma, semicolon (in locales with a decimal comma) or tab
+//! comments    from `#` to the end of the line, except inside a quoted field
+//! ```
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::config::text::wording::format_count;
+
+/// The possible field separators. `CsvLine::detect_separator` detects the one that a line uses.
+pub const SEPARATORS: [u8; 3] = *b",;\t";
+/// Excel declares a file's separator on a separate first line: `sep=;`.
+const SEPARATOR_LINE: &str = "sep=";
+/// Maximum number of warnings per file.
+const WARNINGS_MAX: usize = 100;
+/// After this many invalid lines without a valid one, the file is assumed to have another format, and parsing
+/// stops.
+const ABORT_AFTER_INVALID_LINES: usize = 100;
+
+/// Decodes a file from UTF-8, UTF-16 or Latin-1, and converts bare CR line endings to LF.
+pub fn decode_text(bytes: Vec<u8>) -> String {
+    let utf_16 = |unit: fn([u8; 2]) -> u16| {
+        let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+        char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    };
+    let text = match bytes[..] {
+        [0xFF, 0xFE, ..] => utf_16(u16::from_le_bytes),
+        [0xFE, 0xFF, ..] => utf_16(u16::from_be_bytes),
+        // The relevant fields are ASCII. Other characters occur only in city names, which are ignored.
+        _ => String::from_utf8(bytes)
+            .unwrap_or_else(|error| error.as_bytes().iter().map(|byte| char::from(*byte)).collect()),
+    };
+    let is_bare_cr = |offset: usize| text.as_bytes().get(offset + 1) != Some(&b'\n');
+    match text.match_indices('\r').any(|(offset, _)| is_bare_cr(offset)) {
+        true => text.replace("\r\n", "\n").replace('\r', "\n"),
+        false => text,
+    }
+}
+
+/// A CSV field and its position in the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CsvField<'t> {
+    /// The text of the field, without surrounding quotes and whitespace.
+    pub text: Cow<'t, str>,
+    /// The byte range of the field in the file, including quotes.
+    pub span: Range<usize>,
+}
+
+/// A line that is neither empty nor a comment.
+#[derive(Clone, Copy, Debug)]
+pub struct CsvLine<'t> {
+    /// The line without its terminator.
+    pub text: &'t str,
+    /// The byte offset of the line in the file.
+    pub start: usize,
+}
+
+/// Returns the data lines of `text`. Skips empty lines, comments, lines with only separators, and Excel's
+/// `sep=`.
+pub fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
+    let mut next = 0;
+    let all = text.split_inclusive('\n').map(move |line| {
+        let start = next;
+        next += line.len();
+        let without_bom = if start == 0 { line.trim_start_matches('\u{feff}') } else { line };
+        CsvLine {
+            text: without_bom.trim_end_matches(['\n', '\r']),
+            start: start + line.len() - without_bom.len(),
+        }
+    });
+    all.filter(|line| {
+        let first = line.text.trim_start().trim_start_matches('"').trim_start();
+        let has_only_separators =
+            first.bytes().all(|byte| SEPARATORS.contains(&byte) || b"\" ".contains(&byte));
+        !has_only_separators && !first.starts_with('#') && !first.starts_with(SEPARATOR_LINE)
+    })
+}
+
+impl<'t> CsvLine<'t> {
+    /// Returns the byte range of the line in the file.
+    pub fn span(&self) -> Range<usize> {
+        self.start..self.start + self.text.len()
+    }
+
+    /// Returns the first separator outside quotes, or a comma if there is none.
+    pub fn detect_separator(&self) -> u8 {
+        let mut is_quoted = false;
+        let found = self.text.bytes().find(|byte| {
+            is_quoted ^= *byte == b'"';
+            !is_quoted && SEPARATORS.contains(byte)
+        });
+        found.unwrap_or(b',')
+    }
+
+    /// Splits the line into `fields`. A quoted field may contain separators and `#`, and escapes a quote by
+    /// doubling it.
+    ///
+    /// # Errors
+    /// The byte range from an unclosed quote to the end of the line.
+    pub fn split_fields(&self, separator: u8, fields: &mut Vec<CsvField<'t>>) -> Result<(), Range<usize>> {
+        fields.clear();
+        let bytes = self.text.as_bytes();
+        let mut offset = 0;
+        loop {
+            let field_start = offset;
+            offset += bytes[offset..].iter().take_while(|byte| **byte == b' ').count();
+            if bytes.get(offset) == Some(&b'"') {
+                let quote = offset;
+                offset = find_closing_quote(bytes, quote + 1)
+                    .ok_or(self.start + quote..self.start + bytes.len())?;
+            }
+            let end = bytes[offset..].iter().position(|byte| *byte == separator || *byte == b'#');
+            offset = end.map_or(bytes.len(), |end| offset + end);
+            fields.push(self.parse_field(field_start..offset));
+            if bytes.get(offset) != Some(&separator) {
+                return Ok(());
+            }
+            offset += 1;
+        }
+    }
+
+    /// Trims and unquotes the field at `span`, which is relative to the line.
+    fn parse_field(&self, span: Range<usize>) -> CsvField<'t> {
+        let raw = &self.text[span.clone()];
+        let text = raw.trim();
+        let first = self.start + span.start + raw.len() - raw.trim_start().len();
+        let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).map(str::trim);
+        let unquoted = match quoted {
+            Some(quoted) if quoted.contains("\"\"") => quoted.replace("\"\"", "\"").into(),
+            Some(quoted) => quoted.into(),
+            None => text.into(),
+        };
+        CsvField { text: unquoted, span: first..first + text.len() }
+    }
+}
+
+/// Returns the offset just past the closing quote, searching from `offset`, or `None` if there is none.
+fn find_closing_quote(bytes: &[u8], mut offset: usize) -> Option<usize> {
+    loop {
+        offset += bytes.get(offset..)?.iter().position(|byte| *byte == b'"')? + 1;
+        match bytes.get(offset) {
+            Some(b'"') => offset += 1,
+            _ => return Some(offset),
+        }
+    }
+}
+
+/// Collects the warnings about a CSV file, whose invalid lines are skipped while the rest is used.
+pub struct CsvDiagnostics<'s> {
+    source: &'s Arc<SourceFile>,
+    diagnostics: Vec<Diagnostic>,
+    /// The total number of warnings, including those over the limit.
+    warning_count: usize,
+    skipped_lines: usize,
+}
+
+impl<'s> CsvDiagnostics<'s> {
+    /// Creates an empty collector for `source`.
+    pub fn new(source: &'s Arc<SourceFile>) -> CsvDiagnostics<'s> {
+        CsvDiagnostics { source, diagnostics: Vec::new(), warning_count: 0, skipped_lines: 0 }
+    }
+
+    /// Adds a warning at `span`. `describe` returns its message and hint, and is not called once the limit is
+    /// reached.
+    pub fn warn(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
+        self.warning_count += 1;
+        if self.warning_count <= WARNINGS_MAX {
+            let (message, hint) = describe();
+            self.diagnostics
+                .push(Diagnostic { hint, ..Diagnostic::warning(self.source_span(span.clone()), message) });
+        }
+    }
+
+    /// Adds a related span to the last warning, unless that warning was over the limit.
+    pub fn add_related(&mut self, span: impl FnOnce() -> Range<usize>, message: &str) {
+        if self.warning_count <= WARNINGS_MAX
+            && let Some(last) = self.diagnostics.last_mut()
+        {
+            last.related =
+                Some((SourceSpan { source: Arc::clone(self.source), range: span() }, message.to_owned()));
+        }
+    }
+
+    /// Counts a skipped line. The caller reports the reason in a warning.
+    pub fn count_skipped_line(&mut self) {
+        self.skipped_lines += 1;
+    }
+
+    /// Returns the number of skipped lines.
+    pub fn skipped_lines(&self) -> usize {
+        self.skipped_lines
+    }
+
+    /// Returns whether the file appears to have another format: many lines were skipped and none was
+    /// `accepted`.
+    pub fn should_abort(&self, accepted: usize) -> bool {
+        accepted == 0 && self.skipped_lines >= ABORT_AFTER_INVALID_LINES
+    }
+
+    /// Returns the file's diagnostics, given the number of `accepted` lines. If all lines were skipped,
+    /// returns one error that the file is not a valid `kind`, with `example` as a valid line. If it has no
+    /// data lines, returns one warning that it is empty.
+    pub fn finish(mut self, accepted: usize, kind: &str, example: &str) -> Vec<Diagnostic> {
+        let path = &self.source.path;
+        if accepted == 0 {
+            let diagnostic = match self.skipped_lines {
+                0 => {
+                    let message = format!("`{path}` is empty: nothing follows from it");
+                    let diagnostic = Diagnostic::warning(self.source_span(0..0), message)
+                        .with_hint("a download that failed may have left it");
+                    // A blank file may be a failed download, so the server keeps the last good version. A
+                    // header or a comment shows that it is empty on purpose.
+                    let is_blank = self.source.text.trim().is_empty();
+                    return vec![if is_blank { diagnostic.with_external_file(path) } else { diagnostic }];
+                }
+                count => {
+                    let reason = match count {
+                        1 => "its only line cannot be read".into(),
+                        _ => format!("none of its first {count} lines can be read"),
+                    };
+                    let first = self.diagnostics.first().map(|first| format!("the first: {}", first.message));
+                    let diagnostic =
+                        Diagnostic::error(self.source_span(0..0), format!("`{path}` is no {kind}: {reason}"));
+                    Diagnostic { details: first.into_iter().collect(), ..diagnostic }
+                        .with_hint(format!("a line is like `{example}`"))
+                }
+            };
+            return vec![diagnostic.with_external_file(path)];
+        }
+        if self.warning_count > WARNINGS_MAX {
+            let total = format_count(self.warning_count, "warning");
+            let skipped = format_count(self.skipped_lines, "line");
+            let message = format!(
+                "these were the first {WARNINGS_MAX} of {total} about this file; it is read without {skipped}"
+            );
+            let span = self.diagnostics.last().and_then(|last| last.span.clone());
+            self.diagnostics.push(Diagnostic {
+                severity: Severity::Warning,
+                span,
+                ..Diagnostic::global_error(message)
+            });
+        }
+        self.diagnostics
+    }
+
+    fn source_span(&self, span: Range<usize>) -> SourceSpan {
+        SourceSpan { source: Arc::clone(self.source), range: span }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parse_rows(text: &str) -> Vec<Vec<String>> {
+        let row = |line: CsvLine<'_>| -> Vec<String> {
+            let mut fields = Vec::new();
+            line.split_fields(line.detect_separator(), &mut fields).unwrap();
+            fields.iter().map(|field| field.text.to_string()).collect()
+        };
+        data_lines(text).map(row).collect()
+    }
+
+    #[test]
+    fn parses_all_spreadsheet_export_variants() {
+        let original = "# of May\na,b c,\"d, \"\"e\"\"\"\n\n1,2,3 # three\n,,\n";
+        let expected = [["a", "b c", "d, \"e\""], ["1", "2", "3"]];
+        assert_eq!(parse_rows(original), expected);
+        for (separator, delimiter) in [(";", ";"), ("\t", "\t"), (",", " , ")] {
+            let saved = original
+                .replace("a,b c,", &format!("a{delimiter}b c{delimiter}"))
+                .replace("1,2,3", &format!("1{delimiter}2{delimiter}3"));
+            let saved = saved.replace(",,", &separator.repeat(2));
+            assert_eq!(parse_rows(&saved), expected, "{separator}");
+        }
+        assert_eq!(parse_rows("sep=;\n\"# no\";\"row\"\n\"a\";\"b c\";\"d, \"\"e\"\"\"\n1;2;3"), expected);
+        let utf_16 = |bytes: fn(u16) -> [u8; 2]| {
+            format!("\u{feff}{original}").encode_utf16().flat_map(bytes).collect()
+        };
+        for bytes in [
+            original.as_bytes().to_vec(),
+            format!("\u{feff}{original}").into_bytes(),
+            utf_16(u16::to_le_bytes),
+            utf_16(u16::to_be_bytes),
+            original.replace('\n', "\r\n").into_bytes(),
+            original.replace('\n', "\r").into_bytes(),
+        ] {
+            assert_eq!(parse_rows(&decode_text(bytes.clone())), expected, "{bytes:?}");
+        }
+        assert_eq!(decode_text(b"S\xe3o Paulo".to_vec()), "São Paulo");
+    }
+
+    #[test]
+    fn unclosed_quote_is_reported_at_its_start() {
+        let line = data_lines("\na, \"b\"\"\n").next().unwrap();
+        assert_eq!(line.split_fields(b',', &mut Vec::new()), Err(4..8));
+        assert_eq!(parse_rows("Saint \"X\",b"), [["Saint \"X\"", "b"]]);
+    }
+
+    proptest! {
+        /// For any input, field spans are ordered and lie within the text.
+        #[test]
+        fn arbitrary_bytes_yield_valid_spans(bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b','), Just(b'"'), Just(b'\n')], 0..80)) {
+            let text = decode_text(bytes);
+            for line in data_lines(&text) {
+                let mut fields = Vec::new();
+                let _ = line.split_fields(line.detect_separator(), &mut fields);
+                prop_assert!(fields.is_sorted_by_key(|field| field.span.start));
+                prop_assert!(fields.iter().all(|field| text.get(field.span.clone()).is_some()));
+            }
+        }
+    }
+}

@@ -1,0 +1,445 @@
+//! Parses geofeeds (RFC 8805): `prefix,country,region,city,postal code` lines that networks publish about
+//! themselves.
+//!
+//! City and postal code are ignored, because they give no coordinates. Fields after the fifth are ignored,
+//! because later versions of the format may add some (§2.1.3).
+//!
+//! Most geofeeds come from third parties, so an invalid line is skipped with a warning and the rest is used.
+//! Unambiguous deviations are accepted silently: `UK` for `GB`, `PB` for `BR-PB`, `ZZ` for no country
+//! (§2.1.2), a header, and repeated lines.
+
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::tables::csv::{CsvDiagnostics, CsvField, CsvLine, data_lines};
+use crate::config::text::geo_codes::parse_country_lenient;
+use crate::config::text::wording::{format_and_more, format_value};
+use crate::topology::geo::countries;
+use crate::topology::geo::geofeed::{Geofeed, GeofeedEntry};
+use crate::topology::geo::location::{Country, Prefix, Subdivision};
+use crate::topology::geo::subnet_locations::enclosing_subnet;
+
+/// The longest IPv6 prefix that gets its own location. A /64 with several locations gets the one that covers
+/// most of its addresses.
+const IPV6_PREFIX_LEN_MAX: u8 = 64;
+/// The code for an unknown country, equivalent to an empty field (RFC 8805 §2.1.2).
+const UNKNOWN_COUNTRY: &str = "ZZ";
+/// Maximum number of title and header lines before the first entry.
+const HEADER_LINES_MAX: usize = 2;
+
+/// Parses a geofeed. Returns its valid entries, and diagnostics for the rest.
+pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
+    let mut parser = GeofeedParser {
+        source,
+        diagnostics: CsvDiagnostics::new(source),
+        entries: Vec::new(),
+        line_offsets: Vec::new(),
+    };
+    // The index in `entries` of each prefix.
+    let mut index_by_prefix: HashMap<Prefix, u32> = HashMap::new();
+    let (mut fields, mut headers) = (Vec::new(), 0);
+    for line in data_lines(&source.text) {
+        if let Err(span) = line.split_fields(line.detect_separator(), &mut fields) {
+            parser.skip_line(&span, || ("this quotation has no end on its line".into(), None));
+        } else if parser.entries.is_empty() && headers < HEADER_LINES_MAX && is_header(&fields) {
+            headers += 1;
+        } else if let Some(entry) = parser.parse_entry(&fields) {
+            match index_by_prefix.get(&entry.prefix) {
+                None => {
+                    let index = u32::try_from(parser.entries.len()).expect("a file of 4 GiB has fewer lines");
+                    index_by_prefix.insert(entry.prefix, index);
+                    parser.entries.push(entry);
+                    parser.line_offsets.push(line.start);
+                }
+                Some(first) => parser.report_duplicate(&entry, &fields[0], *first as usize),
+            }
+        }
+        if parser.diagnostics.should_abort(parser.entries.len()) {
+            break;
+        }
+    }
+    let minority_note = parser.minority_entries_note();
+    let GeofeedParser { diagnostics: csv_diagnostics, entries, .. } = parser;
+    let skipped_lines = csv_diagnostics.skipped_lines();
+    let mut diagnostics =
+        csv_diagnostics.finish(entries.len(), "geofeed", "192.0.2.0/24,SG,SG-01,Singapore,");
+    diagnostics.extend(minority_note);
+    (Geofeed { name: source.path.to_string(), entries, skipped_lines }, diagnostics)
+}
+
+/// Returns whether a line before the first entry is a title or a header: it cannot start with an address.
+fn is_header(fields: &[CsvField<'_>]) -> bool {
+    let first = &fields[0].text;
+    fields.len() > 1
+        && !first.contains(['.', ':'])
+        && first.starts_with(|first: char| first.is_alphabetic())
+        && fields.get(1).is_none_or(|second| Country::parse(&second.text).is_none())
+}
+
+struct GeofeedParser<'a> {
+    source: &'a Arc<SourceFile>,
+    diagnostics: CsvDiagnostics<'a>,
+    entries: Vec<GeofeedEntry>,
+    /// The byte offset of each entry's line.
+    line_offsets: Vec<usize>,
+}
+
+impl GeofeedParser<'_> {
+    /// Counts a skipped line and warns at `span`. `describe` returns the message and hint.
+    fn skip_line(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
+        self.diagnostics.warn(span, describe);
+        self.diagnostics.count_skipped_line();
+    }
+
+    /// Warns about a duplicate prefix (RFC 8805 §2.1.3), unless `entry` equals the earlier one at
+    /// `first_index`. The first entry wins.
+    fn report_duplicate(&mut self, entry: &GeofeedEntry, prefix: &CsvField<'_>, first_index: usize) {
+        if self.entries[first_index] == *entry {
+            return;
+        }
+        let describe = || {
+            (format!("`{}` stands here again, with another place: the first one holds", entry.prefix), None)
+        };
+        self.skip_line(&prefix.span, describe);
+        let (text, start) = (&self.source.text, self.line_offsets[first_index]);
+        let line = CsvLine { text: text[start..].lines().next().unwrap_or_default(), start };
+        self.diagnostics.add_related(|| line.span(), "the first one");
+    }
+
+    /// Returns one note for all entries that may have no effect: a /24 (/56) gets the answer of most of its
+    /// addresses, and their location covers at most half of it. Entries longer than /64 get their own
+    /// warnings.
+    fn minority_entries_note(&self) -> Option<Diagnostic> {
+        let is_partial_subnet = |entry: &GeofeedEntry| {
+            (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_PREFIX_LEN_MAX)
+                .contains(&entry.prefix.prefix_len())
+        };
+        let group = |entry: &GeofeedEntry| {
+            (enclosing_subnet(entry.prefix.address()), entry.country, entry.subdivision)
+        };
+        let mut shares: HashMap<_, f64> = HashMap::new();
+        for entry in self.entries.iter().filter(|entry| is_partial_subnet(entry)) {
+            let group = group(entry);
+            *shares.entry(group).or_default() +=
+                0.5_f64.powi(i32::from(entry.prefix.prefix_len() - group.0.prefix_len()));
+        }
+        let entries = self.entries.iter().zip(&self.line_offsets);
+        let mut minority =
+            entries.filter(|(entry, _)| is_partial_subnet(entry) && shares[&group(entry)] <= 0.5);
+        let (first, start) = minority.next()?;
+        let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
+        let prefix_len = subnet.prefix_len();
+        let message = format!(
+            "`{}`{more} is finer than a /{prefix_len}: it counts only if most of its /{prefix_len} gets the same answer",
+            first.prefix
+        );
+        let line =
+            CsvLine { text: self.source.text[*start..].lines().next().unwrap_or_default(), start: *start };
+        let note =
+            Diagnostic::note(SourceSpan { source: Arc::clone(self.source), range: line.span() }, message);
+        Some(note.with_hint(format!(
+            "write `{subnet}` to place all of it; a rule with `prefix` holds for single resolvers"
+        )))
+    }
+
+    /// Parses the fields of one line. Returns `None` if the line is skipped.
+    fn parse_entry(&mut self, fields: &[CsvField<'_>]) -> Option<GeofeedEntry> {
+        let [country, region, city, postal_code] =
+            [1, 2, 3, 4].map(|index| fields.get(index).filter(|field| !field.text.is_empty()));
+        let prefix = self.parse_prefix(&fields[0])?;
+        let is_unknown = |field: &&CsvField<'_>| {
+            field.text.split('-').next().is_some_and(|code| code.eq_ignore_ascii_case(UNKNOWN_COUNTRY))
+        };
+        let [country, region] = [country, region].map(|field| field.filter(|field| !is_unknown(field)));
+        let country = match country {
+            Some(country) => Some(self.parse_country(country)?),
+            None => None,
+        };
+        let subdivision = match region {
+            Some(region) => self.parse_region(region, country)?,
+            None => None,
+        };
+        if let (None, Some(field)) = (country, city.or(postal_code)) {
+            self.diagnostics.warn(&field.span, || {
+                let message = format!(
+                    "`{}` is not read without a country: nothing is known of `{prefix}` then",
+                    format_value(&field.text)
+                );
+                (message, None)
+            });
+        }
+        Some(GeofeedEntry { prefix, country, subdivision })
+    }
+
+    /// Parses an address, or a prefix with no host bits set (RFC 8805 §2.1.1.1).
+    fn parse_prefix(&mut self, field: &CsvField<'_>) -> Option<Prefix> {
+        let text = &*field.text;
+        let Some(prefix) = Prefix::parse(text) else {
+            self.skip_line(&field.span, || match enclosing_network(text) {
+                Some(network) => {
+                    let message = format!("`{text}` has bits set behind its length");
+                    (message, Some(format!("`{network}` is the network around it")))
+                }
+                None => (format!("`{}` is no address or prefix", format_value(text)), None),
+            });
+            return None;
+        };
+        if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_PREFIX_LEN_MAX {
+            self.diagnostics.warn(&field.span, || {
+                let message = format!(
+                    "`{prefix}` is finer than a /{IPV6_PREFIX_LEN_MAX}: it counts only if entries like it make up most of one"
+                );
+                (message, None)
+            });
+        }
+        Some(prefix)
+    }
+
+    /// Parses an ISO 3166-1 country code (RFC 8805 §2.1.1.2).
+    fn parse_country(&mut self, field: &CsvField<'_>) -> Option<Country> {
+        let country = parse_country_lenient(&field.text);
+        if country.is_none() {
+            self.skip_line(&field.span, || {
+                let hint = "two letters of ISO 3166-1; leave it empty where nothing shall be known";
+                (format!("no country has the code `{}`", format_value(&field.text)), Some(hint.into()))
+            });
+        }
+        country
+    }
+
+    /// Parses an ISO 3166-2 code in `country`, with or without the country prefix (RFC 8805 §2.1.1.3).
+    ///
+    /// Returns `Some(None)` if the code is invalid; only the country is then used. Returns `None`, and skips
+    /// the line, if the region is not in `country` or there is no country.
+    fn parse_region(
+        &mut self,
+        field: &CsvField<'_>,
+        country: Option<Country>,
+    ) -> Option<Option<Subdivision>> {
+        let text = &*field.text;
+        let with_country = || country.and_then(|country| Subdivision::new(country, text));
+        let Some(region) = Subdivision::parse(text).or_else(with_country) else {
+            self.diagnostics.warn(&field.span, || {
+                (
+                    format!("`{}` is no region of ISO 3166-2: the country alone is read", format_value(text)),
+                    None,
+                )
+            });
+            return Some(None);
+        };
+        match country {
+            Some(country) if region.country() == country => {
+                if countries::is_invalid_subdivision(region) {
+                    self.diagnostics.warn(&field.span, || {
+                        (format!("no region of `{country}` has the code `{region}`"), None)
+                    });
+                }
+                Some(Some(region))
+            }
+            Some(country) => {
+                self.skip_line(&field.span, || (format!("`{region}` is not a region of `{country}`"), None));
+                None
+            }
+            None => {
+                self.skip_line(&field.span, || {
+                    let hint = format!("write `{}` before it", region.country());
+                    (format!("`{region}` stands without its country"), Some(hint))
+                });
+                None
+            }
+        }
+    }
+}
+
+/// Returns the network that contains a prefix written with host bits set.
+fn enclosing_network(text: &str) -> Option<Prefix> {
+    let (address, prefix_len) = text.split_once('/')?;
+    let (address, prefix_len): (IpAddr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);
+    let max_len = if address.is_ipv4() { 32 } else { 128 };
+    (prefix_len <= max_len).then(|| Prefix::new_masked(address, prefix_len))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::diagnostic::Severity;
+    use proptest::prelude::*;
+
+    fn parse_text(text: &str) -> (Geofeed, Vec<Diagnostic>) {
+        parse_geofeed(&Arc::new(SourceFile { path: "own.csv".into(), text: text.into() }))
+    }
+
+    fn entry(prefix: &str, country: &str, region: &str) -> GeofeedEntry {
+        GeofeedEntry {
+            prefix: Prefix::parse(prefix).unwrap(),
+            country: Country::parse(country),
+            subdivision: Subdivision::parse(region),
+        }
+    }
+
+    /// Formats each diagnostic as `line:column: message (hint)`.
+    fn format_diagnostics(text: &str) -> Vec<String> {
+        let (_, diagnostics) = parse_text(text);
+        let formatted = diagnostics.iter().map(|diagnostic| {
+            let span = diagnostic.span.as_ref().unwrap();
+            let before = &span.source.text[..span.range.start];
+            let line = before.matches('\n').count() + 1;
+            let column = before.len() - before.rfind('\n').map_or(0, |end| end + 1) + 1;
+            let hint = diagnostic.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+            format!("{line}:{column}: {}{hint}", diagnostic.message)
+        });
+        formatted.collect()
+    }
+
+    #[test]
+    fn parses_rfc_8805_examples() {
+        // RFC 8805 §2.1.1.1 to §2.1.2, with its comments and blank lines.
+        let (geofeed, diagnostics) = parse_text(
+            "# asterisks\r\n\r\n192.0.2.0/25,US,US-AL,,\r\n192.0.2.5,US,US-AL,Alabaster,\r\n192.0.2.128/25,PL,PL-MZ,,\n\
+             2001:db8::/32,PL,,,\n2001:db8:cafe::/48,PL,PL-MZ,,02-784 # Warsaw\n198.51.100.0/24,,,,\n203.0.113.0/24",
+        );
+        assert!(
+            diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Note),
+            "{diagnostics:?}"
+        );
+        assert_eq!(
+            geofeed.entries,
+            [
+                entry("192.0.2.0/25", "US", "US-AL"),
+                entry("192.0.2.5/32", "US", "US-AL"),
+                entry("192.0.2.128/25", "PL", "PL-MZ"),
+                entry("2001:db8::/32", "PL", ""),
+                entry("2001:db8:cafe::/48", "PL", "PL-MZ"),
+                entry("198.51.100.0/24", "", ""),
+                entry("203.0.113.0/24", "", ""),
+            ]
+        );
+    }
+
+    #[test]
+    fn ignores_case_whitespace_quotes_bom_and_extra_fields() {
+        let (geofeed, diagnostics) =
+            parse_text("\u{feff} 192.0.2.0/24 ,\"us\", us-dc ,\"Washington, \"\"D.C.\"\"\",,new,fields\n");
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        assert_eq!(geofeed.entries, [entry("192.0.2.0/24", "US", "US-DC")]);
+    }
+
+    #[test]
+    fn invalid_lines_are_reported_and_skipped() {
+        let text = "192.0.2.0/24,US,,,\n\
+                    192.0.2.1/24,DE,,,\n\
+                    example.com,GB,GB-ENG,,\n\
+                    198.51.100.0/24,XY,CA,,\n\
+                    198.51.100.0/25,DE,FR-IDF,,\n\
+                    198.51.100.128/25,,US-CA,,\n\
+                    203.0.113.0/24,EC,Guayas,Guayaquil,\n\
+                    192.0.2.0/24,FR,,,\n\
+                    203.0.113.0/25,US,\"US-CA,,\n\
+                    203.0.113.128/33,US,,,";
+        let expected = [
+            "2:1: `192.0.2.1/24` has bits set behind its length (`192.0.2.0/24` is the network around it)",
+            "3:1: `example.com` is no address or prefix",
+            "4:17: no country has the code `XY` (two letters of ISO 3166-1; leave it empty where nothing shall be known)",
+            "5:20: `FR-IDF` is not a region of `DE`",
+            "6:20: `US-CA` stands without its country (write `US` before it)",
+            "7:19: `Guayas` is no region of ISO 3166-2: the country alone is read",
+            "8:1: `192.0.2.0/24` stands here again, with another place: the first one holds",
+            "9:19: this quotation has no end on its line",
+            "10:1: `203.0.113.128/33` is no address or prefix",
+        ];
+        assert_eq!(format_diagnostics(text), expected);
+        let (geofeed, diagnostics) = parse_text(text);
+        assert_eq!(geofeed.entries, [entry("192.0.2.0/24", "US", ""), entry("203.0.113.0/24", "EC", "")]);
+        assert_eq!(geofeed.skipped_lines, 8);
+        assert!(
+            diagnostics
+                .iter()
+                .all(|diagnostic| diagnostic.severity == Severity::Warning
+                    && diagnostic.external_file.is_none())
+        );
+        assert_eq!(diagnostics[6].related.as_ref().unwrap().0.range, 0..18);
+    }
+
+    #[test]
+    fn unambiguous_deviations_are_accepted_silently() {
+        let (geofeed, diagnostics) = parse_text(
+            "prefix,country,region,city,postal\n198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.0/25,BR,PB,Campina Grande,\n\
+             198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.128/25,UK,,,\n,,,,\n",
+        );
+        assert!(
+            diagnostics.iter().all(|diagnostic| diagnostic.message.contains("finer than a /24")),
+            "{diagnostics:?}"
+        );
+        let expected = [
+            entry("198.51.100.0/24", "US", "US-UT"),
+            entry("203.0.113.0/25", "BR", "BR-PB"),
+            entry("203.0.113.128/25", "GB", ""),
+        ];
+        assert_eq!((geofeed.entries, geofeed.skipped_lines), (expected.into(), 0));
+    }
+
+    #[test]
+    fn wrong_format_is_rejected_early_and_empty_file_warns() {
+        let other = "network,geoname_id,registered\n".to_owned()
+            + &"192.0.2.0/24,2077456,2077456,,0\n".repeat(100_000);
+        let (geofeed, diagnostics) = parse_text(&other);
+        assert!(geofeed.entries.is_empty() && diagnostics.len() == 1, "{diagnostics:?}");
+        let diagnostic = &diagnostics[0];
+        assert_eq!(diagnostic.message, "`own.csv` is no geofeed: none of its first 100 lines can be read");
+        assert_eq!(diagnostic.details, ["the first: no country has the code `2077456`"]);
+        assert_eq!(
+            (diagnostic.severity, diagnostic.external_file.as_deref()),
+            (Severity::Error, Some("own.csv"))
+        );
+        assert_eq!(
+            parse_text("<html>").1[0].message,
+            "`own.csv` is no geofeed: its only line cannot be read"
+        );
+        for empty in ["", "prefix,country\n", "# 192.0.2.0/24,SG\n"] {
+            let diagnostics = parse_text(empty).1;
+            assert_eq!(diagnostics[0].message, "`own.csv` is empty: nothing follows from it", "{empty}");
+            assert_eq!((diagnostics.len(), diagnostics[0].severity), (1, Severity::Warning));
+        }
+    }
+
+    #[test]
+    fn warnings_are_capped_and_summarized() {
+        let invalid_lines: String = (0..1000).map(|line| format!("x{line},DE,,,\n")).collect();
+        let (geofeed, diagnostics) =
+            parse_text(&format!("192.0.2.0/24,DE,,,\n{invalid_lines}198.51.100.0/24,DE,,,\n"));
+        assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, diagnostics.len()), (2, 1000, 101));
+        let last = "these were the first 100 of 1000 warnings about this file; it is read without 1000 lines";
+        assert_eq!(diagnostics[100].message, last);
+    }
+
+    #[test]
+    fn questionable_entries_are_accepted_with_warnings() {
+        let text = "2001:db8::1,DE,,,\n192.0.2.0/24,US,US-CF,,\n198.51.100.0/24,,,Berlin,";
+        let expected = [
+            "1:1: `2001:db8::1/128` is finer than a /64: it counts only if entries like it make up most of one",
+            "2:17: no region of `US` has the code `US-CF`",
+            "3:19: `Berlin` is not read without a country: nothing is known of `198.51.100.0/24` then",
+        ];
+        assert_eq!(format_diagnostics(text), expected);
+        let (geofeed, diagnostics) = parse_text(text);
+        assert_eq!(geofeed.entries.len(), 3);
+        assert!(diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Warning));
+    }
+
+    proptest! {
+        /// Parsing never panics, and every diagnostic span lies within the text.
+        #[test]
+        fn parsing_never_panics(text in "([0-9a-f:./,\"#A-Z é\u{feff}\r-]|\n|,US,US-CA,|192.0.2.0/2){0,60}") {
+            let (geofeed, diagnostics) = parse_text(&text);
+            prop_assert!(geofeed.entries.len() <= text.lines().count() + 1);
+            for diagnostic in diagnostics {
+                let span = diagnostic.span.unwrap();
+                prop_assert!(span.source.text.get(span.range).is_some());
+            }
+        }
+    }
+}

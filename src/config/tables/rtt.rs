@@ -1,0 +1,528 @@
+//! Parses and formats tables of measured round-trip times: CSV with the header `from,cluster,ms`.
+//!
+//! ```text
+//! from,cluster,ms
+//! # a network, an autonomous system, a subdivision, a country, a measured point
+//! 203.0.113.0/24,sin,12.5
+//! AS64500,sin,18
+//! US-CA,pdx,31
+//! ID,jkt,9
+//! 3.139;101.687,sin,8
+//! AS64500;3.139;101.687,sin,11
+//! ```
+//!
+//! A learned table has more: the `networks` column counts the measured networks, the `only_in` column limits
+//! a point to one country, and a comment dates the newest measurement:
+//! `# measured until 2026-12-20T03:00:00Z`.
+//!
+//! Columns may be in any order, and extra columns are ignored. The file often comes from a program or another
+//! organization, so an invalid line is skipped with a warning and the rest is used.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hashbrown::HashMap;
+use jiff::Timestamp;
+
+use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::config::document::SpannedValue;
+use crate::config::tables::csv::{CsvDiagnostics, CsvField, CsvLine, SEPARATORS, data_lines};
+use crate::config::text::geo_codes::{parse_country_lenient, unknown_subdivision_message};
+use crate::config::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
+use crate::config::text::wording::{closest_match, format_value};
+use crate::steering::rules::{RttRow, RttSource, RttTableDate};
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::countries;
+use crate::topology::geo::location::{Country, GeoPoint, Prefix, Subdivision};
+
+/// The required columns.
+const REQUIRED_COLUMNS: [&str; 3] = ["from", "cluster", "ms"];
+/// An optional column: the number of networks that a row is based on.
+const NETWORKS_COLUMN: &str = "networks";
+/// An optional column: the only country whose clients a point applies to.
+const ONLY_IN_COLUMN: &str = "only_in";
+/// How many lines are searched for the header, since titles may precede it.
+const HEADER_SEARCH_LINES: usize = 3;
+/// Maximum number of rows in a table.
+pub const ROWS_MAX: usize = 1_000_000;
+
+/// The start of the comment that dates the newest measurement.
+const DATE_COMMENT_PREFIX: &str = "# measured until ";
+/// How many lines are searched for the date comment.
+const DATE_SEARCH_LINES: usize = 10;
+
+/// A table of round-trip times.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ParsedRttTable {
+    /// The valid rows.
+    pub rows: Vec<RttRow>,
+    /// The date of the newest measurement, if the table states it.
+    pub date: Option<Arc<RttTableDate>>,
+}
+
+/// Parses an RTT table, with warnings for skipped lines. `name` identifies the table in alerts.
+pub fn parse_rtt_table(
+    source: &Arc<SourceFile>,
+    name: &str,
+    clusters: &BTreeMap<&str, ClusterId>,
+) -> (ParsedRttTable, Vec<Diagnostic>) {
+    let (rows, diagnostics) = parse_rows(source, clusters);
+    let measured_until = source.text.lines().take(DATE_SEARCH_LINES).find_map(|line| {
+        let date = line.trim_start_matches(['\u{feff}', '"']).strip_prefix(DATE_COMMENT_PREFIX)?;
+        let date: Timestamp = date.split([' ', ',', ';', '"']).next()?.parse().ok()?;
+        u64::try_from(date.as_second()).ok().map(Duration::from_secs)
+    });
+    let date =
+        measured_until.map(|measured_until| Arc::new(RttTableDate { file: name.into(), measured_until }));
+    (ParsedRttTable { rows, date }, diagnostics)
+}
+
+/// Parses the header and the rows. `clusters` maps cluster keys to IDs.
+fn parse_rows(
+    source: &Arc<SourceFile>,
+    clusters: &BTreeMap<&str, ClusterId>,
+) -> (Vec<RttRow>, Vec<Diagnostic>) {
+    let mut remaining_lines = data_lines(&source.text);
+    let path = &source.path;
+    let unusable =
+        |message: String| (Vec::new(), vec![Diagnostic::global_error(message).with_external_file(path)]);
+    let Some(header) =
+        remaining_lines.by_ref().take(HEADER_SEARCH_LINES).find_map(|line| ColumnLayout::parse(&line))
+    else {
+        let (rows, diagnostics) = unusable(format!(
+            "`{path}` is no table of round-trip times: it lacks the header `from,cluster,ms`"
+        ));
+        return (rows, diagnostics);
+    };
+    let mut parser = RttRowParser { header, clusters, diagnostics: CsvDiagnostics::new(source) };
+    let mut rows: Vec<RttRow> = Vec::new();
+    // Compare parsed values, not their spelling: `us` and `US` are the same country.
+    let mut seen: HashMap<(RttOriginKey, Option<Country>, ClusterId), f64> = HashMap::new();
+    // The first prefix that is longer than a client subnet, and the number of further ones.
+    let mut long_prefixes: Option<(SpannedValue<Prefix>, usize)> = None;
+    let mut fields = Vec::new();
+    for line in remaining_lines {
+        let Some(rtt) = parser.parse_row(&line, &mut fields) else {
+            if parser.diagnostics.should_abort(rows.len()) {
+                break;
+            }
+            continue;
+        };
+        match seen.get(&(RttOriginKey::new(rtt.source), rtt.country_filter, rtt.cluster)) {
+            Some(first) if *first == rtt.ms => {}
+            Some(first) => parser.skip_line(&line, None, || {
+                (format!("these two have a time already: the first one holds, {first} ms"), None)
+            }),
+            None if rows.len() == ROWS_MAX => {
+                return unusable(format!("`{path}` has more than {ROWS_MAX} rows"));
+            }
+            None => {
+                seen.insert((RttOriginKey::new(rtt.source), rtt.country_filter, rtt.cluster), rtt.ms);
+                if let RttSource::Prefix(value) = rtt.source
+                    && is_longer_than_client_subnet(value)
+                {
+                    let first = || SpannedValue {
+                        value,
+                        span: SourceSpan { source: Arc::clone(source), range: line.span() },
+                    };
+                    long_prefixes =
+                        Some(long_prefixes.map_or_else(|| (first(), 0), |(first, more)| (first, more + 1)));
+                }
+                rows.push(rtt);
+            }
+        }
+    }
+    let mut diagnostics =
+        parser.diagnostics.finish(rows.len(), "table of round-trip times", "203.0.113.0/24,sin,12.5");
+    diagnostics.extend(
+        long_prefixes.map(|(first, more)| Diagnostic {
+            severity: Severity::Note,
+            ..long_prefix_warning(&first, more)
+        }),
+    );
+    (rows, diagnostics)
+}
+
+/// Formats an RTT table as CSV. `cluster_keys` is indexed by cluster ID, and `measured_until` is the Unix
+/// time of the newest measurement.
+pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str], measured_until: Option<Duration>) -> String {
+    let measured_until = measured_until.and_then(|measured_until| {
+        Timestamp::from_second(i64::try_from(measured_until.as_secs()).ok()?).ok()
+    });
+    let mut text = measured_until
+        .map_or_else(String::new, |measured_until| format!("{DATE_COMMENT_PREFIX}{measured_until}\n"));
+    text += &format!("{},{NETWORKS_COLUMN},{ONLY_IN_COLUMN}\n", REQUIRED_COLUMNS.join(","));
+    for RttRow { source: from, cluster: to, ms, networks, country_filter: only_in } in rows {
+        let only_in = only_in.map(|country| country.to_string()).unwrap_or_default();
+        let _ = writeln!(text, "{from},{},{ms},{networks},{only_in}", cluster_keys[usize::from(to.0)]);
+    }
+    text
+}
+
+/// A hashable form of a measurement's origin.
+#[derive(PartialEq, Eq, Hash)]
+enum RttOriginKey {
+    Prefix(Prefix),
+    /// An ASN, and the bit patterns of latitude and longitude.
+    Carrier(u32, u64, u64),
+    Asn(u32),
+    Subdivision(Subdivision),
+    Country(Country),
+    /// The bit patterns of latitude and longitude.
+    Point(u64, u64),
+}
+
+impl RttOriginKey {
+    fn new(from: RttSource) -> RttOriginKey {
+        match from {
+            RttSource::Prefix(prefix) => RttOriginKey::Prefix(prefix),
+            RttSource::Carrier(asn, point) => {
+                RttOriginKey::Carrier(asn, point.lat().to_bits(), point.lon().to_bits())
+            }
+            RttSource::Asn(asn) => RttOriginKey::Asn(asn),
+            RttSource::Subdivision(subdivision) => RttOriginKey::Subdivision(subdivision),
+            RttSource::Country(country) => RttOriginKey::Country(country),
+            RttSource::Point(point) => RttOriginKey::Point(point.lat().to_bits(), point.lon().to_bits()),
+        }
+    }
+}
+
+/// The separator and column positions from the header line.
+struct ColumnLayout {
+    separator: u8,
+    /// The index of each of [`REQUIRED_COLUMNS`].
+    required_indices: [usize; 3],
+    /// The index of the `networks` column, if present.
+    networks_index: Option<usize>,
+    /// The index of the `only_in` column, if present.
+    only_in_index: Option<usize>,
+}
+
+impl ColumnLayout {
+    /// Parses `line` as a header, trying each separator. Returns `None` if a required column is missing.
+    fn parse(line: &CsvLine<'_>) -> Option<ColumnLayout> {
+        let mut fields = Vec::new();
+        SEPARATORS.into_iter().find_map(|separator| {
+            line.split_fields(separator, &mut fields).ok()?;
+            let column_index =
+                |name: &str| fields.iter().position(|field| field.text.eq_ignore_ascii_case(name));
+            let [from, cluster, ms] = REQUIRED_COLUMNS.map(column_index);
+            Some(ColumnLayout {
+                separator,
+                required_indices: [from?, cluster?, ms?],
+                networks_index: column_index(NETWORKS_COLUMN),
+                only_in_index: column_index(ONLY_IN_COLUMN),
+            })
+        })
+    }
+}
+
+struct RttRowParser<'a> {
+    header: ColumnLayout,
+    clusters: &'a BTreeMap<&'a str, ClusterId>,
+    diagnostics: CsvDiagnostics<'a>,
+}
+
+impl RttRowParser<'_> {
+    /// Skips a line with a warning at `field`, or at the whole line if it is `None`. `describe` returns the
+    /// message and hint.
+    fn skip_line(
+        &mut self,
+        line: &CsvLine<'_>,
+        field: Option<&CsvField<'_>>,
+        describe: impl FnOnce() -> (String, Option<String>),
+    ) {
+        self.diagnostics.warn(&field.map_or_else(|| line.span(), |field| field.span.clone()), describe);
+        self.diagnostics.count_skipped_line();
+    }
+
+    /// Parses one line, using `fields` as a scratch buffer. Returns `None` if the line is skipped.
+    fn parse_row<'t>(&mut self, line: &CsvLine<'t>, fields: &mut Vec<CsvField<'t>>) -> Option<RttRow> {
+        if line.split_fields(self.header.separator, fields).is_err() {
+            self.skip_line(line, None, || ("a quotation has no end on this line".into(), None));
+            return None;
+        }
+        let indices = self.header.required_indices;
+        let Some([from, cluster, ms]) =
+            fields.get(..=indices.into_iter().max()?).map(|fields| indices.map(|index| &fields[index]))
+        else {
+            self.skip_line(line, None, || ("this line has fewer fields than the header".into(), None));
+            return None;
+        };
+        // Ignore an invalid count: it does not affect any answer.
+        let networks = self.header.networks_index.and_then(|index| fields.get(index)?.text.parse().ok());
+        let Some(origin) = parse_origin(&from.text) else {
+            self.skip_line(line, Some(from), || {
+                let message = format!(
+                    "`{}` is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, `lat;lon`, or `AS64500;lat;lon`",
+                    format_value(&from.text)
+                );
+                let hint = match from.text.split_once('/') {
+                    Some((address, prefix_len)) => enclosing_network_hint(address, prefix_len),
+                    None if from.text.contains(';') => Some("latitude -90 to 90, longitude -180 to 180".to_owned()),
+                    None => None,
+                };
+                (message, hint)
+            });
+            return None;
+        };
+        if let RttSource::Subdivision(subdivision) = origin
+            && countries::is_invalid_subdivision(subdivision)
+        {
+            self.diagnostics.warn(&from.span, || (unknown_subdivision_message(subdivision), None));
+        }
+        let Some(to) = self.clusters.get(&*cluster.text).copied() else {
+            let suggestion = closest_match(&cluster.text, self.clusters.keys().copied());
+            self.skip_line(line, Some(cluster), || {
+                (
+                    format!("no cluster is called `{}`", format_value(&cluster.text)),
+                    suggestion.map(|key| format!("there is a `{key}`")),
+                )
+            });
+            return None;
+        };
+        let Some(ms) = parse_milliseconds(&ms.text, self.header.separator) else {
+            self.skip_line(line, Some(ms), || {
+                (
+                    format!(
+                        "`{}` is not a number of milliseconds, like `12` or `12.5`",
+                        format_value(&ms.text)
+                    ),
+                    None,
+                )
+            });
+            return None;
+        };
+        let only_in_field = self
+            .header
+            .only_in_index
+            .and_then(|index| fields.get(index))
+            .filter(|field| !field.text.is_empty());
+        let is_point = matches!(origin, RttSource::Point(_) | RttSource::Carrier(..));
+        let only_in = only_in_field.and_then(|field| parse_country_lenient(&field.text)).filter(|_| is_point);
+        if let (Some(field), None) = (only_in_field, only_in) {
+            self.skip_line(line, Some(field), || {
+                (format!("`{ONLY_IN_COLUMN}` is the country of a point, like `MY` beside `3.1;101.7`"), None)
+            });
+            return None;
+        }
+        Some(RttRow {
+            source: origin,
+            cluster: to,
+            ms,
+            networks: networks.unwrap_or(0),
+            country_filter: only_in,
+        })
+    }
+}
+
+/// Parses the `from` column: a prefix, an ASN, a subdivision, a country, `lat;lon`, or `ASN;lat;lon`.
+fn parse_origin(text: &str) -> Option<RttSource> {
+    let asn = |text: &str| match text.split_at_checked(2) {
+        Some((head, digits)) if head.eq_ignore_ascii_case("AS") && is_digits(digits) => digits.parse().ok(),
+        _ => None,
+    };
+    if let Some((head, coordinates)) = text.split_once(';') {
+        match asn(head.trim()) {
+            Some(asn) => parse_point(coordinates).map(|point| RttSource::Carrier(asn, point)),
+            None => parse_point(text).map(RttSource::Point),
+        }
+    } else if text.contains(['/', ':', '.']) {
+        Prefix::parse(text).map(RttSource::Prefix)
+    } else if text.contains('-') {
+        Subdivision::parse(text).map(RttSource::Subdivision)
+    } else if text.len() > 2 {
+        asn(text).map(RttSource::Asn)
+    } else {
+        parse_country_lenient(text).map(RttSource::Country)
+    }
+}
+
+/// Parses a number of milliseconds, with or without `ms`. A comma that is not the field separator is a
+/// decimal comma: `12,5`. Before three digits it could be a thousands separator, so `1,234` is rejected.
+fn parse_milliseconds(text: &str, separator: u8) -> Option<f64> {
+    let number = text.strip_suffix("ms").unwrap_or(text).trim_end();
+    let normalized = match number.split_once(',') {
+        Some((integer, fraction)) if separator != b',' && fraction.len() != 3 && is_digits(fraction) => {
+            format!("{integer}.{fraction}")
+        }
+        _ => number.to_owned(),
+    };
+    normalized.parse().ok().filter(|ms: &f64| ms.is_finite() && *ms >= 0.0)
+}
+
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Parses `lat;lon`.
+fn parse_point(text: &str) -> Option<GeoPoint> {
+    let (lat, lon) = text.split_once(';')?;
+    GeoPoint::new(lat.trim().parse().ok()?, lon.trim().parse().ok()?)
+}
+
+/// Returns a hint with the network of a prefix that has host bits set.
+fn enclosing_network_hint(address: &str, prefix_len: &str) -> Option<String> {
+    let address = address.parse().ok()?;
+    let prefix = Prefix::new_masked(address, prefix_len.parse().ok().filter(|_| is_digits(prefix_len))?);
+    Some(format!("the network is `{prefix}`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parse_text(text: &str) -> (Vec<RttRow>, Vec<Diagnostic>) {
+        let clusters = BTreeMap::from([("sin", ClusterId(0)), ("fra-2", ClusterId(1))]);
+        let source = Arc::new(SourceFile { path: "rtt.csv".into(), text: text.into() });
+        super::parse_rows(&source, &clusters)
+    }
+
+    /// Formats each diagnostic together with the text that it points to.
+    fn format_diagnostics(text: &str) -> Vec<String> {
+        let diagnostics = parse_text(text).1.into_iter();
+        let formatted = diagnostics.map(|diagnostic| {
+            let hint = diagnostic.hint.map_or(String::new(), |hint| format!(" ({hint})"));
+            format!(
+                "{:?}: {}{hint}",
+                diagnostic.span.map_or("", |span| &text[span.range]),
+                diagnostic.message
+            )
+        });
+        formatted.collect()
+    }
+
+    #[test]
+    fn parses_every_kind_of_origin() {
+        let text = "\u{feff}# measured in May\r\nfrom, cluster, ms\r\n203.0.113.0/24,sin,12.5\r\n2001:db8::/32,sin,1\r\n\
+                    192.0.2.7,sin,2\r\nas64500,sin,18\r\nus-ca,fra-2,150\r\n\r\nAS,sin,9\r\n 3.139;101.687 , sin , 8 \r\nuk,sin,12ms\r\nAS64500;3.139;101.687,sin,11\r\n";
+        let (rows, diagnostics) = parse_text(text);
+        assert!(
+            diagnostics.iter().all(|diagnostic| diagnostic.message.contains("is longer than /24")),
+            "{diagnostics:?}"
+        );
+        let from: Vec<RttSource> = rows.iter().map(|row| row.source).collect();
+        assert_eq!(
+            from,
+            [
+                RttSource::Prefix(Prefix::parse("203.0.113.0/24").unwrap()),
+                RttSource::Prefix(Prefix::parse("2001:db8::/32").unwrap()),
+                RttSource::Prefix(Prefix::parse("192.0.2.7/32").unwrap()),
+                RttSource::Asn(64500),
+                RttSource::Subdivision(Subdivision::parse("US-CA").unwrap()),
+                RttSource::Country(Country::parse("AS").unwrap()),
+                RttSource::Point(GeoPoint::new(3.139, 101.687).unwrap()),
+                RttSource::Country(Country::parse("GB").unwrap()),
+                RttSource::Carrier(64500, GeoPoint::new(3.139, 101.687).unwrap()),
+            ]
+        );
+        assert_eq!((rows[4].cluster, rows[4].ms, rows[7].ms), (ClusterId(1), 150.0, 12.0));
+    }
+
+    #[test]
+    fn parses_date_comment_and_network_counts() {
+        let clusters = BTreeMap::from([("sin", ClusterId(0))]);
+        let table = |text: &str| {
+            let (table, diagnostics) = super::parse_rtt_table(
+                &Arc::new(SourceFile { path: "rtt.csv".into(), text: text.into() }),
+                "rtt.csv",
+                &clusters,
+            );
+            assert!(diagnostics.is_empty(), "{diagnostics:?}");
+            (table.date.map(|date| date.measured_until.as_secs()), table.rows[0].networks)
+        };
+        let text = "# measured until 2026-12-20T03:00:00Z\nfrom,cluster,ms,networks\nSG,sin,1,41\n";
+        assert_eq!(table(text), (Some(1_797_735_600), 41));
+        let by_spreadsheet =
+            "\"# measured until 2026-12-20T03:00:00Z\";;;\r\nfrom;cluster;ms;networks\r\nSG;sin;1;41\r\n";
+        assert_eq!(table(by_spreadsheet), (Some(1_797_735_600), 41));
+        assert_eq!(table("# measured until May\nfrom,cluster,ms,networks\nSG,sin,1,\n"), (None, 0));
+    }
+
+    #[test]
+    fn table_round_trips_and_only_in_requires_a_point() {
+        let text = "from,cluster,ms,networks,only_in\n3.1;101.7,sin,8,41,MY\n3.1;101.7,sin,9,1,SG\nAS64500;3.1;101.7,fra-2,9.5,2,\n";
+        assert_eq!(format_rtt_table(&parse_text(text).0, &["sin", "fra-2"], None), text);
+        let (rows, diagnostics) =
+            parse_text("from,cluster,ms,only_in\nSG,sin,1,MY\n1;1,sin,1,Mars\n1;1,sin,1,my\n");
+        assert_eq!((rows.len(), rows[0].country_filter, diagnostics.len()), (1, Country::parse("MY"), 2));
+    }
+
+    #[test]
+    fn parses_all_spreadsheet_export_variants() {
+        let expected = parse_text("from,cluster,ms\nSG,sin,1.5\n3.1;101,sin,8\n").0;
+        assert_eq!(expected.len(), 2);
+        for text in [
+            "From,Cluster,MS\nSG,sin,1.5\n3.1;101,sin,8\n",
+            "\"from\",\"cluster\",\"ms\"\n\"SG\",\"sin\",\"1.5\"\n\"3.1;101\",\"sin\",\"8\"\n",
+            "from,cluster,ms,remarks\nSG,sin,1.5,checked\n3.1;101,sin,8,\n",
+            "Times of May,,\ncluster,from,ms\nsin,SG,1.5\nsin,3.1;101,8\n",
+            "from;cluster;ms\nSG;sin;1,5\n\"3.1;101\";sin;8\n;;\n",
+            "from\tcluster\tms\nSG\tsin\t1,5\n3.1;101\tsin\t8\nSG\tsin\t1,5\n",
+        ] {
+            let (rows, diagnostics) = parse_text(text);
+            assert!(rows == expected && diagnostics.is_empty(), "{text}: {rows:?} {diagnostics:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_lines_are_reported_and_skipped() {
+        let from = "is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, `lat;lon`, or `AS64500;lat;lon`";
+        let text = "from,cluster,ms\n192.0.2.1/24,sin,1\n91;0,sin,1\nASx,sin,1\nAS4294967296,sin,1\nUS,fra2,12ms\n\
+                    US,tokyo,-1\nUS,sin,-1\nUS,sin\nUS,sin,NaN\nSG,sin,1\nsg,sin,2\nSG,sin,1\n,sin,1\nXY,sin,1\nMY,sin,\"1,234\"\n";
+        assert_eq!(
+            format_diagnostics(text),
+            [
+                format!("\"192.0.2.1/24\": `192.0.2.1/24` {from} (the network is `192.0.2.0/24`)"),
+                format!("\"91;0\": `91;0` {from} (latitude -90 to 90, longitude -180 to 180)"),
+                format!("\"ASx\": `ASx` {from}"),
+                format!("\"AS4294967296\": `AS4294967296` {from}"),
+                "\"fra2\": no cluster is called `fra2` (there is a `fra-2`)".into(),
+                "\"tokyo\": no cluster is called `tokyo`".into(),
+                "\"-1\": `-1` is not a number of milliseconds, like `12` or `12.5`".into(),
+                "\"US,sin\": this line has fewer fields than the header".into(),
+                "\"NaN\": `NaN` is not a number of milliseconds, like `12` or `12.5`".into(),
+                "\"sg,sin,2\": these two have a time already: the first one holds, 1 ms".into(),
+                format!("\"\": `` {from}"),
+                format!("\"XY\": `XY` {from}"),
+                "\"\\\"1,234\\\"\": `1,234` is not a number of milliseconds, like `12` or `12.5`".into(),
+            ]
+        );
+        let (rows, diagnostics) = parse_text(text);
+        assert!(
+            rows.len() == 1 && diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Warning),
+            "{rows:?}"
+        );
+    }
+
+    #[test]
+    fn missing_header_or_wrong_format_is_rejected() {
+        let message = "`rtt.csv` is no table of round-trip times: it lacks the header `from,cluster,ms`";
+        for text in ["US,sin,1\n", "# nothing\n", ""] {
+            assert_eq!(format_diagnostics(text), [format!("\"\": {message}")]);
+        }
+        let other = "from,cluster,ms\n".to_owned() + &"x\n".repeat(100_000);
+        let diagnostics = parse_text(&other).1;
+        assert!(diagnostics.len() == 1 && diagnostics[0].external_file.is_some(), "{diagnostics:?}");
+        assert_eq!(
+            diagnostics[0].message,
+            "`rtt.csv` is no table of round-trip times: none of its first 100 lines can be read"
+        );
+    }
+
+    proptest! {
+        // Parsing never panics, and every diagnostic span lies within the text.
+        #[test]
+        fn reading_never_panics(rows in "([A-Za-z0-9é;:/.,# \"-]{0,30}\n){0,6}") {
+            let text = format!("from,cluster,ms\n{rows}");
+            for diagnostic in parse_text(&text).1 {
+                prop_assert!(text.get(diagnostic.span.unwrap().range).is_some());
+            }
+            parse_text(&rows);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Detects confusable characters: those that web pages, chat tools and word processors substitute for ASCII,
+//! and that look like ASCII or are invisible in an editor.
+
+/// A kind of character that looks like an ASCII character or is invisible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::config) enum ConfusableChar {
+    /// A space other than U+0020.
+    Space,
+    /// A zero-width character.
+    Invisible,
+    /// A typographic quotation mark.
+    Quote,
+    /// A typographic or full-width form of this ASCII character.
+    SimilarTo(char),
+}
+
+impl ConfusableChar {
+    /// Classifies a character. Returns `None` if it is not confusable.
+    pub(in crate::config) fn classify(character: char) -> Option<ConfusableChar> {
+        Some(match character {
+            '\t' | '\n' | '\r' | ' '..='~' => return None,
+            blank if blank.is_whitespace() && !blank.is_control() => ConfusableChar::Space,
+            control if control.is_control() => ConfusableChar::Invisible,
+            '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' => {
+                ConfusableChar::Invisible
+            }
+            '\u{2060}'..='\u{206f}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}' => ConfusableChar::Invisible,
+            '‘'..='‟' | '«' | '»' | '‹' | '›' | '′' | '″' | '´' | '「' | '」' | '〝' | '〞' | '＂' | '＇' => {
+                ConfusableChar::Quote
+            }
+            '‐'..='―' | '−' => ConfusableChar::SimilarTo('-'),
+            '。' => ConfusableChar::SimilarTo('.'),
+            '˜' | '∼' => ConfusableChar::SimilarTo('~'),
+            wide @ '！'..='～' => ConfusableChar::SimilarTo(char::from_u32(u32::from(wide) - 0xfee0)?),
+            _ => return None,
+        })
+    }
+
+    /// Returns whether the character is invisible or indistinguishable from a space.
+    pub(in crate::config) fn is_invisible(self) -> bool {
+        matches!(self, ConfusableChar::Space | ConfusableChar::Invisible)
+    }
+
+    /// Describes `character` for a message, such as `a non-breaking space (U+00A0)`.
+    pub(in crate::config) fn describe(self, character: char) -> String {
+        let name = match (self, character) {
+            (ConfusableChar::Space, '\u{a0}' | '\u{2007}' | '\u{202f}') => "a non-breaking space".into(),
+            (ConfusableChar::Space, _) => "a typographic space that is not a blank".into(),
+            (ConfusableChar::Invisible, '\u{feff}') => "an invisible byte order mark".into(),
+            (ConfusableChar::Invisible, _) => "an invisible character".into(),
+            (ConfusableChar::Quote, _) => format!("the typographic quote `{character}`"),
+            (ConfusableChar::SimilarTo(plain), _) => format!("a `{character}` that looks like `{plain}`"),
+        };
+        format!("{name} (U+{:04X})", u32::from(character))
+    }
+
+    /// Returns a hint that says what to type instead.
+    pub(in crate::config) fn hint(self) -> String {
+        match self {
+            ConfusableChar::Space => "type a plain blank in its place".into(),
+            ConfusableChar::Invisible => "delete it, or type the word again".into(),
+            ConfusableChar::Quote => "write straight quotes: `\"`".into(),
+            ConfusableChar::SimilarTo(plain) => format!("write `{plain}`"),
+        }
+    }
+}
+
+/// Returns the confusable characters in `text`, each with its byte offset and kind.
+pub(in crate::config) fn find_confusables(text: &str) -> impl Iterator<Item = (usize, char, ConfusableChar)> {
+    text.char_indices()
+        .filter_map(|(offset, character)| Some((offset, character, ConfusableChar::classify(character)?)))
+}

@@ -1,0 +1,151 @@
+//! Parses IP prefixes in TOML values and in prefix files (one per line, with `#` starting a comment).
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::text::wording::{format_and_more, format_value};
+use crate::topology::geo::location::Prefix;
+use crate::topology::geo::subnet_locations::enclosing_subnet;
+
+/// Parses a prefix file. Invalid lines are reported and skipped.
+pub fn parse_prefix_file(
+    source: &Arc<SourceFile>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<Prefix>> {
+    let mut prefixes = Vec::new();
+    let mut offset = 0;
+    for line in source.text.split_inclusive('\n') {
+        let body = line.split('#').next().unwrap_or_default();
+        let body = if offset == 0 { body.trim_start_matches('\u{feff}') } else { body };
+        let text = body.trim();
+        if !text.is_empty() {
+            let start = offset + line.find(text).unwrap_or(0);
+            let span = SourceSpan { source: source.clone(), range: start..start + text.len() };
+            match Prefix::parse(text) {
+                Some(prefix) => prefixes.push(SpannedValue { value: prefix, span }),
+                None => diagnostics.push(invalid_prefix_error(text, span)),
+            }
+        }
+        offset += line.len();
+    }
+    if prefixes.is_empty() {
+        let span = SourceSpan { source: source.clone(), range: 0..0 };
+        diagnostics.push(
+            Diagnostic::warning(span, "no prefix is in this file")
+                .with_hint("one a line, e.g. `192.0.2.0/24`"),
+        );
+    }
+    prefixes
+}
+
+/// Parses a TOML string as an IP prefix.
+pub fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Prefix> {
+    let text = value.parse_string(diagnostics)?;
+    let prefix = Prefix::parse(text);
+    if prefix.is_none() {
+        diagnostics.push(invalid_prefix_error(text, value.span.clone()));
+    }
+    prefix
+}
+
+/// Takes `key` from `table` as a list of prefixes, or returns the key's default.
+pub fn take_prefix_list(
+    table: &mut TableReader<'_>,
+    key: &'static str,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<Prefix> {
+    match table.take(key) {
+        Some(value) => value
+            .parse_list(diagnostics)
+            .iter()
+            .filter_map(|element| parse_prefix(element, diagnostics))
+            .collect(),
+        None => {
+            table.default_value(key, |list| list.split('"').skip(1).step_by(2).map(Prefix::parse).collect())
+        }
+    }
+}
+
+/// Adds a single warning for all prefixes in the list that are longer than a client subnet.
+pub fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut Vec<Diagnostic>) {
+    let mut long = prefixes.iter().filter(|prefix| is_longer_than_client_subnet(prefix.value));
+    diagnostics.extend(long.next().map(|first| long_prefix_warning(first, long.count())));
+}
+
+/// Returns whether a prefix is longer than a client subnet (/24 or /56). All clients in such a subnet get the
+/// ranked list of the majority of its addresses, so a longer prefix is matched exactly only against a
+/// resolver's own address.
+pub fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
+    prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
+}
+
+/// Builds the warning that the prefix `first` and `more` others are [too long](is_longer_than_client_subnet).
+pub fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
+    let (prefix, more) = (first.value, format_and_more(more));
+    let bits = enclosing_subnet(prefix.address()).prefix_len();
+    let message =
+        format!("`{prefix}`{more} is longer than /{bits}: with ECS its /{bits} counts as most of it does");
+    Diagnostic::warning(first.span.clone(), message)
+        .with_hint("it holds exactly for a resolver's own address alone")
+}
+
+/// Builds the error for an invalid prefix, with a hint that suggests the likely intended one.
+fn invalid_prefix_error(text: &str, span: SourceSpan) -> Diagnostic {
+    let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+    let Ok(ip) = address.parse::<IpAddr>() else {
+        let diagnostic = Diagnostic::error(span, format!("`{}` is not a prefix", format_value(text)));
+        return diagnostic.with_hint("e.g. `192.0.2.0/24` or `2001:db8::/32`");
+    };
+    let max: u8 = if ip.is_ipv4() { 32 } else { 128 };
+    match bits.and_then(|bits| bits.parse::<u8>().ok()).filter(|bits| *bits <= max) {
+        Some(bits) => {
+            let diagnostic =
+                Diagnostic::error(span, format!("`{}` has bits set behind its length", format_value(text)));
+            diagnostic.with_hint(format!("write `{}`", Prefix::new_masked(ip, bits)))
+        }
+        None => {
+            let diagnostic = Diagnostic::error(span, format!("`{}` is not a prefix", format_value(text)));
+            diagnostic.with_hint(format!("its length must be 0 to {max}"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(text: &str) -> Arc<SourceFile> {
+        Arc::new(SourceFile { path: "telco.txt".into(), text: text.into() })
+    }
+
+    #[test]
+    fn prefix_file_has_one_prefix_per_line_and_comments() {
+        let mut diagnostics = Vec::new();
+        let text = "\u{feff}# ours\n192.0.2.0/24 # core\r\n\n  2001:db8::/32\n198.51.100.7";
+        let prefixes: Vec<String> = parse_prefix_file(&source(text), &mut diagnostics)
+            .iter()
+            .map(|prefix| prefix.value.to_string())
+            .collect();
+        assert_eq!(prefixes, ["192.0.2.0/24", "2001:db8::/32", "198.51.100.7/32"]);
+        assert!(diagnostics.is_empty());
+    }
+
+    #[test]
+    fn every_invalid_line_is_reported() {
+        let mut diagnostics = Vec::new();
+        parse_prefix_file(&source("192.0.2.1/24\nx\n192.0.2.0/33\n"), &mut diagnostics);
+        let hints: Vec<_> =
+            diagnostics.iter().map(|diagnostic| diagnostic.hint.as_deref().unwrap()).collect();
+        assert_eq!(
+            hints,
+            [
+                "write `192.0.2.0/24`",
+                "e.g. `192.0.2.0/24` or `2001:db8::/32`",
+                "its length must be 0 to 32",
+                "one a line, e.g. `192.0.2.0/24`"
+            ]
+        );
+    }
+}

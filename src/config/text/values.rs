@@ -1,0 +1,100 @@
+//! Parses value types that several TOML tables share: socket addresses, owner names and TTLs.
+
+use std::net::{IpAddr, SocketAddr};
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::text::duration;
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+
+/// Parses a unicast address and port to listen on.
+pub fn parse_listen_address(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SocketAddr> {
+    let text = value.parse_string(diagnostics)?;
+    let Ok(socket) = text.parse::<SocketAddr>() else {
+        let diagnostic = value.invalid_value_error("an address and a port");
+        diagnostics.push(match text.parse::<IpAddr>() {
+            Ok(IpAddr::V4(v4)) => diagnostic.with_hint(format!("e.g. `\"{v4}:53\"`")),
+            Ok(IpAddr::V6(v6)) => diagnostic.with_hint(format!("e.g. `\"[{v6}]:53\"`")),
+            Err(_) => diagnostic
+                .with_hint("e.g. `\"127.0.0.1:5300\"` or `\"[::1]:5300\"`; host names are not looked up"),
+        });
+        return None;
+    };
+    if socket.ip().is_multicast() {
+        diagnostics.push(value.invalid_value_error("a unicast address"));
+        return None;
+    }
+    Some(socket)
+}
+
+/// Parses an address and port to connect to. `hint` gives examples for the error.
+pub fn parse_peer_address(
+    value: &ConfigValue<'_>,
+    hint: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SocketAddr> {
+    let text = value.parse_string(diagnostics)?;
+    let socket = text
+        .parse()
+        .ok()
+        .filter(|address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified());
+    if socket.is_none() {
+        diagnostics.push(value.invalid_value_error("an address and a port").with_hint(hint));
+    }
+    socket
+}
+
+/// Parses `text` as a name relative to `origin`. Reports a name outside the zone with `hint`.
+pub fn parse_name_in_zone(
+    text: &str,
+    span: &SourceSpan,
+    origin: &Name,
+    hint: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Name> {
+    let owner = match Name::parse(text, Some(origin)) {
+        Ok(owner) => owner,
+        Err(error) => {
+            diagnostics.push(Diagnostic::error(
+                span.clone(),
+                format!("`{}` is not a name: {error}", format_value(text)),
+            ));
+            return None;
+        }
+    };
+    if !owner.is_within(origin) {
+        let message = format!("`{owner}` is outside the zone `{origin}`");
+        diagnostics.push(Diagnostic::error(span.clone(), message).with_hint(hint));
+        return None;
+    }
+    // In the file for live.example.com, `play.live.example.com` without a trailing dot was probably intended
+    // to be absolute.
+    let absolute = Name::parse(text, Some(&Name::root())).ok();
+    if absolute.is_some_and(|absolute| absolute != owner && absolute.is_within(origin)) {
+        let diagnostic = Diagnostic::warning(span.clone(), format!("this is `{owner}`"));
+        diagnostics.push(
+            diagnostic.with_hint(format!("a dot at the end makes it absolute: `{}.`", format_value(text))),
+        );
+    }
+    Some(owner)
+}
+
+/// Takes the `ttl` key from `table`, in whole seconds. The result gets `span` if the default is used.
+pub fn take_ttl(
+    table: &mut TableReader<'_>,
+    span: &SourceSpan,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SpannedValue<u32> {
+    let raw = table.peek("ttl");
+    let mut ttl = table.take_duration("ttl", diagnostics);
+    if let Some(value) = raw.as_ref().filter(|_| ttl.subsec_millis() != 0) {
+        diagnostics.push(value.invalid_value_error("whole seconds"));
+        ttl = table.default_value("ttl", duration::parse_duration);
+    }
+    let span = raw.map_or_else(|| span.clone(), |value| value.span);
+    SpannedValue { value: ttl.as_secs().try_into().unwrap_or(u32::MAX), span }
+}

@@ -1,0 +1,46 @@
+//! Resolves the tokens and roles of the admin listener.
+
+use super::parsed_config::ParsedConfig;
+use crate::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::read::secrets;
+use crate::config::server::access::RawAdminToken;
+use crate::config::text::wording::format_value;
+use crate::dns::wire::digest::HashedToken;
+
+/// Parses the admin tokens from the contents of their files. Missing or invalid tokens are reported and
+/// skipped.
+pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) -> AdminAccess {
+    let raw = &config.server.access;
+    let mut tokens: Vec<(AdminToken, &RawAdminToken)> = Vec::new();
+    for entry in &raw.tokens {
+        let Some(bytes) = config.includes.secrets.get(&entry.file.value) else { continue };
+        let file = format_value(&entry.file.value.to_string_lossy());
+        let token = match secrets::parse_admin_token(bytes) {
+            Ok(token) => HashedToken::new(&token),
+            Err(reason) => {
+                diagnostics.push(Diagnostic::error(entry.file.span.clone(), format!("`{file}` {reason}")));
+                continue;
+            }
+        };
+        if let Some((_, other)) = tokens.iter().find(|(other, _)| other.token == token) {
+            let message = format!("`{file}` holds the token of `{}`, too: tokens must differ", other.name);
+            diagnostics.push(
+                Diagnostic::error(entry.file.span.clone(), message)
+                    .with_related(other.file.span.clone(), "the other one"),
+            );
+        }
+        tokens.push((AdminToken { name: entry.name.clone(), role: entry.role, token }, entry));
+    }
+    if let Some(span) = &raw.read_auth_span
+        && !raw.tokens.iter().any(|token| token.role.permits(AdminRole::Read))
+    {
+        let diagnostic =
+            Diagnostic::error(span.clone(), "reading takes a token, and no token has a role that may read");
+        diagnostics.push(diagnostic.with_hint(
+            "e.g. `[admin.token.prometheus]` with `file = \"prometheus.token\"`, `role = \"read\"`",
+        ));
+    }
+    let tokens = tokens.into_iter().map(|(granted, _)| granted).collect();
+    AdminAccess { tokens, requires_read_token: raw.read_auth_span.is_some() }
+}

@@ -1,0 +1,137 @@
+//! Resolves health checks: their root certificates, secrets and sub-checks.
+
+use std::iter;
+use std::sync::Arc;
+
+use super::check_secrets::resolve_check_secrets;
+use super::ids::KeyIndex;
+use super::parsed_config::ParsedConfig;
+use crate::config::clusters::checks::RawCheck;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::text::wording::format_value;
+use crate::health::check::{CheckKind, HealthCheck};
+use crate::topology::cluster::CheckId;
+
+/// The maximum number of probes in one check. Every verdict iterates over all of them.
+const PROBES_MAX: usize = 64;
+
+/// Returns all health checks with their root certificates, secrets and sub-check IDs resolved. Reports
+/// composite checks that form a cycle or have too many probes.
+pub(super) fn resolve_checks(
+    config: &ParsedConfig,
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<Arc<HealthCheck>> {
+    let raw = &config.clusters.checks;
+    let mut checks: Vec<HealthCheck> =
+        raw.iter().map(|raw| resolve_check(raw, config, key_index, diagnostics)).collect();
+    for index in 0..checks.len() {
+        let Some(layers) = &raw[index].composite else { continue };
+        if let Some(cycle) = find_cycle(&checks, index) {
+            let [first, between @ .., _] = &cycle[..] else { continue };
+            let name = |index: &usize| format!("`{}`", format_value(&checks[*index].key));
+            let via: String = between.iter().map(|index| format!(", by {}", name(index))).collect();
+            let message = format!("check {} is made of itself{via}", name(first));
+            diagnostics
+                .push(Diagnostic::error(layers.span.clone(), message).with_hint("a check is made of others"));
+            // The error rejects the configuration, but later steps traverse the sub-checks and must
+            // terminate.
+            let CheckKind::Composite(composite) = &mut checks[index].kind else { continue };
+            composite.components.clear();
+        }
+    }
+    let mut cache = vec![None; checks.len()];
+    for (index, raw) in raw.iter().enumerate() {
+        let Some(layers) = &raw.composite else { continue };
+        let probe_count = count_probes(&checks, index, &mut cache);
+        if probe_count > PROBES_MAX {
+            let message = format!(
+                "check `{}` is made of more than {PROBES_MAX} probes, all levels together",
+                format_value(&checks[index].key)
+            );
+            diagnostics.push(Diagnostic::error(layers.span.clone(), message));
+            let CheckKind::Composite(composite) = &mut checks[index].kind else { continue };
+            composite.components.clear();
+        }
+    }
+    for (index, raw) in raw.iter().enumerate() {
+        if raw.composite.as_ref().is_some_and(|layers| !layers.has_port) {
+            checks[index].port = inherited_port(&checks, index);
+        }
+    }
+    checks.into_iter().map(Arc::new).collect()
+}
+
+/// Resolves the secrets, root certificates and sub-check IDs of one check.
+fn resolve_check(
+    raw: &RawCheck,
+    config: &ParsedConfig,
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> HealthCheck {
+    let mut check =
+        HealthCheck { secrets: resolve_check_secrets(raw, config, diagnostics), ..raw.check.clone() };
+    if let (Some(tls), Some(path)) = (check.kind.tls_mut(), &raw.roots) {
+        tls.roots = config.includes.certificates.get(&path.value).cloned();
+    }
+    if let CheckKind::Composite(composite) = &mut check.kind {
+        let keys = raw.composite.iter().flat_map(|layers| &layers.members);
+        composite.components = keys.filter_map(|key| key_index.resolve_check(key, diagnostics)).collect();
+    }
+    check
+}
+
+/// Counts the probes of the check at `index` across all levels, including repeats, up to one more than
+/// [`PROBES_MAX`].
+///
+/// `cache` memoizes the counts, so that the cost stays linear when checks share sub-checks.
+fn count_probes(checks: &[HealthCheck], index: usize, cache: &mut [Option<usize>]) -> usize {
+    if let Some(count) = cache[index] {
+        return count;
+    }
+    let sum = match &checks[index].kind {
+        CheckKind::Composite(composite) => {
+            composite.components.iter().map(|layer| count_probes(checks, usize::from(layer.0), cache)).sum()
+        }
+        _ => 1,
+    };
+    *cache[index].insert(usize::min(sum, PROBES_MAX + 1))
+}
+
+/// Returns the path of check indices that leads from `start` back to itself through sub-checks, if there is
+/// one.
+fn find_cycle(checks: &[HealthCheck], start: usize) -> Option<Vec<usize>> {
+    // For each check, the parent through which the search reached it. `None` for `start`.
+    let mut parents: Vec<Option<usize>> = vec![None; checks.len()];
+    let mut stack = vec![start];
+    while let Some(last) = stack.pop() {
+        let CheckKind::Composite(composite) = &checks[last].kind else { continue };
+        for layer in composite.components.iter().map(|CheckId(layer)| usize::from(*layer)) {
+            if layer == start {
+                let ancestors = iter::successors(Some(last), |index| parents[*index]);
+                let mut path: Vec<usize> = iter::once(start).chain(ancestors).collect();
+                path.reverse();
+                return Some(path);
+            }
+            if parents[layer].is_none() {
+                parents[layer] = Some(last);
+                stack.push(layer);
+            }
+        }
+    }
+    None
+}
+
+/// Returns the SRV port of a composite check that sets no `port`: the port of its last sub-check, which is
+/// the highest protocol layer.
+fn inherited_port(checks: &[HealthCheck], index: usize) -> u16 {
+    let mut index = index;
+    // This terminates because `resolve_checks` has broken all cycles.
+    while let CheckKind::Composite(composite) = &checks[index].kind {
+        match composite.components.last() {
+            Some(last) => index = usize::from(last.0),
+            None => break,
+        }
+    }
+    checks[index].port
+}

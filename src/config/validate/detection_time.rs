@@ -1,0 +1,243 @@
+//! Verifies the detection bound: a silent node failure must be detected within one TTL.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::parsed_config::ParsedConfig;
+use super::policies::PolicyTable;
+use super::services::{ResolvedService, format_service_name};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::text::duration::format_duration;
+use crate::health::check::{HealthCheck, leaf_checks};
+use crate::health::detection_bound::DetectionBound;
+use crate::health::quorum::MAX_VOTE_PROPAGATION;
+use crate::topology::cluster::Inventory;
+
+/// The longest TTL that does not cause a warning.
+const TTL_MAX: Duration = Duration::from_secs(300);
+/// Suggested durations are multiples of a tenth of a second.
+const STEP_MS: u128 = 100;
+/// The shortest `interval` that a hint suggests.
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+/// The shortest `timeout` that a hint suggests.
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The lowest `fall` that a hint suggests.
+const FALL_MIN: u32 = 2;
+
+/// Verifies the detection bound of every service for each health check that probes its nodes.
+pub(super) fn check_detection_times(
+    config: &ParsedConfig,
+    inventory: &Inventory,
+    checks: &[Arc<HealthCheck>],
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    // In a fleet, the failure must also reach the other nameservers.
+    let gossip_delay = if config.server.fleet.is_some() { MAX_VOTE_PROPAGATION } else { Duration::ZERO };
+    for service in services {
+        let Some(policy) = service.policy_index.map(|index| &policies.all[index].policy) else { continue };
+        // The bound applies to services, not to the cluster names that `expose` generates.
+        if config.has_syntax_errors(service.zone_index) || service.raw.is_exposed {
+            continue;
+        }
+        let clusters = policy.clusters.iter().copied().chain(service.fallback());
+        let used: BTreeSet<_> = match (service.check, &service.raw.check) {
+            (Some(check), _) => BTreeSet::from([check]),
+            // The service names an unknown check, which is reported elsewhere.
+            (None, Some(_)) => BTreeSet::new(),
+            (None, None) => clusters.filter_map(|id| inventory.cluster(id).check).collect(),
+        };
+        let probing: BTreeSet<_> = used.into_iter().flat_map(|check| leaf_checks(checks, check)).collect();
+        for check in probing {
+            diagnostics.extend(check_detection_bound(service, &checks[usize::from(check.0)], gossip_delay));
+        }
+        diagnostics.extend(lint_long_ttl(service));
+    }
+}
+
+/// Returns a warning if a service's TTL is long, because caches may send clients to a failed node for that
+/// long.
+fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
+    let ttl_secs = &service.raw.ttl_secs;
+    let ttl = Duration::from_secs(ttl_secs.value.into());
+    let message = format!(
+        "viewers of {} may be sent to a dead node for {}",
+        format_service_name(service.raw),
+        format_duration(ttl)
+    );
+    let diagnostic = Diagnostic::warning(ttl_secs.span.clone(), message);
+    (ttl > TTL_MAX).then(|| {
+        diagnostic.with_hint(
+            "resolvers keep an answer for its `ttl`: 20s is usual, more than 5m only for names that never move",
+        )
+    })
+}
+
+/// Returns a diagnostic if `check` may take longer to detect a failure than the service's TTL or
+/// `detect_within`. `gossip_delay` is the time that votes take to reach all nameservers.
+fn check_detection_bound(
+    service: &ResolvedService<'_>,
+    check: &HealthCheck,
+    gossip_delay: Duration,
+) -> Option<Diagnostic> {
+    let ttl_secs = &service.raw.ttl_secs;
+    let ttl = Duration::from_secs(ttl_secs.value.into());
+    let detect_within = service.raw.detect_within.as_ref();
+    let (limit, span) = detect_within
+        .map_or((ttl, &ttl_secs.span), |detect_within| (detect_within.value, &detect_within.span));
+    let worst_case = DetectionBound::worst_case(check);
+    let total = worst_case.total() + gossip_delay;
+    if total <= limit && total <= ttl {
+        return None;
+    }
+    let summary = format!(
+        "a silent death at {} may go unseen for {} by check `{}` ({})",
+        format_service_name(service.raw),
+        format_duration(total),
+        check.key,
+        format_breakdown(&worst_case, check, gossip_delay),
+    );
+    if total <= limit {
+        let message =
+            format!("{summary}: longer than its TTL of {}, as `detect_within` accepts", format_duration(ttl));
+        return Some(Diagnostic::warning(span.clone(), message));
+    }
+    let exceeded = match detect_within {
+        Some(_) => format!("longer than its `detect_within` of {}", format_duration(limit)),
+        None => format!("longer than its TTL of {}", format_duration(limit)),
+    };
+    Some(Diagnostic::error(span.clone(), format!("{summary}: {exceeded}")).with_hint(suggest_settings(
+        check,
+        gossip_delay,
+        limit,
+        total,
+        detect_within.is_some(),
+    )))
+}
+
+/// Formats the components of the worst-case detection time, in chronological order.
+fn format_breakdown(worst_case: &DetectionBound, check: &HealthCheck, gossip_delay: Duration) -> String {
+    let gossip = if gossip_delay.is_zero() {
+        String::new()
+    } else {
+        format!(" + gossip {}", format_duration(gossip_delay))
+    };
+    format!(
+        "interval {} + lateness {} + {} re-probes {} + deadline {} + publication {}{gossip}",
+        format_duration(worst_case.interval),
+        format_duration(worst_case.lateness),
+        check.fall.saturating_sub(1),
+        format_duration(worst_case.reprobes),
+        format_duration(worst_case.timeout),
+        format_duration(worst_case.publication),
+    )
+}
+
+/// Returns a hint for a detection time of `total` that exceeds `limit`: which check setting to lower and to
+/// what value, or which service setting to raise.
+fn suggest_settings(
+    check: &HealthCheck,
+    gossip_delay: Duration,
+    limit: Duration,
+    total: Duration,
+    has_detect_within: bool,
+) -> String {
+    let fits = |tuned: &HealthCheck| DetectionBound::worst_case(tuned).total() + gossip_delay <= limit;
+    let excess_ms = (total - limit).as_millis();
+    let shorten = |duration: Duration, by_ms: u128| {
+        let ms = duration.as_millis().saturating_sub(by_ms) / STEP_MS * STEP_MS;
+        Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+    };
+    // Unless `fall` is 1, the timeout counts twice: once until the first probe is late, and once as the
+    // deadline of the last re-probe.
+    let timeout_count = if check.fall == 1 { 1 } else { 2 };
+    let timeout =
+        HealthCheck { timeout: shorten(check.timeout, excess_ms.div_ceil(timeout_count)), ..check.clone() };
+    let interval = HealthCheck { interval: shorten(check.interval, excess_ms), ..check.clone() };
+    let lower_falls = (FALL_MIN..check.fall).rev().map(|fall| HealthCheck { fall, ..check.clone() });
+    let fall = lower_falls.into_iter().find(fits).unwrap_or_else(|| check.clone());
+    let worst_case = DetectionBound::worst_case(check);
+    let mut options = [
+        (
+            worst_case.lateness + worst_case.timeout,
+            timeout.timeout >= TIMEOUT_MIN && fits(&timeout),
+            format!("`timeout` of check `{}` at most \"{}\"", check.key, format_duration(timeout.timeout)),
+        ),
+        (
+            worst_case.interval,
+            interval.interval >= INTERVAL_MIN && fits(&interval),
+            format!("`interval` of check `{}` at most \"{}\"", check.key, format_duration(interval.interval)),
+        ),
+        (worst_case.reprobes, fits(&fall), format!("`fall` of check `{}` at most {}", check.key, fall.fall)),
+    ];
+    // Try the largest component first, because it has the most to gain.
+    options.sort_by_key(|(part, ..)| std::cmp::Reverse(*part));
+    let suggestion = options.into_iter().find(|(_, fits, _)| *fits).map(|(_, _, suggestion)| suggestion);
+    let rounded_total = format_duration(Duration::from_millis(
+        u64::try_from(total.as_millis()).unwrap_or(u64::MAX).div_ceil(1000) * 1000,
+    ));
+    let service_hint = match has_detect_within {
+        true => format!("`detect_within` at least \"{rounded_total}\""),
+        false => format!(
+            "`ttl` at least \"{rounded_total}\", or accept it with `detect_within = \"{rounded_total}\"`"
+        ),
+    };
+    match suggestion {
+        Some(suggestion) => format!("make {suggestion}, or {service_hint}"),
+        None => format!("make `interval` and `timeout` of check `{}` less, or {service_hint}", check.key),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::text::duration::parse_duration;
+    use crate::health::check::{CheckKind, HoldDown};
+    use proptest::prelude::*;
+
+    fn tcp_check(interval_ms: u64, timeout_ms: u64, fall: u32) -> HealthCheck {
+        HealthCheck {
+            key: "ingest".into(),
+            kind: CheckKind::Tcp,
+            port: 1935,
+            interval: Duration::from_millis(interval_ms),
+            timeout: Duration::from_millis(timeout_ms),
+            fall,
+            rise: 5,
+            hold_down: HoldDown::default(),
+            proxy_protocol: None,
+            secrets: Default::default(),
+        }
+    }
+
+    proptest! {
+        // A check with the suggested setting meets the detection bound.
+        #[test]
+        fn suggested_setting_meets_the_detection_bound(
+            interval_ms in 100u64..60_000,
+            timeout_ms in 50u64..60_000,
+            fall in 1u32..=100,
+            limit_secs in 1u64..60,
+            gossip_delay in prop_oneof![Just(Duration::ZERO), Just(MAX_VOTE_PROPAGATION)],
+        ) {
+            let check = tcp_check(interval_ms, timeout_ms, fall);
+            let (limit, total) = (Duration::from_secs(limit_secs), DetectionBound::worst_case(&check).total() + gossip_delay);
+            prop_assume!(total > limit);
+            let hint = suggest_settings(&check, gossip_delay, limit, total, false);
+            let ttl = hint.split("`ttl` at least \"").nth(1).and_then(|rest| rest.split('"').next());
+            prop_assert!(ttl.and_then(parse_duration).unwrap() >= total, "{}", hint);
+            let mut tuned = check;
+            let setting = hint.split('`').nth(1).unwrap();
+            let value = hint.split(" at most ").nth(1).map(|rest| rest.split([',', ' ']).next().unwrap().trim_matches('"'));
+            match (setting, value) {
+                ("timeout", Some(value)) => tuned.timeout = parse_duration(value).unwrap(),
+                ("interval", Some(value)) => tuned.interval = parse_duration(value).unwrap(),
+                ("fall", Some(value)) => tuned.fall = value.parse().unwrap(),
+                _ => return Ok(()),
+            }
+            prop_assert!(DetectionBound::worst_case(&tuned).total() + gossip_delay <= limit, "{}", hint);
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! Validates dynamic zones: their keys, the records allowed in their zone files, and the clusters whose nodes
+//! come from dynamic updates.
+//!
+//! A cluster without `node` uses the addresses that it adds by dynamic update as its nodes. A cluster that
+//! has its own nodes keeps them for its services, and gets a twin cluster at the same location for the
+//! dynamic addresses, so that an update never moves the clients of those services. Each name pattern with its
+//! own check gets additional twins, so that the check probes only that pattern's addresses.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::parsed_config::{ParsedConfig, RawZone};
+use super::secondaries;
+use super::services::find_child_zone;
+use crate::authority::plan::dynamic::{DynamicService, DynamicZoneConfig, WritingCluster};
+use crate::authority::plan::input::PlanInput;
+use crate::authority::plan::zones::SecondariesConfig;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ParseStatus, SpannedValue};
+use crate::config::text::wording::format_value;
+use crate::config::zone_config::RawService;
+use crate::config::zone_config::dynamic::{ClusterTsigKeys, RawDynamicConfig};
+use crate::dns::wire::name::Name;
+use crate::dns::wire::tsig::TsigKey;
+use crate::dns::zone::record::rtype;
+use crate::health::check::{HealthCheck, leaf_checks};
+use crate::steering::rules::{Policy, PolicyId, RuleOrder};
+use crate::steering::service::Service;
+use crate::topology::cluster::{
+    CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, Node, NodeAddress, placeholder_address,
+};
+
+/// The key of the placeholder node that represents a cluster's dynamic addresses until the server knows them.
+const PLACEHOLDER_NODE_KEY: &str = "written";
+
+/// Reports clusters that have no nodes and do not update a dynamic zone, and excludes them from further
+/// validation.
+pub(super) fn require_nodes(config: &mut ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let dynamic = config.zones.iter().filter_map(|zone| zone.steering.dynamic.as_ref());
+    let writers: HashSet<&str> =
+        dynamic.flat_map(|section| &section.writer_clusters).map(|(key, _)| &*key.value).collect();
+    for cluster in
+        config.clusters.clusters.iter_mut().filter(|cluster| !writers.contains(&*cluster.key.value))
+    {
+        if let Some(missing) = cluster.missing_node_errors.take() {
+            diagnostics.extend(missing);
+            cluster.has_valid_nodes = false;
+        }
+    }
+}
+
+/// Returns the inventory with the clusters that update a dynamic zone marked as writers, for resolving names
+/// before [`add_dynamic_clusters`] runs.
+pub(super) fn mark_writer_clusters<'i>(
+    config: &ParsedConfig,
+    inventory: &'i Inventory,
+) -> Cow<'i, Inventory> {
+    let mut marked = Cow::Borrowed(inventory);
+    for (key, _) in config
+        .zones
+        .iter()
+        .filter_map(|zone| zone.steering.dynamic.as_ref())
+        .flat_map(|section| &section.writer_clusters)
+    {
+        if let Some(id) = inventory.find_id(&key.value) {
+            marked.to_mut().clusters[usize::from(id.0)].writer = Some(key.value.clone());
+        }
+    }
+    marked
+}
+
+/// Resolves the `[dynamic]` section of each zone. Its services have no clusters until
+/// [`add_dynamic_clusters`] runs.
+pub(super) fn resolve_dynamic_zones(
+    config: &ParsedConfig,
+    inventory: &Inventory,
+    keys: &[Arc<TsigKey>],
+    secondaries: &[SecondariesConfig],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<Option<DynamicZoneConfig>> {
+    check_no_child_zones(config, diagnostics);
+    let resolve_zone = |(zone, secondaries): (&RawZone, &SecondariesConfig)| {
+        let raw = zone.steering.dynamic.as_ref()?;
+        check_only_soa_and_ns(zone, raw, diagnostics);
+        check_distinct_keys(raw, secondaries, diagnostics);
+        let mut resolve_keys = |key_names: &[SpannedValue<Name>]| -> Vec<Name> {
+            key_names
+                .iter()
+                .filter_map(|name| Some(secondaries::find_tsig_key(name, keys, diagnostics)?.name.clone()))
+                .collect()
+        };
+        // An unknown cluster is reported with the zone's service.
+        let cluster = |(key, key_names): &ClusterTsigKeys| {
+            let keys = resolve_keys(key_names);
+            inventory.find_id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
+        };
+        let clusters: Vec<WritingCluster> = raw.writer_clusters.iter().filter_map(cluster).collect();
+        let keys = resolve_keys(&raw.keys);
+        for (key, _) in &raw.writer_clusters {
+            if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
+                let message =
+                    format!("`{}` is reached by name, and so writes no addresses", format_value(&key.value));
+                diagnostics.push(
+                    Diagnostic::error(key.span.clone(), message)
+                        .with_hint("name a cluster with a `place` and no `target`"),
+                );
+            }
+        }
+        let RawDynamicConfig { networks, records_max, load_balancers, .. } = raw.clone();
+        let service = |service: &RawService| DynamicService {
+            pattern: service.owner.value.clone(),
+            ipv6: service.ipv6,
+            has_own_check: raw.checked_patterns.contains(&service.owner.value),
+            has_probes_per_name: false,
+            clusters: Vec::new(),
+            routes: [None; 2],
+        };
+        Some(DynamicZoneConfig {
+            keys,
+            clusters,
+            networks,
+            records_max,
+            apex_records: zone.records.clone(),
+            load_balancers,
+            services: zone.steering.services.iter().map(service).collect(),
+        })
+    };
+    config.zones.iter().zip(secondaries).map(resolve_zone).collect()
+}
+
+/// Reports the first record in a dynamic zone's zone file that is not an apex SOA or NS record.
+fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let mut records = zone.records.iter().zip(&zone.record_spans);
+    let other = records
+        .find(|(record, _)| record.owner != zone.origin || !matches!(record.rtype, rtype::SOA | rtype::NS));
+    if let Some((_, span)) = other {
+        let diagnostic = Diagnostic::error(
+            span.clone(),
+            "the master file of a dynamic zone has only the SOA and NS records of its apex",
+        );
+        let hint = "write other records by UPDATE, and give the nameservers names outside this zone";
+        diagnostics.push(diagnostic.with_related(raw.span.clone(), "dynamic by this").with_hint(hint));
+    }
+}
+
+/// Reports a TSIG key that is used in two roles, because each role sees different records.
+fn check_distinct_keys(
+    raw: &RawDynamicConfig,
+    secondaries: &SecondariesConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut first: HashMap<&Name, &SourceSpan> = HashMap::new();
+    for key in raw.keys.iter().chain(raw.writer_clusters.iter().flat_map(|(_, keys)| keys)) {
+        if let Some(other) = first.insert(&key.value, &key.span) {
+            let diagnostic =
+                Diagnostic::error(key.span.clone(), format!("key `{}` writes this zone already", key.value));
+            diagnostics.push(
+                diagnostic
+                    .with_related(other.clone(), "as this")
+                    .with_hint("give each cluster a key of its own"),
+            );
+        } else if secondaries.grants.iter().any(|grant| grant.key.as_ref() == Some(&key.value)) {
+            let message = format!(
+                "key `{}` is a secondary's, too, but its transfers have only what it wrote",
+                key.value
+            );
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message)
+                    .with_hint("a key that writes needs no `[transfer]`; give secondaries another"),
+            );
+        }
+    }
+}
+
+/// Reports zones directly below a dynamic zone, which cannot have delegations.
+fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
+    if config.zones.iter().all(|zone| zone.steering.dynamic.is_none()) {
+        return;
+    }
+    let origins = config.zones.iter().enumerate().map(|(index, zone)| (&zone.origin, index)).collect();
+    for (index, zone) in config.zones.iter().enumerate() {
+        let parent_zone =
+            zone.origin.parent().and_then(|parent| find_child_zone(&parent, index, &origins, config));
+        let Some(parent_zone) = parent_zone.map(|origin| &config.zones[origins[origin]]) else { continue };
+        if let Some(dynamic) = parent_zone
+            .steering
+            .dynamic
+            .as_ref()
+            .filter(|_| parent_zone.steering.parse_status == ParseStatus::Complete)
+        {
+            let message = format!(
+                "the zone `{}` is below `{}`, and a dynamic zone has no delegations",
+                zone.origin, parent_zone.origin
+            );
+            diagnostics.push(
+                Diagnostic::error(dynamic.span.clone(), message)
+                    .with_hint("give the machines a zone beside it"),
+            );
+        }
+    }
+}
+
+/// Adds inventory entries with a placeholder node for each cluster that updates a dynamic zone, and gives
+/// each service of the zone a policy over those entries. Reports an error and returns `None` if there are too
+/// many clusters.
+pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
+    let PlanInput { zones, inventory, policies, checks, .. } = parts;
+    // The load of dynamic names is unknown, so use the capacity of all other clusters combined, as for a CDN.
+    let capacity =
+        inventory.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
+    for zone in zones {
+        let Some(dynamic) = &mut zone.dynamic else { continue };
+        let placeholder = placeholder_node(dynamic);
+        // The default service's clusters, keyed by their IDs in clusters.toml, and whether that service
+        // probes each name separately.
+        let (mut shared, mut is_shared_per_name) = (HashMap::new(), false);
+        for (index, (dynamic_service, steered)) in
+            dynamic.services.iter_mut().zip(&mut zone.services).enumerate()
+        {
+            let is_sharing = index == 0 || !dynamic_service.has_own_check;
+            let mut separate = HashMap::new();
+            let ids = if is_sharing { &mut shared } else { &mut separate };
+            let service = &mut steered.service;
+            dynamic_service.has_probes_per_name = match dynamic_service.has_own_check {
+                true => probes_depend_on_host(service, checks),
+                false => is_shared_per_name,
+            };
+            is_shared_per_name |= index == 0 && dynamic_service.has_probes_per_name;
+            for &base_id in &policies[usize::from(service.policy.0)].clusters {
+                let id = match ids.get(&base_id) {
+                    Some(id) => *id,
+                    None => {
+                        let name = if is_sharing { &zone.origin } else { &dynamic_service.pattern };
+                        add_writer_cluster(inventory, base_id, name, (&placeholder, capacity), diagnostics)?
+                    }
+                };
+                ids.insert(base_id, id);
+                dynamic_service.clusters.push((Arc::clone(&inventory.cluster(base_id).key), id));
+            }
+            remap_service_policy(service, policies, ids);
+        }
+    }
+    Some(())
+}
+
+/// Creates the placeholder node of a writer cluster, with one address in each family that the zone can serve.
+fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
+    let networks = dynamic.networks.iter().map(|network| network.address());
+    let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
+    let first_in_family = |family| all.iter().copied().find(|ip| IpFamily::from_address(*ip) == family);
+    let addresses = IpFamily::ALL.into_iter().filter_map(first_in_family).map(NodeAddress::new).collect();
+    Node { key: PLACEHOLDER_NODE_KEY.into(), addresses, weight: 1, static_override: None }
+}
+
+/// Returns whether the probes of a service's check differ by name, which is the case if they send a host name
+/// and the check does not set one.
+fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool {
+    service.check.into_iter().flat_map(|check| leaf_checks(checks, check)).any(|id| {
+        let kind = &checks[usize::from(id.0)].kind;
+        let mut with_host = kind.clone();
+        with_host.set_default_host("host");
+        with_host != *kind
+    })
+}
+
+/// Returns the ID of the inventory entry for the dynamic nodes of cluster `id`: the cluster itself if it has
+/// no nodes, or else a new twin named after `name`. Reports an error and returns `None` if there are too many
+/// clusters.
+fn add_writer_cluster(
+    inventory: &mut Inventory,
+    id: ClusterId,
+    name: &Name,
+    (placeholder, capacity): (&Node, Option<u64>),
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ClusterId> {
+    let base = inventory.cluster(id);
+    let (nodes, writer) = (vec![placeholder.clone()], Some(Arc::clone(&base.key)));
+    let cluster = Cluster { nodes, writer, capacity, ..base.clone() };
+    if base.nodes.is_empty() {
+        inventory.clusters[usize::from(id.0)] = cluster;
+        return Some(id);
+    }
+    if inventory.clusters.len() >= CLUSTERS_MAX {
+        let message =
+            format!("with those that write dynamic zones, there are more than {CLUSTERS_MAX} clusters");
+        diagnostics.push(Diagnostic::global_error(message));
+        return None;
+    }
+    let key = unique_twin_key(&cluster.key, name, inventory);
+    inventory.clusters.push(Cluster { key, min_nodes: 1, ..cluster });
+    Some(ClusterId(inventory.clusters.len() as u16 - 1))
+}
+
+/// Gives a service a copy of its policy with the cluster IDs translated through `ids`, if that changes the
+/// policy.
+fn remap_service_policy(
+    service: &mut Service,
+    policies: &mut Vec<Policy>,
+    ids: &HashMap<ClusterId, ClusterId>,
+) {
+    let policy = remap_cluster_ids(&policies[usize::from(service.policy.0)], ids);
+    if policy != policies[usize::from(service.policy.0)] {
+        service.policy = PolicyId(policies.len() as u16);
+        // After deduplication, the key may come from another service's identical policy.
+        let owner = service.owner.to_string();
+        let key = if policy.key.ends_with(&owner) {
+            policy.key.clone()
+        } else {
+            format!("{} for {owner}", policy.key).into()
+        };
+        policies.push(Policy { key, ..policy });
+    }
+}
+
+/// Returns the key of a cluster's twin for a zone or name pattern, such as `sin-k8s` for `sin` and
+/// k8s.example.com. Appends a number if the key is taken.
+fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str> {
+    let label = name.labels().find(|label| *label != b"*").unwrap_or_default();
+    let label = label.iter().filter(|byte| byte.is_ascii_alphanumeric());
+    let key: String =
+        cluster.chars().chain(['-']).chain(label.map(|byte| char::from(*byte))).take(58).collect();
+    let keys = std::iter::once(key.clone()).chain((2..).map(|number| format!("{key}-{number}")));
+    let is_free =
+        |key: &String| inventory.clusters.iter().all(|cluster| !cluster.key.eq_ignore_ascii_case(key));
+    keys.into_iter().find(is_free).unwrap_or_default().into()
+}
+
+/// Returns a copy of `policy` with its cluster IDs translated through `ids`.
+fn remap_cluster_ids(policy: &Policy, ids: &HashMap<ClusterId, ClusterId>) -> Policy {
+    let mut policy = policy.clone();
+    let rule_ids = policy.rules.iter_mut().flat_map(|rule| {
+        let (RuleOrder::Prefer(clusters) | RuleOrder::Only(clusters)) = &mut rule.order;
+        clusters
+    });
+    let share_ids =
+        policy.shares.iter_mut().flat_map(|share| &mut share.groups).flat_map(|group| &mut group.clusters);
+    let rtt_ids = policy.rtt_rows.iter_mut().map(|row| &mut row.cluster);
+    for id in policy.clusters.iter_mut().chain(rule_ids).chain(share_ids).chain(rtt_ids) {
+        *id = ids.get(id).copied().unwrap_or(*id);
+    }
+    policy
+}

@@ -1,0 +1,264 @@
+//! Generates the cluster and node names that a zone's `expose` setting requests.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::ids::KeyIndex;
+use super::parsed_config::{ParsedConfig, RawZone};
+use super::services::RecordConflictIndex;
+use crate::config::clusters::policies::RawPolicy;
+use crate::config::clusters::{ClustersConfig, RawCluster};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::SpannedValue;
+use crate::config::zone_config::expose::{ClusterAnswerMode, RawExposeConfig};
+use crate::config::zone_config::{RawAllDown, RawService, ServicePolicy, ZoneConfig};
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::{Record, rtype};
+use crate::health::check::CheckKind;
+use crate::topology::cluster::FailbackMode;
+
+use crate::steering::service::Ipv6Mode;
+
+/// The maximum number of addresses in an answer for a cluster name.
+const ANSWERS_MAX: u8 = 8;
+
+/// Adds cluster and node names to each zone that sets `expose`, and reports names that the zone already has.
+///
+/// A cluster name becomes a service, or static records if `clusters` is `plain` or there is no check. A node
+/// name becomes static records.
+pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let ParsedConfig { server, clusters, zones, .. } = config;
+    let key_index = KeyIndex::new(clusters);
+    let has_https_listener = server.https.as_ref().is_some_and(|https| !https.value.listen.is_empty());
+    for zone in zones {
+        let Some(mut expose) = zone.steering.expose.clone() else { continue };
+        // Report an unknown check once, not for each cluster.
+        expose.check = expose.check.filter(|check| key_index.resolve_check(check, diagnostics).is_some());
+        if has_https_listener {
+            diagnostics.extend(find_unchecked_cluster(&expose, &zone.steering, clusters));
+        }
+        let exposed = ExposedNames::generate(&expose, zone, clusters, diagnostics);
+        let taken = find_conflicting_names(&exposed, zone, &expose.span, diagnostics);
+        let plain = exposed.static_records.into_iter().filter(|(name, _)| !taken.contains(name));
+        for (owner, data) in plain {
+            zone.exposed_names.insert(owner.clone());
+            zone.records.push(build_record(owner, expose.ttl_secs.value, data));
+            zone.record_spans.push(expose.span.clone());
+        }
+        zone.steering.services.extend(exposed.services);
+    }
+}
+
+/// Returns whether the policy of `service` can send clients to `cluster`.
+fn can_select_cluster(
+    service: &RawService,
+    cluster: &RawCluster,
+    zone: &ZoneConfig,
+    file: &ClustersConfig,
+) -> bool {
+    let policy = match &service.policy {
+        ServicePolicy::Named(key) => {
+            zone.policies.iter().chain(&file.policies).find(|policy| policy.key.value == key.value)
+        }
+        ServicePolicy::Inline(inline) => Some(&**inline),
+        ServicePolicy::Invalid => None,
+    };
+    let listed = service.clusters.as_ref().or(policy.and_then(|policy| policy.clusters.as_ref()));
+    let region = cluster.region.as_deref();
+    let matches_cluster =
+        |key: &SpannedValue<Arc<str>>| key.value == cluster.key.value || region == Some(&*key.value);
+    listed.is_none_or(|listed| listed.value.iter().any(matches_cluster))
+}
+
+/// Returns a warning if a cluster name would also send players to failed nodes, even though a service's check
+/// detects which nodes are up.
+fn find_unchecked_cluster(
+    expose: &RawExposeConfig,
+    zone: &ZoneConfig,
+    file: &ClustersConfig,
+) -> Option<Diagnostic> {
+    // Players fetch media over HTTP.
+    let is_http_check = |key: &Arc<str>| {
+        let check = file.checks.iter().find(|check| check.key.value == *key);
+        check.is_some_and(|raw| matches!(raw.check.kind, CheckKind::Http(_) | CheckKind::Https(..)))
+    };
+    if expose.cluster_answers == ClusterAnswerMode::Plain || expose.check.is_some() {
+        return None;
+    }
+    let (cluster, check) = zone.services.iter().find_map(|service| {
+        let check = service.check.as_ref().filter(|check| is_http_check(&check.value))?;
+        let is_unchecked = |cluster: &&RawCluster| {
+            cluster.check.is_none()
+                && cluster.nodes.len() > 1
+                && can_select_cluster(service, cluster, zone, file)
+        };
+        Some((file.clusters.iter().find(is_unchecked)?, check))
+    })?;
+    let message =
+        format!("the name of `{}` leads players to dead nodes, too: it has no check", cluster.key.value);
+    let hint = format!("e.g. `expose = {{ names = \"clusters\", check = \"{}\" }}`", check.value);
+    Some(Diagnostic::warning(expose.span.clone(), message).with_hint(hint))
+}
+
+/// The names that `expose` adds to one zone.
+#[derive(Default)]
+struct ExposedNames {
+    services: Vec<RawService>,
+    static_records: Vec<(Name, ExposedRecord)>,
+}
+
+/// The data of a static record for an exposed name.
+enum ExposedRecord {
+    Address(IpAddr),
+    /// A CNAME to the host name of an external target.
+    Alias(Name),
+}
+
+impl ExposedNames {
+    /// Generates the services and static records that `expose` requests for `zone`.
+    fn generate(
+        expose: &RawExposeConfig,
+        zone: &RawZone,
+        file: &ClustersConfig,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> ExposedNames {
+        let (mut exposed, zone, origin) = (ExposedNames::default(), &zone.steering, &zone.origin);
+        // The check applies only to clusters that a service with this check can select. Other clusters may
+        // serve something else.
+        let check = expose.check.as_ref();
+        let uses_check = |service: &&RawService| {
+            service
+                .check
+                .as_ref()
+                .is_some_and(|service_check| check.is_some_and(|check| service_check.value == check.value))
+        };
+        let checked_services: Vec<&RawService> = zone.services.iter().filter(uses_check).collect();
+        if let Some(check) = check.filter(|_| checked_services.is_empty()) {
+            let message = format!("no service of this zone has the check `{}`", check.value);
+            let diagnostic = Diagnostic::warning(check.span.clone(), message);
+            diagnostics.push(diagnostic.with_hint("name that of the service whose players use these names"));
+        }
+        let child_name = |parent: &Name, key: &str, diagnostics: &mut Vec<Diagnostic>| {
+            let name = parent.prepend_label(key.as_bytes());
+            if name.is_none() {
+                let message = format!("`{key}.{parent}` would be longer than 255 octets");
+                diagnostics.push(Diagnostic::error(expose.span.clone(), message));
+            }
+            name
+        };
+        for cluster in file.clusters.iter().filter(|cluster| cluster.missing_node_errors.is_none()) {
+            let Some(name) = child_name(origin, &cluster.key.value, diagnostics) else { continue };
+            if let Some(target) = &cluster.target {
+                exposed.static_records.push((name, ExposedRecord::Alias(target.clone())));
+                continue;
+            }
+            let addresses = cluster.nodes.iter().flat_map(|node| &node.node.addresses);
+            let check = check.filter(|_| {
+                checked_services.iter().any(|service| can_select_cluster(service, cluster, zone, file))
+            });
+            if expose.cluster_answers == ClusterAnswerMode::Steered
+                && (check.is_some() || cluster.check.is_some())
+            {
+                exposed.services.push(build_cluster_service(expose, name.clone(), cluster, check));
+            } else {
+                exposed
+                    .static_records
+                    .extend(addresses.map(|address| (name.clone(), ExposedRecord::Address(address.ip))));
+            }
+            for node in cluster.nodes.iter().filter(|_| expose.include_nodes) {
+                let Some(name) = child_name(&name, &node.node.key, diagnostics) else { continue };
+                let addresses = node.node.addresses.iter();
+                exposed
+                    .static_records
+                    .extend(addresses.map(|address| (name.clone(), ExposedRecord::Address(address.ip))));
+            }
+        }
+        exposed
+    }
+}
+
+/// Builds the service for a cluster name, which answers all clients with the cluster's nodes that pass
+/// `check`, or the cluster's own check if that is `None`.
+fn build_cluster_service(
+    expose: &RawExposeConfig,
+    owner: Name,
+    cluster: &RawCluster,
+    check: Option<&SpannedValue<Arc<str>>>,
+) -> RawService {
+    let spanned = |value: Arc<str>| SpannedValue { value, span: expose.span.clone() };
+    let only = spanned(cluster.key.value.clone());
+    let (key, clusters) = (
+        spanned(format!("cluster {}", cluster.key.value).into()),
+        SpannedValue { value: vec![only], span: expose.span.clone() },
+    );
+    let policy = RawPolicy { ecs: false, ..RawPolicy::by_distance(key, clusters) };
+    RawService {
+        owner: SpannedValue { value: owner, span: expose.span.clone() },
+        policy: ServicePolicy::Inline(Box::new(policy)),
+        clusters: None,
+        check: check.cloned(),
+        ttl_secs: expose.ttl_secs.clone(),
+        max_answers: ANSWERS_MAX,
+        spread_answers: 1,
+        all_down: RawAllDown::ServeAll,
+        ipv6: Some(Ipv6Mode::Far),
+        sticky: false,
+        failback: FailbackMode::Auto,
+        demand: 1.0,
+        detect_within: None,
+        bindings: Vec::new(),
+        is_exposed: true,
+    }
+}
+
+/// Reports and returns the static record names that the zone already has. The generated services are
+/// validated later, along with all other services.
+fn find_conflicting_names(
+    exposed: &ExposedNames,
+    zone: &RawZone,
+    span: &SourceSpan,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> HashSet<Name> {
+    let records = RecordConflictIndex::new(zone);
+    let services: HashMap<&Name, &SourceSpan> =
+        zone.steering.services.iter().map(|service| (&service.owner.value, &service.owner.span)).collect();
+    let clusters: HashSet<&Name> = exposed.services.iter().map(|service| &service.owner.value).collect();
+    let mut taken = HashSet::new();
+    for (name, _) in &exposed.static_records {
+        let parent = name.parent();
+        // Report an error in a cluster name once, not for each of its nodes.
+        let is_reported = parent.as_ref().is_some_and(|parent| {
+            let service_conflicts = clusters.contains(parent)
+                && records.find_conflict(parent, span, "exposed", &[], &zone.origin).is_some();
+            taken.contains(parent) || service_conflicts
+        });
+        if is_reported || taken.contains(name) {
+            taken.insert(name.clone());
+        } else if let Some(service) = services.get(name) {
+            let diagnostic =
+                Diagnostic::error(span.clone(), format!("`{name}` is exposed, and is a service"));
+            diagnostics.push(
+                diagnostic
+                    .with_related((*service).clone(), "the service")
+                    .with_hint("give the service another name"),
+            );
+            taken.insert(name.clone());
+        } else if let Some(error) =
+            records.find_conflict(name, span, "exposed", &[rtype::A, rtype::AAAA, rtype::CNAME], &zone.origin)
+        {
+            diagnostics.push(error);
+            taken.insert(name.clone());
+        }
+    }
+    taken
+}
+
+fn build_record(owner: Name, ttl_secs: u32, data: ExposedRecord) -> Record {
+    let (rtype, rdata) = match data {
+        ExposedRecord::Address(IpAddr::V4(v4)) => (rtype::A, v4.octets().into()),
+        ExposedRecord::Address(IpAddr::V6(v6)) => (rtype::AAAA, v6.octets().into()),
+        ExposedRecord::Alias(target) => (rtype::CNAME, target.as_wire().into()),
+    };
+    Record { owner, rtype, ttl_secs, rdata }
+}

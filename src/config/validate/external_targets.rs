@@ -1,0 +1,172 @@
+//! Validates services that may answer with a CNAME to an external target, such as a CDN. No other record can
+//! coexist with that CNAME.
+
+use std::collections::{HashMap, HashSet};
+
+use super::parsed_config::ParsedConfig;
+use super::policies::PolicyTable;
+use super::services::{ResolvedService, format_service_name};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::zonefile::rdata::type_mnemonic;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::dns::zone::tree::non_alias_target;
+use crate::steering::rules::Policy;
+use crate::steering::service::{AllDownAction, GENERATED_LABEL, generate_cluster_name, has_external_target};
+use crate::steering::svcb_srv::BindingRecords;
+use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
+
+/// Validates the services that may select an external target, and the records that conflict with or point to
+/// them.
+pub(super) fn check_external_targets(
+    config: &ParsedConfig,
+    inventory: &Inventory,
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut aliases: HashMap<&Name, &SourceSpan> = HashMap::new();
+    let mut generated: HashSet<Name> = HashSet::new();
+    for service in services {
+        let Some(policy) = service.policy_index.map(|index| &policies.all[index].policy) else { continue };
+        let all_down = service.all_down.unwrap_or(AllDownAction::ServeAll);
+        if !has_external_target(&policy.clusters, all_down, inventory) {
+            continue;
+        }
+        let owner = &service.raw.owner;
+        let candidates = policy.clusters.iter().copied().chain(service.fallback());
+        let external = candidates.into_iter().find(|id| inventory.cluster(*id).target.is_some());
+        let external_key = external.map_or("", |id| &inventory.cluster(id).key);
+        let origin = &config.zones[service.zone_index].origin;
+        if owner.value == *origin {
+            let message = format!(
+                "{} is the apex of its zone, where no CNAME can stand (RFC 1034 §3.6.2), and `{external_key}` is reached by name",
+                format_service_name(service.raw)
+            );
+            let hint = format!(
+                "give players a name below it, such as `play.{origin}`, or leave `{external_key}` out of the `clusters` of this service"
+            );
+            diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(hint));
+            continue;
+        }
+        aliases.insert(&owner.value, &owner.span);
+        check_bindings(service, external_key, diagnostics);
+        require_ipv4_clusters(service, policy, inventory, external_key, diagnostics);
+        for id in policy.clusters.iter().filter(|id| inventory.cluster(**id).target.is_none()) {
+            let key = &inventory.cluster(*id).key;
+            let Some(name) = generate_cluster_name(&owner.value, origin, key) else {
+                let message = format!(
+                    "the name of {} at cluster `{key}` would be too long",
+                    format_service_name(service.raw)
+                );
+                diagnostics.push(
+                    Diagnostic::error(owner.span.clone(), message)
+                        .with_hint("a shorter name for one of them"),
+                );
+                break;
+            };
+            if !generated.insert(name) {
+                let message = format!(
+                    "another service has the names that steerdns would make for {}",
+                    format_service_name(service.raw)
+                );
+                diagnostics.push(
+                    Diagnostic::error(owner.span.clone(), message)
+                        .with_hint("rename the service that is called `any`"),
+                );
+                break;
+            }
+        }
+    }
+    if !aliases.is_empty() {
+        check_conflicting_records(config, &aliases, diagnostics);
+    }
+}
+
+/// Reports a service's SRV records, and its HTTPS and SVCB records at names below it. For clients sent to the
+/// CDN `external_key`, only the CDN's operator can generate these. At the service's own name, the CNAME leads
+/// to the CDN's records.
+fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics: &mut Vec<Diagnostic>) {
+    for binding in &service.raw.bindings {
+        let is_at_service_name = binding.owner.value == service.raw.owner.value;
+        if is_at_service_name && matches!(binding.form, BindingRecords::Svcb { .. }) {
+            continue;
+        }
+        let message = format!(
+            "{} may lead to `{external_key}`, whose {} records only its operator can make",
+            format_service_name(service.raw),
+            binding.rtype_name()
+        );
+        let hint = "leave them out, or give them a service without that cluster";
+        diagnostics.push(Diagnostic::error(binding.owner.span.clone(), message).with_hint(hint));
+    }
+}
+
+/// Reports a cluster without IPv4 addresses. The CNAME applies to all query types, and its target is chosen
+/// by IPv4 addresses.
+fn require_ipv4_clusters(
+    service: &ResolvedService<'_>,
+    policy: &Policy,
+    inventory: &Inventory,
+    external_key: &str,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let lacks_ipv4 = |id: &&ClusterId| !inventory.cluster(**id).has_family(IpFamily::V4);
+    if let Some(id) = policy.clusters.iter().find(lacks_ipv4) {
+        let key = &inventory.cluster(*id).key;
+        let message = format!(
+            "cluster `{key}` has no IPv4 address, so {}, which may lead to `{external_key}`, would never choose it",
+            format_service_name(service.raw)
+        );
+        let hint = "add an IPv4 address, or leave the cluster out";
+        diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
+    }
+}
+
+/// Reports records that coexist with a service's CNAME (RFC 2181 §10.1), records that must not point to one
+/// (RFC 2181 §10.3, RFC 2782), and records at or below `steerdns.<zone>`, where steerdns generates cluster
+/// names.
+fn check_conflicting_records(
+    config: &ParsedConfig,
+    aliases: &HashMap<&Name, &SourceSpan>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for zone in &config.zones {
+        let generated_root = zone.origin.prepend_label(GENERATED_LABEL.as_bytes());
+        let generates_names = aliases.keys().any(|owner| owner.is_within(&zone.origin));
+        for (record, span) in zone.records.iter().zip(&zone.record_spans) {
+            let type_name = type_mnemonic(record.rtype);
+            if let Some(service) = aliases.get(&record.owner) {
+                // Conflicting address and CNAME records are reported elsewhere, for every service.
+                if ![rtype::A, rtype::AAAA, rtype::CNAME].contains(&record.rtype) {
+                    let message = format!(
+                        "`{}` answers CNAME, beside which no {type_name} can stand (RFC 2181 §10.1)",
+                        record.owner
+                    );
+                    let diagnostic = Diagnostic::error(span.clone(), message)
+                        .with_related((*service).clone(), "the service");
+                    diagnostics.push(diagnostic.with_hint("move the record to another name"));
+                }
+            } else if generates_names
+                && generated_root
+                    .as_ref()
+                    .is_some_and(|generated_root| record.owner.is_within(generated_root))
+            {
+                let message =
+                    format!("`{}` is among the names that steerdns makes for clusters", record.owner);
+                diagnostics.push(
+                    Diagnostic::error(span.clone(), message).with_hint("move the record to another name"),
+                );
+            }
+            if let Some((target, service)) =
+                non_alias_target(record).and_then(|target| aliases.get_key_value(&target))
+            {
+                let message =
+                    format!("this {type_name} leads to `{target}`, which answers CNAME (RFC 2181 §10.3)");
+                let diagnostic =
+                    Diagnostic::error(span.clone(), message).with_related((*service).clone(), "the service");
+                diagnostics.push(diagnostic.with_hint("name a host with addresses"));
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Maps cluster and check keys to their IDs.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::config::clusters::ClustersConfig;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ParseStatus, SpannedValue};
+use crate::config::text::wording::{closest_match, format_list, format_value};
+use crate::topology::cluster::{CheckId, ClusterId};
+
+/// The maximum number of names that a hint lists when none resembles the unknown name.
+const LISTED_MAX: usize = 8;
+
+/// The IDs of clusters and checks, indexed by key.
+pub(super) struct KeyIndex<'w> {
+    clusters: HashMap<&'w str, ClusterId>,
+    checks: HashMap<&'w str, CheckId>,
+    file: &'w ClustersConfig,
+}
+
+impl<'w> KeyIndex<'w> {
+    /// Indexes the cluster and check keys in clusters.toml.
+    pub(super) fn new(file: &'w ClustersConfig) -> KeyIndex<'w> {
+        // The parser has already reported more clusters or checks than an ID can represent.
+        let id = |index: usize| u16::try_from(index).unwrap_or(u16::MAX);
+        let clusters = file.clusters.iter().enumerate();
+        let checks = file.checks.iter().enumerate();
+        KeyIndex {
+            clusters: clusters.map(|(index, cluster)| (&*cluster.key.value, ClusterId(id(index)))).collect(),
+            checks: checks.map(|(index, check)| (&*check.key.value, CheckId(id(index)))).collect(),
+            file,
+        }
+    }
+
+    /// Returns the ID of the cluster with this key. Reports an unknown key.
+    pub(super) fn resolve_cluster(
+        &self,
+        key: &SpannedValue<Arc<str>>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<ClusterId> {
+        let id = self.clusters.get(&*key.value).copied();
+        if id.is_none() {
+            let known = self.file.clusters.iter().map(|cluster| &*cluster.key.value);
+            self.report_unknown(key, "cluster", known, diagnostics);
+        }
+        id
+    }
+
+    /// Returns whether `key` names a cluster, as opposed to a region.
+    pub(super) fn is_cluster(&self, key: &str) -> bool {
+        self.clusters.contains_key(key)
+    }
+
+    /// Returns the cluster with this key, or else all clusters of the region with this name, in file order.
+    /// Reports an unknown name.
+    pub(super) fn resolve_cluster_or_region(
+        &self,
+        key: &SpannedValue<Arc<str>>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Vec<ClusterId> {
+        let is_in_region = |id: &ClusterId| {
+            let cluster = &self.file.clusters[usize::from(id.0)];
+            cluster.region.as_deref() == Some(&*key.value)
+        };
+        let region: Vec<ClusterId> = match self.clusters.contains_key(&*key.value) {
+            true => Vec::new(),
+            false => self.all_cluster_ids().into_iter().filter(is_in_region).collect(),
+        };
+        if region.is_empty() { self.resolve_cluster(key, diagnostics).into_iter().collect() } else { region }
+    }
+
+    /// Returns whether a cluster is an external target, which is reached by host name.
+    pub(super) fn is_external(&self, id: ClusterId) -> bool {
+        self.file.clusters[usize::from(id.0)].target.is_some()
+    }
+
+    /// Returns the ID of the check with this key. Reports an unknown key.
+    pub(super) fn resolve_check(
+        &self,
+        key: &SpannedValue<Arc<str>>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<CheckId> {
+        let id = self.checks.get(&*key.value).copied();
+        if id.is_none() {
+            let known = self.file.checks.iter().map(|check| &*check.key.value);
+            self.report_unknown(key, "check", known, diagnostics);
+        }
+        id
+    }
+
+    /// Returns the IDs of all clusters, in file order.
+    pub(super) fn all_cluster_ids(&self) -> Vec<ClusterId> {
+        let mut ids: Vec<ClusterId> = self.clusters.values().copied().collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Reports that no `noun` is named `key`, with a hint based on the `known` names. Does nothing if
+    /// clusters.toml has syntax errors, which may hide the definition.
+    pub(super) fn report_unknown<'k>(
+        &self,
+        key: &SpannedValue<Arc<str>>,
+        noun: &str,
+        known: impl Iterator<Item = &'k str>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        if self.file.parse_status == ParseStatus::Partial {
+            return;
+        }
+        let known: Vec<&str> = known.collect();
+        let diagnostic = Diagnostic::error(
+            key.span.clone(),
+            format!("no {noun} is called `{}`", format_value(&key.value)),
+        );
+        diagnostics.push(diagnostic.with_hint(
+            match (closest_match(&key.value, known.iter().copied()), known.len()) {
+                (Some(suggestion), _) => format!("there is `{suggestion}`"),
+                (None, 0) if !self.file.exists => "there is no clusters.toml beside the zones".into(),
+                (None, 0) => format!("there is no {noun} at all"),
+                (None, count) if count <= LISTED_MAX => format!("there is {}", format_list(&known, "and")),
+                (None, count) => format!("none of {count} is like it"),
+            },
+        ));
+    }
+}

@@ -1,0 +1,100 @@
+//! Reports cluster and vantage point coordinates that are probably wrong: at sea, swapped, or missing a sign.
+
+use std::cell::LazyCell;
+use std::collections::HashSet;
+
+use crate::config::clusters::ClustersConfig;
+use crate::config::clusters::location::format_point;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::text::wording::format_value;
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::cities;
+use crate::topology::geo::location::GeoPoint;
+use crate::topology::geo::plausibility::{LandPoints, is_within_km, typo_corrections};
+
+/// A location within this distance of a city belongs to it, because data centers are built in the surrounding
+/// area.
+const METRO_RADIUS_KM: f64 = 150.0;
+/// A corrected location this close to a city center is unlikely to be a coincidence.
+const CITY_CENTER_RADIUS_KM: f64 = 10.0;
+/// A location this far from any land is at sea. The map's grid cells are up to 220 km wide, and it omits
+/// small islands.
+const OFFSHORE_KM: f64 = 400.0;
+
+/// Validates the coordinates of all vantage points and of the `compared` clusters, which a policy ranks by
+/// distance.
+pub(super) fn check_locations(
+    file: &ClustersConfig,
+    compared: &HashSet<ClusterId>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let land = LazyCell::new(LandPoints::from_builtin_data as fn() -> LandPoints);
+    for (index, cluster) in file.clusters.iter().enumerate() {
+        let is_compared = u16::try_from(index).is_ok_and(|index| compared.contains(&ClusterId(index)));
+        let (Some(location), Some(span), true) = (cluster.location, &cluster.location_span, is_compared)
+        else {
+            continue;
+        };
+        let key = &cluster.key;
+        if (location.lat(), location.lon()) == (0.0, 0.0) {
+            let message = format!("cluster `{}` stands at [0, 0], in the sea", format_value(&key.value));
+            let hint = "write its latitude and longitude: who gets the nearest cluster goes by them";
+            diagnostics.push(Diagnostic::warning(key.span.clone(), message).with_hint(hint));
+        } else {
+            diagnostics.extend(lint_location("cluster", &key.value, location, span, &land));
+        }
+    }
+    for vantage in &file.vantages {
+        diagnostics.extend(lint_location(
+            "vantage",
+            &vantage.key.value,
+            vantage.location,
+            &vantage.location_span,
+            &land,
+        ));
+    }
+}
+
+/// Returns a note if `location` looks like a city's mistyped coordinates, or is at sea. `noun` and `key` name
+/// the cluster or vantage point in the message.
+fn lint_location(
+    noun: &str,
+    key: &str,
+    location: GeoPoint,
+    span: &SourceSpan,
+    land: &LazyCell<LandPoints>,
+) -> Option<Diagnostic> {
+    if cities::all_cities().any(|city| is_within_km(city.point(), location, METRO_RADIUS_KM)) {
+        return None;
+    }
+    let is_at_sea = land.countries_near(location, OFFSHORE_KM).next().is_none();
+    let corrected = |city: &'static cities::DataCenterCity| {
+        let (point, typo) = typo_corrections(location)
+            .find(|(point, _)| is_within_km(city.point(), *point, METRO_RADIUS_KM))?;
+        Some((city, point, typo))
+    };
+    // Some valid locations happen to mirror a city's surroundings, so require further evidence of a typo.
+    let intended = cities::all_cities().filter_map(corrected).filter(|(city, point, _)| {
+        is_at_sea
+            || is_within_km(city.point(), *point, CITY_CENTER_RADIUS_KM)
+            || cities::find_by_cluster_key(key) == Some(*city)
+    });
+    let intended = intended.min_by_key(|(city, point, _)| city.point().distance_km(*point) as u32);
+    let subject = format!("{noun} `{}` stands", format_value(key));
+    let (message, hint) = match intended {
+        Some((city, point, typo)) => {
+            let sea = if is_at_sea { "in the sea, " } else { "" };
+            let km = city.point().distance_km(location);
+            (
+                format!("{subject} {sea}{km:.0} km from {}", city.name),
+                format!("{typo}: `{}` is there", format_point(point)),
+            )
+        }
+        None if is_at_sea => (
+            format!("{subject} in the sea, or on a small island"),
+            "latitude comes first, and south and west are negative; or name a city".into(),
+        ),
+        None => return None,
+    };
+    Some(Diagnostic::note(span.clone(), message).with_hint(hint))
+}

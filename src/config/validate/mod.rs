@@ -1,0 +1,479 @@
+//! Validates the parsed files against each other, and resolves every cross-file name to a dense ID.
+//!
+//! ```text
+//! expose            cluster and node names, as services and records
+//! ids               cluster and check keys -> IDs
+//! checks            names of sub-checks -> IDs
+//! policies          cluster keys in rules -> IDs; deduplicates policies
+//! services          policy, check, fallback -> IDs; conflicts with records
+//! shares            cluster names in shares -> IDs
+//! external_targets  services that may answer with a CNAME: records that conflict with it or point to it
+//! acme              TSIG keys of ACME challenge names; conflicts with records
+//! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
+//! coverage          whether each service's policy has clusters, addresses and checks
+//! detection_time    whether failures are detected within one TTL
+//! probes            check names in a node's `probe`; one probe port shared by several services
+//! expectations      whether the clusters and nodes in expectations exist
+//! receivers         the region filters of alert receivers
+//! dnssec            delegations and key records of signed zones
+//! secondaries       TSIG keys and their secrets; the secondaries of each zone
+//! replicas          dynamic zones whose other nameservers do not receive the records
+//! access            admin tokens and their roles
+//! unused            unused checks and policies, unreachable clusters, duplicate addresses
+//! locations         coordinates that are at sea or swapped
+//! https_ports       HTTPS records of services that are checked over plain HTTP
+//! ```
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use crate::authority::plan::access::AdminAccess;
+use crate::authority::plan::input::{self, PlanInput, RrlConfig, ServiceInput, VERSION, ZoneInput};
+use crate::authority::plan::zones::SecondariesConfig;
+use crate::config::clusters::ClustersConfig;
+use crate::config::clusters::checks::RawCheck;
+use crate::config::diagnostic::{Diagnostic, SourceSpan, has_errors};
+use crate::config::document::ParseStatus;
+use crate::config::expect::RawExpectation;
+use crate::config::server::ServerConfig;
+use crate::config::text::wording::format_list;
+use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
+use crate::dns::wire::name::Name;
+use crate::dns::wire::tsig::TsigKey;
+use crate::dns::zone::compile::AdditionalRecords;
+use crate::health::check::CheckKind;
+use crate::observability::alert::receiver::AlertingConfig;
+use crate::steering::balance::settings::BalanceConfig;
+use crate::steering::node_assignment::AssignmentCache;
+use crate::topology::cluster::{Cluster, Inventory};
+
+mod access;
+mod acme;
+mod check_secrets;
+mod checks;
+mod coverage;
+mod detection_time;
+mod dnssec;
+mod dynamic;
+mod expectations;
+mod expose;
+mod external_targets;
+mod https_ports;
+mod ids;
+mod locations;
+mod parsed_config;
+mod policies;
+mod probes;
+mod receivers;
+mod replicas;
+mod secondaries;
+mod services;
+mod shares;
+mod unused;
+
+use self::policies::UniquePolicies;
+pub use parsed_config::{ParsedConfig, RawZone, ReferencedFiles};
+pub use policies::POLICIES_MAX;
+
+/// The validated configuration, in which IDs have replaced all references by name.
+#[derive(Clone, Debug)]
+pub struct ValidatedConfig {
+    /// The settings of steerdns.toml.
+    pub server: ServerConfig,
+    /// The input for compiling the plan. The loader adds the geofeed networks, and the node orders of an
+    /// earlier load.
+    pub parts: PlanInput,
+    /// The cluster and node names that `expose` added to the zones' records.
+    pub exposed_names: HashSet<Name>,
+    /// The expectations of all zones.
+    pub expectations: Vec<RawExpectation>,
+    /// The alert receivers, and when they are notified.
+    pub alerts: AlertingConfig,
+    /// The source locations of services, rules and nodes, for warnings about those that have no effect in the
+    /// compiled plan.
+    pub spans: DefinitionSpans,
+}
+
+/// The source locations of services, rules, nodes and cluster coordinates.
+#[derive(Clone, Debug, Default)]
+pub struct DefinitionSpans {
+    /// The span of each service.
+    pub services: Vec<SourceSpan>,
+    /// The spans of the rules of each policy.
+    pub rules: Vec<Vec<SourceSpan>>,
+    /// The spans of the nodes of each cluster.
+    pub nodes: Vec<Vec<SourceSpan>>,
+    /// The span of each cluster's `place` setting.
+    pub locations: Vec<Option<SourceSpan>>,
+}
+
+/// Validates the parsed files and resolves the references between them. Returns `None` if `diagnostics`
+/// contains an error, whether from validation or from parsing.
+pub fn validate_config(
+    mut config: ParsedConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<ValidatedConfig> {
+    dynamic::require_nodes(&mut config, diagnostics);
+    expose::add_exposed_names(&mut config, diagnostics);
+    dnssec::cap_soa_expire(&mut config, diagnostics);
+    let key_index = ids::KeyIndex::new(&config.clusters);
+    let inventory = build_inventory(&config.clusters, &key_index, diagnostics);
+    let checks = checks::resolve_checks(&config, &key_index, diagnostics);
+    let balance = resolve_balance_config(&config.clusters, diagnostics);
+    let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
+    let services = services::resolve_services(&config, &key_index, &policies, diagnostics);
+    coverage::check_coverage(&config, &key_index, &inventory, &policies, &services, diagnostics);
+    detection_time::check_detection_times(&config, &inventory, &checks, &policies, &services, diagnostics);
+    probes::check_probe_overrides(
+        &config,
+        &key_index,
+        (&inventory, &checks),
+        &policies,
+        &services,
+        diagnostics,
+    );
+    external_targets::check_external_targets(&config, &inventory, &policies, &services, diagnostics);
+    unused::check_unused(&config, &policies, &services, diagnostics);
+    expectations::check_expectations(
+        &config,
+        &dynamic::mark_writer_clusters(&config, &inventory),
+        diagnostics,
+    );
+    https_ports::check_https_ports(&config, (&inventory, &checks), &policies, &services, diagnostics);
+    check_fleet_region(&config, diagnostics);
+    receivers::check_receiver_regions(&config, diagnostics);
+    let keys = secondaries::resolve_tsig_keys(&config, diagnostics);
+    let cookies = secondaries::resolve_cookie_secrets(&config, diagnostics);
+    let access = access::resolve_admin_access(&config, diagnostics);
+    secondaries::check_server_transfer(&config, &keys, diagnostics);
+    let secondaries: Vec<SecondariesConfig> = config
+        .zones
+        .iter()
+        .map(|zone| secondaries::resolve_zone_secondaries(&config, zone, &keys, diagnostics))
+        .collect();
+    let challenges = acme::resolve_challenges(&config, &keys, diagnostics);
+    let dynamic = dynamic::resolve_dynamic_zones(&config, &inventory, &keys, &secondaries, diagnostics);
+    replicas::check_dynamic_replication(&config, &secondaries, diagnostics);
+    dnssec::check_signed_zones(&config, diagnostics);
+    if has_errors(diagnostics) {
+        return None;
+    }
+    let used = services.iter().filter_map(|service| service.policy_index).collect();
+    let UniquePolicies { policies, ids, rule_spans } = policies.deduplicate(&used, diagnostics)?;
+    let node_spans =
+        config.clusters.clusters.iter().map(|cluster| {
+            cluster.nodes.iter().filter_map(|node| node.address_spans.first().cloned()).collect()
+        });
+    let spans = DefinitionSpans {
+        services: services.iter().map(|service| service.raw.owner.span.clone()).collect(),
+        rules: rule_spans,
+        nodes: node_spans.collect(),
+        locations: config.clusters.clusters.iter().map(|cluster| cluster.location_span.clone()).collect(),
+    };
+    let mut steered = vec![Vec::new(); config.zones.len()];
+    for service in services {
+        let (zone, bindings) = (service.zone_index, service.bindings(&config));
+        steered[zone].push(ServiceInput { service: service.into_service(&ids)?, bindings });
+    }
+    let raw = config.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.expectations));
+    let expectations = raw.map(|raw| expectations::qualify_down_targets(raw, &inventory)).collect();
+    let exposed_names =
+        config.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.exposed_names)).collect();
+    let zones =
+        config.zones.into_iter().zip(steered).zip(secondaries).zip(challenges.into_iter().zip(dynamic));
+    let zones = zones.map(|(((zone, services), secondaries), (challenges, dynamic))| ZoneInput {
+        origin: zone.origin,
+        records: zone.records,
+        services,
+        challenges,
+        secondaries,
+        dnssec: zone.steering.dnssec.map(|policy| policy.value),
+        dynamic,
+    });
+    let (zones, server) = (zones.collect(), config.server);
+    let vantages = config.clusters.vantages.iter().map(|vantage| Arc::clone(&vantage.key.value)).collect();
+    let settings =
+        input::AuthoritySettings { vantages, ..build_server_settings(&server, keys, cookies, access) };
+    let distrust = server.isolation.clone();
+    let mut parts = PlanInput {
+        zones,
+        inventory,
+        checks,
+        policies,
+        settings,
+        isolation: distrust,
+        balance,
+        geofeed_prefixes: Vec::new(),
+        previous_orders: AssignmentCache::new(),
+    };
+    dynamic::add_dynamic_clusters(&mut parts, diagnostics)?;
+    Some(ValidatedConfig {
+        server,
+        parts,
+        exposed_names,
+        expectations,
+        alerts: config.includes.alerts,
+        spans,
+    })
+}
+
+/// Reports a `[fleet]` `region` that is not one of the vantage points in clusters.toml.
+fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let Some(fleet) = &config.server.fleet else { return };
+    let vantages: Vec<&str> = config.clusters.vantages.iter().map(|vantage| &*vantage.key.value).collect();
+    let is_known = |region: &Arc<str>| vantages.contains(&&**region);
+    if config.clusters.parse_status != ParseStatus::Complete
+        || fleet.value.region.as_ref().is_some_and(is_known)
+    {
+        return;
+    }
+    let message = match &fleet.value.region {
+        Some(region) if vantages.is_empty() => {
+            let message = format!("region `{region}` has no place, so no client belongs to it");
+            let hint = format!("in clusters.toml: `vantage.{region} = {{ place = [50.11, 8.68] }}`");
+            diagnostics.push(Diagnostic::warning(fleet.span.clone(), message).with_hint(hint));
+            return;
+        }
+        Some(region) => format!("no vantage in clusters.toml is called `{region}`"),
+        None if vantages.is_empty() => return,
+        None => "`[fleet]` has no `region`, and clusters.toml has vantages".into(),
+    };
+    let hint = format!("write `region = \"…\"` with one of {}", format_list(&vantages, "or"));
+    diagnostics.push(Diagnostic::error(fleet.span.clone(), message).with_hint(hint));
+}
+
+/// Builds the server-wide settings of the plan.
+fn build_server_settings(
+    server: &ServerConfig,
+    keys: Vec<Arc<TsigKey>>,
+    cookies: Vec<[u8; COOKIE_SECRET_LEN]>,
+    access: AdminAccess,
+) -> input::AuthoritySettings {
+    let rrl = &server.rrl;
+    input::AuthoritySettings {
+        nsid: server.nsid.as_deref().unwrap_or_default().as_bytes().into(),
+        version: VERSION.into(),
+        commit: None,
+        payload_max: server.edns_size,
+        ecs_distrust: server.ecs_distrust.clone(),
+        why_networks: server.explain_allow.clone(),
+        cookies: CookieSecrets::new(cookies),
+        rrl: (rrl.rate > 0).then(|| {
+            RrlConfig::new(rrl.rate, rrl.slip, rrl.ipv4_prefix_len, rrl.ipv6_prefix_len, rrl.allow.clone())
+        }),
+        keepalive_100ms: u16::try_from(server.tcp.idle_timeout.as_millis() / 100).unwrap_or(u16::MAX),
+        keys,
+        access: Arc::new(access),
+        extras: if server.minimal_responses { AdditionalRecords::None } else { AdditionalRecords::Addresses },
+        vantages: Vec::new(),
+        resolvers: server.resolvers.as_slice().into(),
+    }
+}
+
+/// Returns the load balancing settings, or `None` if balancing is off or a cluster with its own nodes has no
+/// capacity.
+fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) -> Option<BalanceConfig> {
+    let with_nodes = file
+        .clusters
+        .iter()
+        .filter(|cluster| cluster.target.is_none() && cluster.missing_node_errors.is_none());
+    let (with_capacity, without_capacity): (Vec<_>, Vec<_>) =
+        with_nodes.partition(|cluster| cluster.capacity.is_some());
+    if file.balance.is_disabled {
+        return None;
+    }
+    if with_capacity.is_empty() {
+        if let Some(span) = file.balance.span.clone().filter(|_| !file.clusters.is_empty()) {
+            let diagnostic = Diagnostic::warning(span, "no cluster has a `capacity`: load is not balanced");
+            diagnostics.push(diagnostic.with_hint("say what each cluster can carry"));
+        }
+        return None;
+    }
+    let Some(first) = without_capacity.first() else {
+        warn_infrequent_load_reports(file, diagnostics);
+        return Some(file.balance.settings);
+    };
+    // After an error, the capacity may be present but unparsable.
+    if !has_errors(diagnostics) {
+        let message =
+            format!("`{}` has no `capacity`, and other clusters have: load is not balanced", first.key.value);
+        let diagnostic = Diagnostic::warning(first.key.span.clone(), message);
+        diagnostics.push(
+            diagnostic.with_hint("say what each cluster can carry, or write `[balance] enabled = false`"),
+        );
+    }
+    None
+}
+
+/// Warns about checks whose load reports expire before the next probe.
+fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let expiry = file.balance.settings.report_expiry;
+    for RawCheck { key, check, .. } in &file.checks {
+        let reports_load =
+            matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
+        if reports_load && check.interval > expiry {
+            let message =
+                format!("`{}` reads the load less often than it expires: `expiry` is {expiry:?}", key.value);
+            let diagnostic = Diagnostic::warning(key.span.clone(), message);
+            diagnostics.push(diagnostic.with_hint("`[balance] expiry` should be twice the `interval`"));
+        }
+    }
+}
+
+/// Builds the cluster inventory, resolving each cluster's check name to an ID.
+fn build_inventory(
+    file: &ClustersConfig,
+    key_index: &ids::KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Inventory {
+    let mut clusters = Vec::new();
+    // By default, a CDN has the capacity of all other clusters combined.
+    let total_capacity =
+        file.clusters.iter().filter_map(|cluster| cluster.capacity).reduce(u64::saturating_add);
+    for raw in &file.clusters {
+        clusters.push(Cluster {
+            key: raw.key.value.clone(),
+            location: raw.location,
+            target: raw.target.clone(),
+            region: raw.region.clone(),
+            capacity: raw.capacity.or_else(|| raw.target.as_ref().and(total_capacity)),
+            check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
+            min_nodes: raw.min_nodes.value,
+            slow_start: raw.slow_start,
+            failback: raw.failback,
+            static_override: raw.static_override.clone(),
+            nodes: raw.nodes.iter().map(|node| node.node.clone()).collect(),
+            writer: None,
+        });
+    }
+    Inventory { clusters }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::clusters;
+    use crate::config::diagnostic::SourceFile;
+    use crate::config::diagnostic::render;
+    use crate::config::server;
+    use crate::config::zone_config;
+    use crate::steering::rules::RuleOrder;
+    use crate::steering::service::{AllDownAction, Service};
+
+    const CLUSTERS: &str = "
+        check = { tcp = { kind = \"tcp\", port = 80 }, other = { kind = \"http\" } }
+        [cluster.bkk]
+        region = \"asia\"
+        place = [13.76, 100.50]
+        check = \"other\"
+        node = { n1 = [\"192.0.2.31\"] }
+        [cluster.ams]
+        region = \"eu\"
+        place = [52.37, 4.90]
+        check = \"tcp\"
+        node = { n1 = [\"192.0.2.41\"] }
+        [policy.asia]
+        clusters = [\"bkk\"]
+        [policy.all]
+        rule = [{ from = { country = [\"NL\"] }, prefer = [\"ams\"] }]
+    ";
+
+    /// Validates `CLUSTERS` together with a zone's TOML text. Also returns the rendered diagnostics.
+    fn validate_with_zone(zone: &str) -> (Option<ValidatedConfig>, String) {
+        let source = |path: &str, text: &str| Arc::new(SourceFile { path: path.into(), text: text.into() });
+        let mut diagnostics = Vec::new();
+        let origin = Name::parse("example.com.", None).unwrap();
+        let zone =
+            zone_config::parse_zone_config(&source("example.com.toml", zone), &origin, &mut diagnostics);
+        let config = ParsedConfig {
+            server: server::parse_server_config(
+                &source("steerdns.toml", "listen = [\"[::1]:0\"]"),
+                &mut diagnostics,
+            ),
+            clusters: clusters::parse_clusters_config(&source("clusters.toml", CLUSTERS), &mut diagnostics),
+            zones: vec![RawZone {
+                origin,
+                records: Vec::new(),
+                record_spans: Vec::new(),
+                steering: zone,
+                expectations: Vec::new(),
+                exposed_names: HashSet::new(),
+            }],
+            includes: ReferencedFiles::default(),
+        };
+        let validated = validate_config(config, &mut diagnostics);
+        (validated, render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short))
+    }
+
+    #[test]
+    fn ids_are_assigned_in_file_order() {
+        let (validated, output) = validate_with_zone(
+            "[service.a]\npolicy = \"all\"\ncheck = \"other\"\nall_down = { fallback = \"ams\" }\n\
+             [service.b]\npolicy = \"asia\"\n",
+        );
+        assert_eq!(output, "");
+        let validated = validated.unwrap().parts;
+        let (bkk, ams) =
+            (validated.inventory.find_id("bkk").unwrap(), validated.inventory.find_id("ams").unwrap());
+        assert_eq!((bkk.0, ams.0), (0, 1));
+        let services: Vec<&Service> = validated.services().collect();
+        let [a, b] = services[..] else { panic!("two services") };
+        assert_eq!(a.all_down, AllDownAction::Fallback(ams));
+        assert_eq!(a.check.map(|check| &*validated.checks[usize::from(check.0)].key), Some("other"));
+        assert_eq!(b.check, None);
+        let policy = |service: &Service| &validated.policies[usize::from(service.policy.0)];
+        assert_eq!(policy(a).clusters, [bkk, ams]);
+        assert_eq!(policy(a).rules[0].order, RuleOrder::Prefer(vec![ams]));
+        assert_eq!(policy(b).clusters, [bkk]);
+    }
+
+    #[test]
+    fn services_with_equal_policies_share_one() {
+        let (validated, output) = validate_with_zone(
+            "[service.a]\npolicy = \"asia\"\n[service.b]\nclusters = [\"bkk\"]\n[service.c]\n[service.d]\npolicy = \"all\"\n\
+             [service.e]\npolicy = \"own\"\n[policy.own]\necs = false",
+        );
+        assert_eq!(output, "");
+        let validated = validated.unwrap().parts;
+        let keys: Vec<&str> = validated.policies.iter().map(|policy| &*policy.key).collect();
+        assert_eq!(keys, ["asia", "all", "example.com/own", "service c.example.com."]);
+        let policies: Vec<u16> = validated.services().map(|service| service.policy.0).collect();
+        assert_eq!(policies, [0, 0, 3, 1, 2]);
+    }
+
+    #[test]
+    fn services_can_share_a_region_policy_with_different_clusters() {
+        let map = "[policy.map]\nrule = [{ from = { country = [\"NL\"] }, only = [\"eu\", \"asia\"] }, { only = [[\"asia\", \"eu\"]] }]\n\
+                   [service.c]\npolicy = \"asia\"\n[service.d]\npolicy = \"all\"\n[service.a]\npolicy = \"map\"\n";
+        let (validated, output) = validate_with_zone(&format!(
+            "{map}clusters = [\"ams\"]\n[service.b]\npolicy = \"map\"\nclusters = [\"ams\", \"bkk\"]\n"
+        ));
+        assert_eq!(output, "");
+        let validated = validated.unwrap().parts;
+        let services: Vec<&Service> = validated.services().collect();
+        let (bkk, ams) =
+            (validated.inventory.find_id("bkk").unwrap(), validated.inventory.find_id("ams").unwrap());
+        let rules = |service: usize| {
+            let policy = &validated.policies[usize::from(services[service].policy.0)];
+            policy
+                .rules
+                .iter()
+                .map(|rule| (rule.order.clone(), rule.distance_groups.clone()))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(rules(2), [(RuleOrder::Only(vec![ams]), vec![]), (RuleOrder::Only(vec![ams]), vec![])]);
+        assert_eq!(
+            rules(3),
+            [(RuleOrder::Only(vec![ams, bkk]), vec![]), (RuleOrder::Only(vec![bkk, ams]), vec![0..2])]
+        );
+        let (_, output) = validate_with_zone(&format!("{map}clusters = [\"par\"]\n"));
+        assert!(output.contains("no cluster is called `par`"), "{output}");
+    }
+
+    #[test]
+    fn nothing_is_reported_as_unused_without_services() {
+        let (validated, output) = validate_with_zone("");
+        assert_eq!(output, "");
+        assert!(validated.unwrap().parts.policies.is_empty());
+    }
+}

@@ -1,0 +1,71 @@
+//! The parsed configuration, before references between files are resolved.
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::config::clusters::ClustersConfig;
+use crate::config::diagnostic::SourceSpan;
+use crate::config::document::{ParseStatus, SpannedValue};
+use crate::config::expect::RawExpectation;
+use crate::config::server::ServerConfig;
+use crate::config::tables::rtt::ParsedRttTable;
+use crate::config::zone_config::ZoneConfig;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::Record;
+use crate::observability::alert::receiver::AlertingConfig;
+use crate::topology::geo::location::Prefix;
+
+/// All configuration files, each parsed and validated on its own.
+#[derive(Debug)]
+pub struct ParsedConfig {
+    /// The settings of steerdns.toml.
+    pub server: ServerConfig,
+    /// The contents of clusters.toml, or the defaults if it does not exist.
+    pub clusters: ClustersConfig,
+    /// The zones. Their origins are unique.
+    pub zones: Vec<RawZone>,
+    /// The contents of the files that the TOML files refer to by path.
+    pub includes: ReferencedFiles,
+}
+
+impl ParsedConfig {
+    /// Returns whether the zone's TOML file or clusters.toml has syntax errors, which may hide definitions
+    /// that appear to be missing.
+    pub(super) fn has_syntax_errors(&self, zone_index: usize) -> bool {
+        [self.clusters.parse_status, self.zones[zone_index].steering.parse_status]
+            .contains(&ParseStatus::Partial)
+    }
+}
+
+/// A parsed zone: its zone file records and its steering configuration.
+#[derive(Debug)]
+pub struct RawZone {
+    /// The name of the zone.
+    pub origin: Name,
+    /// The zone file's records, plus the static records that `expose` adds.
+    pub records: Vec<Record>,
+    /// The span of each of `records`.
+    pub record_spans: Vec<SourceSpan>,
+    /// The zone's TOML file, or the defaults if it does not exist.
+    pub steering: ZoneConfig,
+    /// The expectations defined for the zone.
+    pub expectations: Vec<RawExpectation>,
+    /// The cluster and node names that `expose` added to `records`.
+    pub exposed_names: HashSet<Name>,
+}
+
+/// The contents of the files that TOML files refer to by path. Unreadable files are reported and omitted.
+#[derive(Debug, Default)]
+pub struct ReferencedFiles {
+    /// Tables of measured round-trip times.
+    pub rtt: HashMap<PathBuf, ParsedRttTable>,
+    /// The prefixes in each prefix file.
+    pub prefixes: HashMap<PathBuf, Vec<SpannedValue<Prefix>>>,
+    /// The root and client certificates of health checks, in PEM format.
+    pub certificates: HashMap<PathBuf, Arc<[u8]>>,
+    /// The secrets of TSIG keys, cookies and health checks, and the admin tokens.
+    pub secrets: HashMap<PathBuf, Vec<u8>>,
+    /// The alert receivers, including their secrets.
+    pub alerts: AlertingConfig,
+}

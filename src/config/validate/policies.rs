@@ -1,0 +1,439 @@
+//! Resolves the cluster keys in policies to IDs, and deduplicates the policies.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::ids::KeyIndex;
+use super::parsed_config::ParsedConfig;
+use super::shares;
+use crate::config::clusters::policies::{RawClusterOrder, RawPolicy, RawRule};
+use crate::config::clusters::shares::RawShare;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ParseStatus, SpannedValue};
+use crate::config::text::networks::warn_long_prefixes;
+use crate::config::text::wording::format_value;
+use crate::config::zone_config::{RawService, ServicePolicy};
+use crate::steering::rules::{Policy, PolicyId, PolicyRule, RuleOrder};
+use crate::steering::shares::{SHARES_MAX, ShareId, TrafficShare};
+use crate::topology::cluster::ClusterId;
+
+/// The maximum number of distinct policies in use. Each needs a map of the whole address space.
+pub const POLICIES_MAX: usize = 4096;
+
+/// All policies in the configuration, used or not.
+pub(super) struct PolicyTable<'w> {
+    pub(super) all: Vec<ResolvedPolicy<'w>>,
+    /// The indices in `all` of named policies, keyed by the defining zone (`None` for clusters.toml) and the
+    /// name.
+    named: HashMap<(Option<usize>, &'w str), usize>,
+    /// The indices in `all` of policies that are defined inline in a service.
+    inline: HashMap<*const RawPolicy, usize>,
+    /// The indices in `all` of named policies restricted to some clusters, keyed by the service that sets
+    /// both `policy` and `clusters`.
+    subsets: HashMap<*const RawService, usize>,
+}
+
+/// A policy with its cluster names resolved to IDs.
+pub(super) struct ResolvedPolicy<'w> {
+    /// The policy as parsed.
+    pub(super) raw: &'w RawPolicy,
+    /// Whether the policy belongs to a single service, as an inline policy or a subset of a named one.
+    pub(super) is_inline: bool,
+    /// The resolved policy. Unknown names are reported and omitted.
+    pub(super) policy: Policy,
+}
+
+impl<'w> PolicyTable<'w> {
+    /// Resolves the policies of clusters.toml and of all zones.
+    pub(super) fn resolve(
+        config: &'w ParsedConfig,
+        key_index: &KeyIndex<'_>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> PolicyTable<'w> {
+        let mut policies = PolicyTable {
+            all: Vec::new(),
+            named: HashMap::new(),
+            inline: HashMap::new(),
+            subsets: HashMap::new(),
+        };
+        let mut dynamic_policies = Vec::new();
+        for raw in &config.clusters.policies {
+            policies.named.insert((None, &raw.key.value), policies.all.len());
+            let policy = resolve_policy(raw, raw.key.value.clone(), config, key_index, diagnostics);
+            policies.all.push(ResolvedPolicy { raw, is_inline: false, policy });
+        }
+        for (zone, file) in config.zones.iter().enumerate() {
+            let origin = file.origin.to_string();
+            for raw in &file.steering.policies {
+                let name: &str = &raw.key.value;
+                if let Some(shared) = policies.named.get(&(None, name)) {
+                    let diagnostic = Diagnostic::error(
+                        raw.key.span.clone(),
+                        format!("policy `{}` is one of clusters.toml, too", format_value(name)),
+                    );
+                    let other = policies.all[*shared].raw.key.span.clone();
+                    diagnostics.push(
+                        diagnostic
+                            .with_related(other, "the other one")
+                            .with_hint("give it a name of its own"),
+                    );
+                }
+                policies.named.insert((Some(zone), name), policies.all.len());
+                let key = format!("{}/{name}", origin.trim_end_matches('.')).into();
+                let policy = resolve_policy(raw, key, config, key_index, diagnostics);
+                policies.all.push(ResolvedPolicy { raw, is_inline: false, policy });
+            }
+            let first = policies.all.len();
+            for service in &file.steering.services {
+                if let ServicePolicy::Inline(raw) = &service.policy {
+                    policies.inline.insert(&raw const **raw, policies.all.len());
+                    let policy = resolve_policy(raw, raw.key.value.clone(), config, key_index, diagnostics);
+                    policies.all.push(ResolvedPolicy { raw, is_inline: true, policy });
+                }
+                policies.add_subset_policy(service, zone, key_index, diagnostics);
+            }
+            dynamic_policies.extend((first..policies.all.len()).filter(|_| file.steering.dynamic.is_some()));
+        }
+        // A cluster without nodes serves only the names that it adds by dynamic update.
+        let has_nodes =
+            |id: &ClusterId| config.clusters.clusters[usize::from(id.0)].missing_node_errors.is_none();
+        for (index, ResolvedPolicy { policy, .. }) in policies.all.iter_mut().enumerate() {
+            if !policy.clusters.iter().all(has_nodes) && !dynamic_policies.contains(&index) {
+                *policy = restrict_policy(
+                    policy,
+                    &policy.clusters.iter().copied().filter(has_nodes).collect::<Vec<_>>(),
+                );
+            }
+        }
+        policies
+    }
+
+    /// Adds the named policy restricted to the service's clusters, if the service sets both `policy` and
+    /// `clusters`.
+    fn add_subset_policy(
+        &mut self,
+        service: &'w RawService,
+        zone: usize,
+        key_index: &KeyIndex<'_>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
+        let (ServicePolicy::Named(key), Some(listed)) = (&service.policy, &service.clusters) else { return };
+        let lookup = |zone| self.named.get(&(zone, &*key.value)).copied();
+        // An unknown policy is reported with the service.
+        let Some(base_index) = lookup(Some(zone)).or_else(|| lookup(None)) else { return };
+        let ResolvedPolicy { raw, policy: base, .. } = &self.all[base_index];
+        let mut clusters = Vec::new();
+        for key in &listed.value {
+            let Some(id) = key_index.resolve_cluster(key, diagnostics) else { continue };
+            clusters.push(id);
+            if !base.clusters.contains(&id) {
+                let message =
+                    format!("cluster `{}` is not one of policy `{}`", format_value(&key.value), base.key);
+                diagnostics.push(
+                    Diagnostic::error(key.span.clone(), message)
+                        .with_hint("add it there, or leave it out here"),
+                );
+            }
+        }
+        let policy = Policy {
+            key: format!("{} for {}", base.key, service.owner.value).into(),
+            ..restrict_policy(base, &clusters)
+        };
+        let empty = policy
+            .rules
+            .iter()
+            .position(|rule| matches!(&rule.order, RuleOrder::Only(only) if only.is_empty()));
+        if let Some(empty) = empty.filter(|_| !clusters.is_empty()) {
+            let message =
+                format!("rule {} of policy `{}` allows none of these clusters", empty + 1, base.key);
+            let diagnostic = Diagnostic::error(listed.span.clone(), message)
+                .with_related(raw.rules[empty].span.clone(), "the rule");
+            diagnostics.push(diagnostic.with_hint("name one that it allows, too"));
+        }
+        self.subsets.insert(service, self.all.len());
+        let raw = *raw;
+        self.all.push(ResolvedPolicy { raw, is_inline: true, policy });
+    }
+
+    /// Returns the index in `all` of a service's policy. Reports an unknown policy.
+    pub(super) fn find_for_service(
+        &self,
+        service: &RawService,
+        zone: usize,
+        config: &ParsedConfig,
+        key_index: &KeyIndex<'_>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<usize> {
+        let key = match &service.policy {
+            ServicePolicy::Invalid => return None,
+            ServicePolicy::Inline(inline) => return self.inline.get(&(&raw const **inline)).copied(),
+            ServicePolicy::Named(key) => key,
+        };
+        let lookup = |zone| self.named.get(&(zone, &*key.value)).copied();
+        let subset = self.subsets.get(&(&raw const *service)).copied();
+        let index = subset.or_else(|| lookup(Some(zone))).or_else(|| lookup(None));
+        if index.is_none() && config.zones[zone].steering.parse_status == ParseStatus::Complete {
+            let zone_policies = &config.zones[zone].steering.policies;
+            let visible = config.clusters.policies.iter().chain(zone_policies);
+            key_index.report_unknown(key, "policy", visible.map(|policy| &*policy.key.value), diagnostics);
+        }
+        index
+    }
+
+    /// Deduplicates the policies whose indices are in `used`, and assigns their IDs. Reports an error and
+    /// returns `None` if there are too many.
+    pub(super) fn deduplicate(
+        &self,
+        used: &BTreeSet<usize>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<UniquePolicies> {
+        let (mut unique, mut rule_spans): (Vec<Policy>, Vec<Vec<SourceSpan>>) = Default::default();
+        let mut ids = HashMap::new();
+        for &index in used {
+            let ResolvedPolicy { policy, raw, .. } = &self.all[index];
+            let same = unique.iter().position(|other| is_equal_except_key(other, policy));
+            let position = same.unwrap_or_else(|| {
+                unique.push(policy.clone());
+                rule_spans.push(raw.rules.iter().map(|rule| rule.span.clone()).collect());
+                unique.len() - 1
+            });
+            if unique.len() > POLICIES_MAX {
+                let message = format!("services have more than {POLICIES_MAX} different policies");
+                let hint = "services with the same rules share a policy";
+                diagnostics.push(Diagnostic::error(raw.key.span.clone(), message).with_hint(hint));
+                return None;
+            }
+            ids.insert(index, PolicyId(u16::try_from(position).expect("at most POLICIES_MAX")));
+        }
+        Some(UniquePolicies { policies: unique, ids, rule_spans })
+    }
+}
+
+/// The policies in use, without duplicates that differ only by key.
+pub(super) struct UniquePolicies {
+    pub(super) policies: Vec<Policy>,
+    /// The ID of each policy, keyed by its index in [`PolicyTable::all`].
+    pub(super) ids: HashMap<usize, PolicyId>,
+    /// The spans of the rules of each of `policies`.
+    pub(super) rule_spans: Vec<Vec<SourceSpan>>,
+}
+
+/// Returns a copy of `base` that uses only `clusters`.
+fn restrict_policy(base: &Policy, clusters: &[ClusterId]) -> Policy {
+    Policy {
+        // Keep the policy's order, which breaks ties between equally distant clusters.
+        clusters: base.clusters.iter().filter(|id| clusters.contains(id)).copied().collect(),
+        rules: base.rules.iter().map(|rule| restrict_rule(rule, clusters)).collect(),
+        shares: base.shares.iter().map(|share| shares::restrict_share(share, clusters)).collect(),
+        rtt_rows: base.rtt_rows.iter().filter(|row| clusters.contains(&row.cluster)).copied().collect(),
+        ..base.clone()
+    }
+}
+
+/// Returns a copy of `rule` that uses only `clusters`.
+fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
+    let (RuleOrder::Prefer(order) | RuleOrder::Only(order)) = &rule.order;
+    let is_retained = |index: &usize| clusters.contains(&order[*index]);
+    let retained: Vec<usize> = (0..order.len()).filter(is_retained).collect();
+    let retained_before = |end: usize| retained.partition_point(|index| *index < end);
+    let nearest = rule.distance_groups.iter().map(|run| retained_before(run.start)..retained_before(run.end));
+    let nearest = nearest.filter(|run| run.len() > 1).collect();
+    let ids = retained.iter().map(|index| order[*index]).collect();
+    let order = match &rule.order {
+        RuleOrder::Prefer(_) => RuleOrder::Prefer(ids),
+        RuleOrder::Only(_) => RuleOrder::Only(ids),
+    };
+    PolicyRule { order, distance_groups: nearest, ..rule.clone() }
+}
+
+fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
+    let Policy {
+        key: _,
+        clusters,
+        rules,
+        shares,
+        default_share: share,
+        spread,
+        ecs,
+        rtt_rows: rtt,
+        rtt_date: measured,
+        rtt_margin,
+        quality,
+        vantages,
+    } = policy;
+    *clusters == other.clusters
+        && *shares == other.shares
+        && *share == other.default_share
+        && *spread == other.spread
+        && *ecs == other.ecs
+        && *rtt_margin == other.rtt_margin
+        && *quality == other.quality
+        && *vantages == other.vantages
+        && *rules == other.rules
+        && *rtt == other.rtt_rows
+        && *measured == other.rtt_date
+}
+
+/// Resolves the clusters, rules, shares and RTT table of a parsed policy, and names the result `key`.
+fn resolve_policy(
+    raw: &RawPolicy,
+    key: Arc<str>,
+    config: &ParsedConfig,
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Policy {
+    let mut ids = |keys: &[SpannedValue<Arc<str>>]| -> Vec<ClusterId> {
+        keys.iter().filter_map(|key| key_index.resolve_cluster(key, diagnostics)).collect()
+    };
+    let clusters = match &raw.clusters {
+        Some(listed) => ids(&listed.value),
+        None => default_clusters(raw, key_index),
+    };
+    let mut shares: Vec<TrafficShare> = Vec::new();
+    let mut share = |raw: Option<&RawShare>, diagnostics: &mut Vec<Diagnostic>| {
+        let id = u8::try_from(shares.len()).ok().filter(|id| usize::from(*id) < SHARES_MAX);
+        let raw = raw?;
+        if id.is_none() {
+            let message = format!("a policy has at most {SHARES_MAX} shares");
+            diagnostics.push(
+                Diagnostic::error(raw.span.clone(), message)
+                    .with_hint("give the others a policy of their own"),
+            );
+        }
+        shares.push(shares::resolve_share(raw, &clusters, key_index, diagnostics));
+        Some(ShareId(id?))
+    };
+    let policy_share = share(raw.share.as_ref(), diagnostics);
+    let mut rules = Vec::new();
+    for rule in &raw.rules {
+        let (order, nearest) = resolve_rule_order(rule, &clusters, key_index, diagnostics);
+        check_rule_clusters(raw, rule, &clusters, key_index, diagnostics);
+        let from = resolve_client_match(rule, raw.ecs, config, diagnostics);
+        let order = match rule.order {
+            RawClusterOrder::Only(_) => RuleOrder::Only(order),
+            RawClusterOrder::Prefer(_) | RawClusterOrder::Invalid => RuleOrder::Prefer(order),
+        };
+        rules.push(PolicyRule {
+            clients: from,
+            order,
+            distance_groups: nearest,
+            share: share(rule.share.as_ref(), diagnostics),
+        });
+    }
+    let rtt = raw.rtt.as_ref().and_then(|path| config.includes.rtt.get(&path.value));
+    let measured = rtt.and_then(|table| table.date.clone());
+    let rows = rtt.into_iter().flat_map(|table| &table.rows);
+    let rtt = rows.filter(|row| clusters.contains(&row.cluster)).copied().collect();
+    Policy {
+        key,
+        rules,
+        shares,
+        default_share: policy_share,
+        spread: raw.spread,
+        ecs: raw.ecs,
+        rtt_rows: rtt,
+        rtt_date: measured,
+        rtt_margin: raw.rtt_margin,
+        quality: raw.quality,
+        vantages: config.clusters.vantages.iter().map(|vantage| vantage.location).collect(),
+        clusters,
+    }
+}
+
+/// Returns the clusters of a policy that lists none: all clusters with nodes, plus the external targets that
+/// a rule or share names. Otherwise, adding a CDN to clusters.toml would turn every such service into a
+/// CNAME.
+fn default_clusters(raw: &RawPolicy, key_index: &KeyIndex<'_>) -> Vec<ClusterId> {
+    let rule_keys = raw.rules.iter().flat_map(|rule| rule.order.clusters());
+    let shares = raw.share.iter().chain(raw.rules.iter().filter_map(|rule| rule.share.as_ref()));
+    let share_keys = shares.flat_map(|share| &share.groups).map(|(name, _)| name);
+    // Unknown names are reported with the rule or share.
+    let named: Vec<ClusterId> = rule_keys
+        .chain(share_keys)
+        .filter(|key| key_index.is_cluster(&key.value))
+        .filter_map(|key| key_index.resolve_cluster(key, &mut Vec::new()))
+        .collect();
+    key_index
+        .all_cluster_ids()
+        .into_iter()
+        .filter(|id| !key_index.is_external(*id) || named.contains(id))
+        .collect()
+}
+
+/// Returns a rule's clusters without duplicates, and the ranges of that list that are sorted by distance:
+/// nested lists and regions.
+fn resolve_rule_order(
+    rule: &RawRule,
+    policy_clusters: &[ClusterId],
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> (Vec<ClusterId>, Vec<Range<usize>>) {
+    let (mut order, mut nearest): (Vec<ClusterId>, Vec<Range<usize>>) = (Vec::new(), Vec::new());
+    let raw = rule.order.clusters();
+    let mut index = 0;
+    while index < raw.len() {
+        let run = rule.distance_groups.iter().find(|run| run.start == index);
+        let end = run.map_or(index + 1, |run| run.end.min(raw.len()));
+        let first = order.len();
+        for key in &raw[index..end] {
+            let ids = key_index.resolve_cluster_or_region(key, diagnostics);
+            // A region contributes only the clusters that are in the policy. An explicit cluster key is
+            // always included, and `check_rule_clusters` reports it if the policy lacks that cluster.
+            let is_cluster = key_index.is_cluster(&key.value);
+            let is_new = |id: &ClusterId| (is_cluster || policy_clusters.contains(id)) && !order.contains(id);
+            let new: Vec<ClusterId> = ids.into_iter().filter(is_new).collect();
+            order.extend(new);
+        }
+        nearest.extend((order.len() > first + 1).then_some(first..order.len()));
+        index = end;
+    }
+    (order, nearest)
+}
+
+/// Returns the clients that a rule matches, including the prefixes in its prefix file. If `ecs` is set, warns
+/// about prefixes that are longer than a client subnet.
+fn resolve_client_match(
+    rule: &RawRule,
+    ecs: bool,
+    config: &ParsedConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> crate::steering::rules::ClientMatch {
+    let file = rule.prefix_file.as_ref().and_then(|path| config.includes.prefixes.get(&path.value));
+    let file = file.map(Vec::as_slice).unwrap_or_default();
+    if ecs {
+        warn_long_prefixes(&rule.prefixes, diagnostics);
+        warn_long_prefixes(file, diagnostics);
+    }
+    let mut from = rule.from.clone();
+    from.prefixes.extend(file.iter().map(|prefix| prefix.value));
+    from
+}
+
+/// Reports clusters in a rule that are not in its policy's `clusters`.
+fn check_rule_clusters(
+    raw: &RawPolicy,
+    rule: &RawRule,
+    clusters: &[ClusterId],
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let Some(listed) = &raw.clusters else { return };
+    if clusters.len() < listed.value.len() {
+        // One of the policy's clusters is unknown, and may be a misspelling of a cluster in this rule.
+        return;
+    }
+    for key in rule.order.clusters() {
+        // An unknown cluster has already been reported.
+        let id = key_index.resolve_cluster(key, &mut Vec::new());
+        if id.is_some_and(|id| !clusters.contains(&id)) {
+            let message = format!("cluster `{}` is not one of this policy", format_value(&key.value));
+            let span: SourceSpan = listed.span.clone();
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message)
+                    .with_related(span, "its clusters")
+                    .with_hint("add it there"),
+            );
+        }
+    }
+}

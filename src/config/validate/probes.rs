@@ -1,0 +1,89 @@
+//! Validates the `probe` setting of nodes: the checks that it names, and ports that several checks share.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use super::ids::KeyIndex;
+use super::parsed_config::ParsedConfig;
+use super::policies::PolicyTable;
+use super::services::ResolvedService;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::text::wording::format_value;
+use crate::health::check::{CheckKind, HealthCheck, leaf_checks};
+use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
+
+/// Reports unknown or composite checks in `probe`, and notes probe ports that represent several services of a
+/// node.
+pub(super) fn check_probe_overrides(
+    config: &ParsedConfig,
+    key_index: &KeyIndex<'_>,
+    (inventory, checks): (&Inventory, &[Arc<HealthCheck>]),
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let nodes = config.clusters.clusters.iter().flat_map(|cluster| &cluster.nodes);
+    for key in nodes.flat_map(|node| &node.probe_checks) {
+        let check = key_index.resolve_check(key, diagnostics).map(|id| &checks[usize::from(id.0)]);
+        if check.is_some_and(|check| matches!(check.kind, CheckKind::Composite(_))) {
+            let message = format!("check `{}` sends no probes of its own", format_value(&key.value));
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message).with_hint("name the checks that it is made of"),
+            );
+        }
+    }
+    let mut addresses =
+        inventory.clusters.iter().flat_map(|cluster| &cluster.nodes).flat_map(|node| &node.addresses);
+    if addresses.all(|address| address.probe_port.is_none()) {
+        return;
+    }
+    // Thousands of services share a few policies and checks, so deduplicate them first.
+    let choices = services.iter().map(|service| (service.policy_index, service.check, service.fallback()));
+    let mut probed: BTreeMap<ClusterId, BTreeSet<CheckId>> = BTreeMap::new();
+    for (policy, check, fallback) in choices.collect::<HashSet<_>>() {
+        let Some(policy) = policy.map(|index| &policies.all[index].policy) else { continue };
+        for id in policy.clusters.iter().copied().chain(fallback) {
+            let check = check.or(inventory.cluster(id).check);
+            probed.entry(id).or_default().extend(check.into_iter().flat_map(|id| leaf_checks(checks, id)));
+        }
+    }
+    for (id, ids) in probed {
+        let checks: Vec<&HealthCheck> = ids.iter().map(|id| &*checks[usize::from(id.0)]).collect();
+        diagnostics.extend(find_shared_probe_port(config, id, inventory.cluster(id), &checks));
+    }
+}
+
+/// Returns a note about the first node of a cluster that redirects checks with different ports to a single
+/// probe port.
+fn find_shared_probe_port(
+    config: &ParsedConfig,
+    id: ClusterId,
+    cluster: &Cluster,
+    checks: &[&HealthCheck],
+) -> Option<Diagnostic> {
+    // This does not affect checks without a port, such as `icmp`.
+    let shared_port = |address: &NodeAddress| {
+        let uses_probe_port = |check: &&&HealthCheck| {
+            check.port != 0 && address.check_endpoints.iter().all(|(key, ..)| *key != check.key)
+        };
+        let sharing: Vec<&HealthCheck> = checks.iter().filter(uses_probe_port).copied().collect();
+        let ports: BTreeSet<u16> = sharing.iter().map(|check| check.port).collect();
+        (ports.len() > 1).then_some((address.probe_port?, sharing))
+    };
+    let (node, (port, sharing)) = cluster
+        .nodes
+        .iter()
+        .enumerate()
+        .find_map(|(index, node)| Some((index, node.addresses.iter().find_map(shared_port)?)))?;
+    let raw = &config.clusters.clusters[usize::from(id.0)].nodes[node];
+    let key = format_value(&raw.node.key);
+    let descriptions = sharing.iter().map(|check| format!("`{}` (port {})", check.key, check.port));
+    let message = format!(
+        "port {port} of `{key}` answers for {}: where one of these is dead, no warning comes",
+        descriptions.collect::<Vec<_>>().join(" and ")
+    );
+    let suggestions =
+        sharing.iter().map(|check| format!("{} = \"{}:…\"", check.key, raw.node.addresses[0].probe_ip));
+    let hint = format!("a port for each: `probe = {{ {} }}`", suggestions.collect::<Vec<_>>().join(", "));
+    Some(Diagnostic::note(raw.probe_span.clone()?, message).with_hint(hint))
+}

@@ -1,0 +1,24 @@
+//! Validates the region filters of alert receivers.
+
+use super::ParsedConfig;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::ParseStatus;
+use crate::config::text::wording::{closest_match, format_value};
+
+/// Warns about regions that have no cluster. This is not an error, so that removing the last cluster of a
+/// region does not require updating steerdns.toml on every server first.
+pub(super) fn check_receiver_regions(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
+    if config.clusters.parse_status != ParseStatus::Complete {
+        return;
+    }
+    let known = || config.clusters.clusters.iter().filter_map(|cluster| cluster.region.as_deref());
+    for region in config.server.alert.regions().filter(|region| !known().any(|other| *other == *region.value))
+    {
+        let message = format!(
+            "no cluster is in region `{}`, so no alert comes from there",
+            format_value(&region.value)
+        );
+        let hint = closest_match(&region.value, known()).map(|suggestion| format!("there is `{suggestion}`"));
+        diagnostics.push(Diagnostic { hint, ..Diagnostic::warning(region.span.clone(), message) });
+    }
+}

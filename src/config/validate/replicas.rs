@@ -1,0 +1,39 @@
+//! Reports dynamic zones whose other nameservers cannot receive the records.
+
+use super::parsed_config::ParsedConfig;
+use crate::authority::plan::zones::SecondariesConfig;
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::ParseStatus;
+use crate::dns::zone::record::rtype;
+
+/// Adds a note for each dynamic zone that has several NS records but neither a fleet nor secondaries.
+/// `secondaries` has one entry per zone.
+pub(super) fn check_dynamic_replication(
+    config: &ParsedConfig,
+    secondaries: &[SecondariesConfig],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    if config.server.fleet.is_some() {
+        return;
+    }
+    for (zone, secondaries) in config.zones.iter().zip(secondaries) {
+        let Some(dynamic) = &zone.steering.dynamic else { continue };
+        let nameservers = zone
+            .records
+            .iter()
+            .filter(|record| record.rtype == rtype::NS && record.owner == zone.origin)
+            .count();
+        if nameservers > 1
+            && secondaries.grants.is_empty()
+            && zone.steering.parse_status == ParseStatus::Complete
+        {
+            let message = format!(
+                "dynamic zone `{}` has {nameservers} nameservers, but no `[fleet]` and no secondaries: the other nameservers do not \
+                 receive its records, and answer NXDOMAIN",
+                zone.origin
+            );
+            let hint = "join the nameservers with `steerdns fleet init`, or make the others secondaries with `[transfer]`";
+            diagnostics.push(Diagnostic::note(dynamic.span.clone(), message).with_hint(hint));
+        }
+    }
+}

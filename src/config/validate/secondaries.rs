@@ -1,0 +1,217 @@
+//! Resolves TSIG keys, DNS cookie secrets, and the secondaries of each zone.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::parsed_config::{ParsedConfig, RawZone};
+use crate::authority::plan::zones::{NotifyTarget, SecondariesConfig, TransferGrant};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::SpannedValue;
+use crate::config::read::secrets;
+use crate::config::server::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret};
+use crate::config::text::wording::{closest_match, format_list, format_value};
+use crate::config::zone_config::ExportMode;
+use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
+use crate::dns::wire::name::Name;
+use crate::dns::wire::tsig::{TsigAlgorithm, TsigKey};
+use crate::dns::zone::record::rtype;
+
+/// Returns the TSIG keys in file order. A key whose secret cannot be read is reported and gets an empty
+/// secret.
+pub(super) fn resolve_tsig_keys(
+    config: &ParsedConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<Arc<TsigKey>> {
+    let mut first: HashMap<&Name, &SpannedValue<Name>> = HashMap::new();
+    for RawTsigKey { name, .. } in &config.server.keys {
+        if let Some(other) = first.insert(&name.value, name) {
+            let diagnostic =
+                Diagnostic::error(name.span.clone(), format!("key `{}` is written twice", name.value));
+            diagnostics.push(diagnostic.with_related(other.span.clone(), "the other one"));
+        }
+    }
+    let key = |raw: &RawTsigKey| {
+        let (algorithm, secret) = match &raw.secret {
+            RawTsigSecret::Inline(bytes) => (raw.algorithm, bytes.clone()),
+            RawTsigSecret::Invalid => (raw.algorithm, Vec::new()),
+            RawTsigSecret::File(path) => {
+                let parsed = config
+                    .includes
+                    .secrets
+                    .get(&path.value)
+                    .and_then(|bytes| parse_secret_file(raw, path, bytes, diagnostics));
+                parsed.unwrap_or((raw.algorithm, Vec::new()))
+            }
+        };
+        Arc::new(TsigKey::new(raw.name.value.clone(), algorithm, &secret))
+    };
+    config.server.keys.iter().map(key).collect()
+}
+
+/// Returns the algorithm and secret of a key whose `secret_file` contains `bytes`.
+///
+/// Adds a note if the file disagrees with steerdns.toml, because the peer usually reads the same file and
+/// would reject every signature.
+fn parse_secret_file(
+    raw: &RawTsigKey,
+    path: &SpannedValue<PathBuf>,
+    bytes: &[u8],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<(TsigAlgorithm, Vec<u8>)> {
+    let (file, key_name) = (format_value(&path.value.to_string_lossy()), &raw.name.value);
+    let parsed = secrets::parse_tsig_key_file(bytes, key_name);
+    let parsed = parsed
+        .map_err(|reason| {
+            diagnostics.push(Diagnostic::error(path.span.clone(), format!("`{file}` {reason}")))
+        })
+        .ok()?;
+    if let Some(name) = parsed.name.filter(|name| name != key_name) {
+        let note = Diagnostic::note(
+            raw.name.span.clone(),
+            format!("the key is `{key_name}` here, and `{name}` in `{file}`"),
+        );
+        diagnostics.push(note.with_hint("both sides must use the same name"));
+    }
+    let Some(file_algorithm) = parsed.algorithm else { return Some((raw.algorithm, parsed.secret)) };
+    let known = TsigAlgorithm::ALL
+        .into_iter()
+        .find(|(algorithm_name, _)| *algorithm_name == file_algorithm.trim_end_matches('.'));
+    let hint = match known {
+        Some((_, algorithm)) if raw.algorithm_span.is_none() || algorithm == raw.algorithm => {
+            return Some((algorithm, parsed.secret));
+        }
+        Some(_) => "leave out `algorithm`: that of the file then holds".into(),
+        None => {
+            format!(
+                "steerdns has {}: make a new key",
+                format_list(&TsigAlgorithm::ALL.map(|(algorithm_name, _)| algorithm_name), "and")
+            )
+        }
+    };
+    // In a corrupt file, the token after `algorithm` may be the secret.
+    let file_algorithm = if file_algorithm.starts_with("hmac-") {
+        format!("`{}`", format_value(&file_algorithm))
+    } else {
+        "another algorithm".into()
+    };
+    let (used, _) = TsigAlgorithm::ALL.into_iter().find(|(_, algorithm)| *algorithm == raw.algorithm)?;
+    let span = raw.algorithm_span.clone().unwrap_or_else(|| path.span.clone());
+    diagnostics.push(
+        Diagnostic::note(span, format!("`{file}` names {file_algorithm}, but the key is used with `{used}`"))
+            .with_hint(hint),
+    );
+    Some((raw.algorithm, parsed.secret))
+}
+
+/// Returns the DNS cookie secrets. The list is empty if cookies are disabled, or if `secret_file` is unset,
+/// missing or invalid.
+pub(super) fn resolve_cookie_secrets(
+    config: &ParsedConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<[u8; COOKIE_SECRET_LEN]> {
+    let path = config.server.cookies.secret_file.as_ref().filter(|_| config.server.cookies.enabled);
+    let bytes = path.and_then(|path| Some((path, config.includes.secrets.get(&path.value)?)));
+    let Some((path, bytes)) = bytes else { return Vec::new() };
+    secrets::parse_cookie_secrets(bytes).unwrap_or_else(|reason| {
+        diagnostics.push(Diagnostic::error(
+            path.span.clone(),
+            format!("`{}` {reason}", format_value(&path.value.to_string_lossy())),
+        ));
+        Vec::new()
+    })
+}
+
+/// Returns a zone's secondaries, from its own `[transfer]` section or else from steerdns.toml.
+pub(super) fn resolve_zone_secondaries(
+    config: &ParsedConfig,
+    zone: &RawZone,
+    keys: &[Arc<TsigKey>],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SecondariesConfig {
+    let mut secondaries = match &zone.steering.transfer {
+        Some(transfer) => resolve_transfer(transfer, keys, diagnostics),
+        None => resolve_transfer(&config.server.transfer, keys, &mut Vec::new()), // Reported by `check_server_transfer`.
+    };
+    let Some(export) = zone.steering.export.as_ref().filter(|export| export.value == ExportMode::Health)
+    else {
+        return secondaries;
+    };
+    if secondaries.grants.is_empty() {
+        let diagnostic = Diagnostic::warning(
+            export.span.clone(),
+            "`export` does nothing: no client may transfer this zone",
+        );
+        diagnostics.push(
+            diagnostic.with_hint("name its secondaries in `[transfer] allow`, here or in steerdns.toml"),
+        );
+        return secondaries;
+    }
+    secondaries.follows_health = true;
+    let soa = zone.records.iter().position(|record| record.rtype == rtype::SOA);
+    if let Some(span) = soa.and_then(|soa| zone.record_spans.get(soa)) {
+        let message = "the serial of this SOA is not used: with `export = \"health\"` it is the time of the last change";
+        diagnostics.push(
+            Diagnostic::warning(span.clone(), message).with_related(export.span.clone(), "written here"),
+        );
+    }
+    secondaries
+}
+
+/// Validates the `[transfer]` section of steerdns.toml.
+pub(super) fn check_server_transfer(
+    config: &ParsedConfig,
+    keys: &[Arc<TsigKey>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    resolve_transfer(&config.server.transfer, keys, diagnostics);
+}
+
+/// Resolves the TSIG key names in a `[transfer]` section.
+fn resolve_transfer(
+    raw: &RawTransferConfig,
+    keys: &[Arc<TsigKey>],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> SecondariesConfig {
+    let mut secondaries = SecondariesConfig { strict_tls: raw.strict_tls, ..SecondariesConfig::default() };
+    for grant in &raw.allow {
+        let key =
+            grant.key.as_ref().map(|key| find_tsig_key(key, keys, diagnostics).map(|key| key.name.clone()));
+        // Drop a grant whose key is unknown. Without a key, it would allow unsigned requests.
+        if key != Some(None) {
+            secondaries.grants.push(TransferGrant { from: grant.from, key: key.flatten() });
+        }
+    }
+    if let Some(span) = raw.notify_span.as_ref().filter(|_| raw.allow.is_empty() && !raw.notify.is_empty()) {
+        let diagnostic =
+            Diagnostic::warning(span.clone(), "`notify` is useless: no client may transfer this zone");
+        diagnostics.push(diagnostic.with_hint("name the secondaries in `allow`, too"));
+    }
+    for target in &raw.notify {
+        let key = target.key.as_ref().and_then(|key| find_tsig_key(key, keys, diagnostics));
+        secondaries.notify.push(NotifyTarget { address: target.address, key });
+    }
+    secondaries
+}
+
+/// Returns the TSIG key with this name. Reports an unknown name.
+pub(super) fn find_tsig_key(
+    name: &SpannedValue<Name>,
+    keys: &[Arc<TsigKey>],
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Arc<TsigKey>> {
+    let key = keys.iter().find(|key| key.name == name.value);
+    if key.is_none() {
+        let display_name = |name: &Name| name.to_string().trim_end_matches('.').to_owned();
+        let key_names: Vec<String> = keys.iter().map(|key| display_name(&key.name)).collect();
+        let diagnostic =
+            Diagnostic::error(name.span.clone(), format!("no key is called `{}`", display_name(&name.value)));
+        let suggestion = closest_match(&display_name(&name.value), key_names.iter().map(String::as_str));
+        diagnostics.push(diagnostic.with_hint(match suggestion {
+            Some(suggestion) => format!("there is `{suggestion}`"),
+            None if key_names.is_empty() => "write `[key.\"…\"]` into steerdns.toml".into(),
+            None => format!("there is {}", format_list(&key_names, "and")),
+        }));
+    }
+    key.cloned()
+}

@@ -1,0 +1,268 @@
+//! Resolves the names in services to IDs, and reports conflicts with the zone's records.
+
+use hashbrown::HashMap;
+
+use super::ids::KeyIndex;
+use super::parsed_config::{ParsedConfig, RawZone};
+use super::policies::PolicyTable;
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::text::wording::format_value;
+use crate::config::zone_config::{RawAllDown, RawService};
+use crate::config::zonefile::rdata::type_mnemonic;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::steering::rules::PolicyId;
+use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
+use crate::steering::svcb_srv::BindingRecords;
+use crate::topology::cluster::{CheckId, ClusterId};
+
+/// A service with its policy, check and fallback resolved.
+pub(super) struct ResolvedService<'w> {
+    /// The service as parsed.
+    pub(super) raw: &'w RawService,
+    /// The index of the service's zone.
+    pub(super) zone_index: usize,
+    /// The index of the service's policy in the policy table. `None` if it could not be resolved, which has
+    /// been reported.
+    pub(super) policy_index: Option<usize>,
+    /// The service's check. `None` if it has none, or names an unknown one, which has been reported.
+    pub(super) check: Option<CheckId>,
+    /// How to answer while no node is up. `None` if it names an unknown cluster, which has been reported.
+    pub(super) all_down: Option<AllDownAction>,
+}
+
+impl ResolvedService<'_> {
+    /// Converts this into the final service, using `policy_ids` to map policy indices to IDs. Returns `None`
+    /// if any reference is unresolved.
+    pub(super) fn into_service(
+        self,
+        policy_ids: &std::collections::HashMap<usize, PolicyId>,
+    ) -> Option<Service> {
+        Some(Service {
+            owner: self.raw.owner.value.clone(),
+            policy: *policy_ids.get(&self.policy_index?)?,
+            check: self.check,
+            ttl_secs: self.raw.ttl_secs.value,
+            max_addresses: self.raw.max_answers,
+            spread_answers: self.raw.spread_answers,
+            all_down: self.all_down?,
+            ipv6: self.raw.ipv6.unwrap_or(Ipv6Mode::Far),
+            sticky: self.raw.sticky,
+            failback: self.raw.failback,
+            demand: self.raw.demand,
+            detect_within: self.raw.detect_within.as_ref().map(|within| within.value),
+            is_exposed: self.raw.is_exposed,
+        })
+    }
+
+    /// Returns the service's HTTPS, SVCB and SRV records as owner, type, form, and the number of additional
+    /// clusters that each lists. If `next` is unset, that number is one if cluster names are exposed, and
+    /// zero otherwise.
+    pub(super) fn bindings(&self, config: &ParsedConfig) -> Vec<(Name, u16, BindingRecords, u8)> {
+        let exposed = config.zones[self.zone_index].steering.expose.is_some();
+        let resolved = self.raw.bindings.iter().map(|binding| {
+            let next = binding.extra_clusters.as_ref().map_or(u8::from(exposed), |next| next.value);
+            (binding.owner.value.clone(), binding.rtype, binding.form.clone(), next)
+        });
+        resolved.collect()
+    }
+
+    /// Returns the fallback cluster that `all_down` names, if any.
+    pub(super) fn fallback(&self) -> Option<ClusterId> {
+        self.all_down?.fallback_cluster()
+    }
+}
+
+/// Resolves all services of all zones.
+pub(super) fn resolve_services<'w>(
+    config: &'w ParsedConfig,
+    key_index: &KeyIndex<'_>,
+    policies: &PolicyTable<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ResolvedService<'w>> {
+    let mut services = Vec::new();
+    let origins: HashMap<&Name, usize> =
+        config.zones.iter().enumerate().map(|(index, zone)| (&zone.origin, index)).collect();
+    for (zone, file) in config.zones.iter().enumerate() {
+        if file.steering.services.is_empty() {
+            continue;
+        }
+        let records = RecordConflictIndex::new(file);
+        let (mut owners, mut seen_bindings) = (HashMap::new(), HashMap::new());
+        for raw in &file.steering.services {
+            let owner = &raw.owner;
+            if let Some(first) = owners.insert(&owner.value, &owner.span) {
+                let diagnostic =
+                    Diagnostic::error(owner.span.clone(), format!("`{}` is a service already", owner.value));
+                diagnostics.push(diagnostic.with_related(first.clone(), "the same name"));
+            }
+            match find_child_zone(&owner.value, zone, &origins, config) {
+                Some(child) => {
+                    let diagnostic = Diagnostic::error(
+                        owner.span.clone(),
+                        format!("`{}` is in the zone `{child}`", owner.value),
+                    );
+                    let child = child.to_string();
+                    diagnostics.push(
+                        diagnostic.with_hint(format!("write it in {}.toml", child.trim_end_matches('.'))),
+                    );
+                }
+                None => {
+                    let types = [rtype::A, rtype::AAAA, rtype::CNAME];
+                    diagnostics.extend(records.find_conflict(
+                        &owner.value,
+                        &owner.span,
+                        "steered",
+                        &types,
+                        &file.origin,
+                    ));
+                    check_bindings(raw, file, &records, &mut seen_bindings, diagnostics);
+                }
+            }
+            if raw.sticky && raw.max_answers != 1 {
+                let message = "`sticky` keeps the set of addresses, but players take the first one, and the order changes";
+                diagnostics.push(
+                    Diagnostic::note(owner.span.clone(), message).with_hint("write `answers = 1`, too"),
+                );
+            }
+            services.push(ResolvedService {
+                raw,
+                zone_index: zone,
+                policy_index: policies.find_for_service(raw, zone, config, key_index, diagnostics),
+                check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
+                all_down: match &raw.all_down {
+                    RawAllDown::ServeAll => Some(AllDownAction::ServeAll),
+                    RawAllDown::ServFail => Some(AllDownAction::ServFail),
+                    RawAllDown::Fallback(key) => {
+                        key_index.resolve_cluster(key, diagnostics).map(AllDownAction::Fallback)
+                    }
+                },
+            });
+        }
+    }
+    services
+}
+
+/// Validates the HTTPS, SVCB and SRV records of a service. `seen_bindings` tracks the owners and types that
+/// are already steered in the zone.
+fn check_bindings<'w>(
+    service: &'w RawService,
+    file: &RawZone,
+    records: &RecordConflictIndex<'_>,
+    seen_bindings: &mut HashMap<(&'w Name, u16), &'w SourceSpan>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for binding in &service.bindings {
+        let (owner, type_name) = (&binding.owner, binding.rtype_name());
+        let types = [binding.rtype, rtype::CNAME];
+        diagnostics.extend(records.find_conflict(&owner.value, &owner.span, "steered", &types, &file.origin));
+        if let Some(first) = seen_bindings.insert((&owner.value, binding.rtype), &owner.span) {
+            let diagnostic = Diagnostic::error(
+                owner.span.clone(),
+                format!("`{}` is steered in {type_name} already", owner.value),
+            );
+            diagnostics.push(diagnostic.with_related(first.clone(), "by this"));
+        }
+        let expose = file.steering.expose.as_ref();
+        let (missing, required) = match &binding.form {
+            BindingRecords::Srv { .. } => (expose.is_none_or(|expose| !expose.include_nodes), "nodes"),
+            BindingRecords::Svcb { .. } => (
+                expose.is_none() && binding.extra_clusters.as_ref().is_some_and(|next| next.value > 0),
+                "clusters",
+            ),
+        };
+        if missing {
+            let span = binding.extra_clusters.as_ref().map_or(&owner.span, |next| &next.span);
+            let span = if required == "nodes" { &owner.span } else { span };
+            let diagnostic = Diagnostic::error(
+                span.clone(),
+                format!("{type_name} leads to names of {required}, and they have none"),
+            );
+            diagnostics.push(
+                diagnostic.with_hint(format!("write `expose = \"{required}\"` at the top of this file")),
+            );
+        }
+    }
+}
+
+/// Returns the origin of the zone that contains `owner`, if that is not the zone at index `zone` but a child
+/// zone on this server.
+pub(super) fn find_child_zone<'w>(
+    owner: &Name,
+    zone: usize,
+    origins: &HashMap<&Name, usize>,
+    config: &'w ParsedConfig,
+) -> Option<&'w Name> {
+    let ancestors = std::iter::successors(Some(owner.clone()), Name::parent);
+    let nearest = ancestors.into_iter().find_map(|name| origins.get(&name).copied())?;
+    (nearest != zone).then(|| &config.zones[nearest].origin)
+}
+
+/// An index of the zone file records that conflict with a steered name at or below their owner.
+pub(super) struct RecordConflictIndex<'z> {
+    rrsets: HashMap<(&'z Name, u16), &'z SourceSpan>,
+    delegations: HashMap<&'z Name, &'z SourceSpan>,
+    dnames: HashMap<&'z Name, &'z SourceSpan>,
+}
+
+impl<'z> RecordConflictIndex<'z> {
+    pub(super) fn new(zone: &'z RawZone) -> RecordConflictIndex<'z> {
+        let (mut rrsets, mut delegations, mut dnames) = (HashMap::new(), HashMap::new(), HashMap::new());
+        for (record, span) in zone.records.iter().zip(&zone.record_spans) {
+            let owner = &record.owner;
+            rrsets.entry((owner, record.rtype)).or_insert(span);
+            match record.rtype {
+                rtype::NS if *owner != zone.origin => _ = delegations.entry(owner).or_insert(span),
+                rtype::DNAME => _ = dnames.entry(owner).or_insert(span),
+                _ => {}
+            }
+        }
+        RecordConflictIndex { rrsets, delegations, dnames }
+    }
+
+    /// Returns an error if the zone file has a record of one of `types` at `owner`, or hides `owner` with a
+    /// delegation or DNAME. `span` is where `owner` is defined, and `description` describes it in the
+    /// message.
+    pub(super) fn find_conflict(
+        &self,
+        owner: &Name,
+        span: &SourceSpan,
+        description: &str,
+        types: &[u16],
+        origin: &Name,
+    ) -> Option<Diagnostic> {
+        let error = |message: String| Diagnostic::error(span.clone(), message);
+        let conflict = types.iter().find_map(|&rtype| Some((rtype, self.rrsets.get(&(owner, rtype))?)));
+        if let Some((rtype, other)) = conflict {
+            let message = format!(
+                "`{owner}` is {description}, and has {} records in the master file",
+                type_mnemonic(rtype)
+            );
+            return Some(
+                error(message)
+                    .with_related((*other).clone(), "this record")
+                    .with_hint("leave one of them out"),
+            );
+        }
+        let ancestors = std::iter::successors(Some(owner.clone()), Name::parent);
+        for name in ancestors.take_while(|name| name.is_within(origin)) {
+            if let Some(other) = self.delegations.get(&name) {
+                let diagnostic =
+                    error(format!("`{owner}` is below the delegation of `{name}`: others answer for it"));
+                return Some(diagnostic.with_related((*other).clone(), "delegated here"));
+            }
+            // RFC 6672 §2.4: names below a DNAME do not exist, but its owner does.
+            if let Some(other) = self.dnames.get(&name).filter(|_| name != *owner) {
+                let diagnostic =
+                    error(format!("`{owner}` is below the DNAME of `{name}`: it does not exist"));
+                return Some(diagnostic.with_related((*other).clone(), "renamed here"));
+            }
+        }
+        None
+    }
+}
+
+/// Formats a service's name for a message, in backticks.
+pub(super) fn format_service_name(service: &RawService) -> String {
+    format!("`{}`", format_value(&service.owner.value.to_string()))
+}

@@ -1,0 +1,73 @@
+//! Resolves the cluster names in traffic shares to IDs.
+
+use std::sync::Arc;
+
+use super::ids::KeyIndex;
+use crate::config::clusters::shares::{OWN_GROUP, RawShare};
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::SpannedValue;
+use crate::config::text::wording::format_value;
+use crate::steering::shares::{ShareGroup, TrafficShare};
+use crate::topology::cluster::ClusterId;
+
+/// Resolves a share of a policy or rule, given the policy's `clusters`. Reports unknown names, and clusters
+/// that are not in the policy or are in two groups.
+pub(super) fn resolve_share(
+    raw: &RawShare,
+    clusters: &[ClusterId],
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> TrafficShare {
+    let mut assigned: Vec<ClusterId> = Vec::new();
+    let mut groups = Vec::new();
+    for (name, parts) in &raw.groups {
+        let count_before = diagnostics.len();
+        let members: Vec<ClusterId> = resolve_group_clusters(name, clusters, key_index, diagnostics)
+            .into_iter()
+            .filter(|id| clusters.contains(id))
+            .collect();
+        let key = format_value(&name.value);
+        let error = match () {
+            () if diagnostics.len() > count_before => None,
+            () if members.is_empty() => {
+                Some((format!("no cluster of this policy is in `{key}`"), "add it to `clusters`"))
+            }
+            () if members.iter().any(|id| assigned.contains(id)) => {
+                Some((format!("a cluster of `{key}` has a share already"), "name each cluster once"))
+            }
+            () => None,
+        };
+        diagnostics.extend(
+            error.map(|(message, hint)| Diagnostic::error(name.span.clone(), message).with_hint(hint)),
+        );
+        assigned.extend(&members);
+        if !parts.is_empty() {
+            groups.push(ShareGroup { name: name.value.clone(), clusters: members, buckets: parts.clone() });
+        }
+    }
+    TrafficShare { groups }
+}
+
+/// Returns the clusters of a share group: one cluster by key, all clusters of a region, or all clusters with
+/// nodes for `own`.
+fn resolve_group_clusters(
+    name: &SpannedValue<Arc<str>>,
+    clusters: &[ClusterId],
+    key_index: &KeyIndex<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<ClusterId> {
+    if &*name.value == OWN_GROUP && key_index.resolve_cluster_or_region(name, &mut Vec::new()).is_empty() {
+        return clusters.iter().copied().filter(|id| !key_index.is_external(*id)).collect();
+    }
+    key_index.resolve_cluster_or_region(name, diagnostics)
+}
+
+/// Returns a copy of `share` that uses only `clusters`. The clients of a group that becomes empty get the
+/// remaining clusters in their usual order.
+pub(super) fn restrict_share(share: &TrafficShare, clusters: &[ClusterId]) -> TrafficShare {
+    let group = |group: &ShareGroup| ShareGroup {
+        clusters: group.clusters.iter().copied().filter(|id| clusters.contains(id)).collect(),
+        ..group.clone()
+    };
+    TrafficShare { groups: share.groups.iter().map(group).collect() }
+}

@@ -1,0 +1,136 @@
+//! Reports unused checks and policies, unreachable clusters, and duplicate addresses.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+
+use super::locations;
+use super::parsed_config::ParsedConfig;
+use super::policies::{PolicyTable, ResolvedPolicy};
+use super::services::ResolvedService;
+use crate::config::clusters::ClustersConfig;
+use crate::config::clusters::policies::RawPolicy;
+use crate::config::diagnostic::{Diagnostic, SourceSpan, has_errors};
+use crate::config::text::wording::format_value;
+use crate::steering::rules::RuleOrder;
+use crate::topology::cluster::ClusterId;
+
+/// Warns about unused definitions, and reports duplicate addresses and suspicious coordinates.
+pub(super) fn check_unused(
+    config: &ParsedConfig,
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    check_duplicate_addresses(&config.clusters, diagnostics);
+    // Until there is a service, everything is unused. After an error, an unparsed section may use what
+    // appears to be unused.
+    if services.is_empty() || has_errors(diagnostics) {
+        return;
+    }
+    warn_unused_policies(policies, services, diagnostics);
+    warn_unused_checks(config, services, diagnostics);
+    warn_unreachable_clusters(config, policies, services, diagnostics);
+    let compared = policies.all.iter().filter(|policy| policy.policy.clusters.len() > 1);
+    locations::check_locations(
+        &config.clusters,
+        &compared.flat_map(reachable_clusters).collect(),
+        diagnostics,
+    );
+}
+
+fn warn_unused_policies(
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    // Compare the parsed policies, because a service may use only a subset of one.
+    let used: HashSet<*const RawPolicy> = services
+        .iter()
+        .filter_map(|service| Some(&raw const *policies.all[service.policy_index?].raw))
+        .collect();
+    for policy in &policies.all {
+        if !policy.is_inline && !used.contains(&(&raw const *policy.raw)) {
+            let key = &policy.raw.key;
+            let message = format!("no service uses policy `{}`", format_value(&key.value));
+            diagnostics.push(Diagnostic::warning(key.span.clone(), message));
+        }
+    }
+}
+
+fn warn_unused_checks(
+    config: &ParsedConfig,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let by_clusters = config.clusters.clusters.iter().filter_map(|cluster| cluster.check.as_ref());
+    let by_services = services.iter().filter_map(|service| service.raw.check.as_ref());
+    let by_checks = config.clusters.checks.iter().filter_map(|check| check.composite.as_ref());
+    let by_checks = by_checks.flat_map(|layers| &layers.members);
+    let used: HashSet<&str> =
+        by_clusters.chain(by_services).chain(by_checks).map(|key| &*key.value).collect();
+    for check in config.clusters.checks.iter().filter(|check| !used.contains(&*check.key.value)) {
+        let message = format!("nothing uses check `{}`", format_value(&check.key.value));
+        diagnostics.push(Diagnostic::warning(check.key.span.clone(), message));
+    }
+}
+
+fn warn_unreachable_clusters(
+    config: &ParsedConfig,
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut reached: HashSet<ClusterId> = services.iter().filter_map(ResolvedService::fallback).collect();
+    policies.all.iter().for_each(|policy| reached.extend(reachable_clusters(policy)));
+    for (index, cluster) in config.clusters.clusters.iter().enumerate() {
+        let id = u16::try_from(index).map(ClusterId);
+        if id.is_ok_and(|id| !reached.contains(&id)) {
+            let message = format!("no policy reaches cluster `{}`", format_value(&cluster.key.value));
+            let hint = "add it to the `clusters` or an `only` of a policy";
+            diagnostics.push(Diagnostic::warning(cluster.key.span.clone(), message).with_hint(hint));
+        }
+    }
+}
+
+/// Returns the clusters that a policy can send at least one client to.
+fn reachable_clusters(policy: &ResolvedPolicy<'_>) -> Vec<ClusterId> {
+    let mut reached = Vec::new();
+    for (raw, rule) in policy.raw.rules.iter().zip(&policy.policy.rules) {
+        match &rule.order {
+            RuleOrder::Prefer(_) => return policy.policy.clusters.clone(),
+            RuleOrder::Only(only) => reached.extend(only),
+        }
+        if raw.is_catch_all {
+            return reached;
+        }
+    }
+    policy.policy.clusters.clone()
+}
+
+/// Reports addresses that several nodes share: an error within a cluster, or a warning across clusters.
+fn check_duplicate_addresses(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let mut first: HashMap<IpAddr, (usize, &str, &SourceSpan)> = HashMap::new();
+    // An external target has no addresses.
+    for (cluster, raw) in file.clusters.iter().enumerate().filter(|(_, cluster)| cluster.target.is_none()) {
+        for node in &raw.nodes {
+            for (address, span) in node.node.addresses.iter().zip(&node.address_spans) {
+                let key = &*node.node.key;
+                let Some((other, other_key, other_span)) = first.get(&address.ip).copied() else {
+                    first.insert(address.ip, (cluster, key, span));
+                    continue;
+                };
+                let other_cluster = &*file.clusters[other].key.value;
+                let subject = format!("`{}` is an address of `{}`", address.ip, format_value(other_key));
+                let diagnostic = if other == cluster {
+                    Diagnostic::error(span.clone(), format!("{subject}, too"))
+                        .with_hint("an address belongs to one node")
+                } else {
+                    let message = format!("{subject} in cluster `{}`, too", format_value(other_cluster));
+                    Diagnostic::warning(span.clone(), message)
+                        .with_hint("clients of both clusters get the same machine")
+                };
+                diagnostics.push(diagnostic.with_related(other_span.clone(), "first written here"));
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Parses `[challenge.…]`: the names that ACME clients validate, and the keys that may publish their
+//! challenges.
+
+use std::time::Duration;
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue};
+use crate::config::server::transfers::parse_tsig_key_name;
+use crate::config::text::values::parse_name_in_zone;
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+
+/// The label of DNS-01 challenge records (RFC 8555 §8.4).
+const CHALLENGE_LABEL: &str = "_acme-challenge";
+
+/// A parsed `[challenge.…]` entry.
+#[derive(Clone, Debug)]
+pub struct RawChallenge {
+    /// The owner of the challenge records: `_acme-challenge` followed by the validated name.
+    pub owner: SpannedValue<Name>,
+    /// The TSIG keys that may change the challenge by UPDATE.
+    pub keys: Vec<SpannedValue<Name>>,
+    /// How long a challenge stays published if no client removes it.
+    pub lifetime: Duration,
+}
+
+/// Parses one `[challenge.…]` entry.
+pub fn parse_challenge(
+    value: &ConfigValue<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawChallenge> {
+    let mut table = value.parse_named_table("challenge", diagnostics)?;
+    let keys = table.take("keys").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let keys = keys.iter().filter_map(|key| parse_tsig_key_name(key, diagnostics)).collect();
+    let lifetime = table.take_duration("lasts", diagnostics);
+    table.finish(diagnostics);
+    let domain = parse_name_in_zone(
+        value.key,
+        &value.key_span,
+        origin,
+        "a challenge stands in the file of its zone",
+        diagnostics,
+    )?;
+    let make_error = |problem: &str, suggestion: Option<Name>| {
+        let diagnostic =
+            Diagnostic::error(value.key_span.clone(), format!("`{}` {problem}", format_value(value.key)));
+        let hint = suggestion.map(|suggestion| format!("write `[challenge.\"{suggestion}\"]`"));
+        Diagnostic { hint, ..diagnostic }
+    };
+    if domain.is_wildcard() {
+        diagnostics.push(make_error("is proven where the name without its `*` is", domain.parent()));
+        return None;
+    }
+    if domain.labels().next() == Some(CHALLENGE_LABEL.as_bytes()) {
+        diagnostics
+            .push(make_error("is where a proof stands: the name that is proven is wanted", domain.parent()));
+        return None;
+    }
+    let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());
+    if owner.is_none() {
+        diagnostics.push(make_error("is too long for a name below it", None));
+    }
+    let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
+    Some(RawChallenge { owner, keys, lifetime })
+}

@@ -1,0 +1,302 @@
+//! Parses `[dynamic]`: the settings of a zone that accepts dynamic updates.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{IPV6_MODES, RawAllDown, RawService, ServicePolicy};
+use crate::config::clusters::policies::{self, RawPolicy};
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue, TableReader, reject_case_collisions};
+use crate::config::server::transfers::parse_tsig_key_name;
+use crate::config::text::networks::parse_prefix;
+use crate::config::text::values::{parse_name_in_zone, take_ttl};
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::steering::service::Ipv6Mode;
+use crate::topology::cluster::FailbackMode;
+use crate::topology::geo::location::Prefix;
+
+/// The demand of dynamic names relative to a service. It is close to zero, because their load is unknown and
+/// must not displace other clients.
+const DYNAMIC_NAME_DEMAND: f64 = 1e-6;
+
+/// An entry of `[dynamic.from]`: a cluster's key, and the names of its TSIG keys.
+pub type ClusterTsigKeys = (SpannedValue<Arc<str>>, Vec<SpannedValue<Name>>);
+
+/// The parsed `[dynamic]` table.
+#[derive(Clone, Debug)]
+pub struct RawDynamicConfig {
+    /// The span of the table.
+    pub span: SourceSpan,
+    /// The TSIG keys that may update ordinary records.
+    pub keys: Vec<SpannedValue<Name>>,
+    /// The clusters that may update steered names, each with its TSIG keys.
+    pub writer_clusters: Vec<ClusterTsigKeys>,
+    /// The networks that addresses from clusters must be in.
+    pub networks: Vec<Prefix>,
+    /// Maximum number of records per writer.
+    pub records_max: usize,
+    /// The domains of load balancers.
+    pub load_balancers: Vec<Name>,
+    /// The name patterns that set `check`.
+    pub checked_patterns: Vec<Name>,
+}
+
+/// A list of cluster keys, with spans.
+type ClusterList = SpannedValue<Vec<SpannedValue<Arc<str>>>>;
+
+/// Parses `[dynamic]`. Also returns the services that steer the clusters' names: the default first, then one
+/// per name pattern.
+pub fn parse_dynamic(
+    value: &ConfigValue<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<(RawDynamicConfig, Vec<RawService>)> {
+    let mut table = value.parse_table("`[dynamic]`", diagnostics)?;
+    let (span, records_max) = (table.span().clone(), table.take_integer("max_records", diagnostics));
+    let (keys, from, networks) = (table.take("keys"), table.take("from"), table.take("networks"));
+    let clusters = from.as_ref().map(|from| from.parse_entries(diagnostics)).unwrap_or_default();
+    let load_balancers = table.take("load_balancers");
+    let cluster_setting_spans = [
+        load_balancers.as_ref().map(|value| value.key_span.clone()),
+        table.peek("name").map(|value| value.key_span),
+        networks.as_ref().map(|value| value.key_span.clone()),
+        table.peek("service").map(|value| value.key_span),
+    ];
+    if !clusters.is_empty() && networks.is_none() && load_balancers.is_none() {
+        let diagnostic = Diagnostic::error(
+            span.clone(),
+            "`[dynamic]` has no `networks`: probes go to the addresses that clusters write",
+        );
+        diagnostics.push(
+            diagnostic
+                .with_hint("name the networks of these addresses, e.g. `networks = [\"203.0.113.0/24\"]`"),
+        );
+    } else if clusters.is_empty() && keys.is_none() {
+        table.report_missing("keys", diagnostics);
+    } else if let Some(span) =
+        cluster_setting_spans.into_iter().flatten().next().filter(|_| clusters.is_empty())
+    {
+        let diagnostic = Diagnostic::warning(span, "this does nothing: no cluster writes this zone");
+        diagnostics.push(diagnostic.with_hint("name the clusters and their keys in `[dynamic.from]`"));
+    }
+    let keys = keys.map(|keys| parse_tsig_key_names(&keys, diagnostics)).unwrap_or_default();
+    let networks = networks.map(|networks| networks.parse_list(diagnostics)).unwrap_or_default();
+    let networks = networks.iter().filter_map(|network| parse_prefix(network, diagnostics)).collect();
+    let parse_writer = |value: &ConfigValue<'_>| {
+        (
+            SpannedValue { value: value.key.into(), span: value.key_span.clone() },
+            parse_tsig_key_names(value, diagnostics),
+        )
+    };
+    let writer_clusters: Vec<ClusterTsigKeys> = clusters.iter().map(parse_writer).collect();
+    reject_case_collisions(writer_clusters.iter().map(|(key, _)| key), "cluster", diagnostics);
+    let clusters = from.filter(|_| !writer_clusters.is_empty());
+    let clusters = clusters.map(|from| SpannedValue {
+        value: writer_clusters.iter().map(|(key, _)| key.clone()).collect(),
+        span: from.key_span,
+    });
+    let service_table = table.take_table("service", "`[dynamic.service]`", diagnostics);
+    let service_table = service_table.unwrap_or_else(|| table.take_table_or_default("service", diagnostics));
+    let default = parse_default_service(service_table, origin, clusters.clone(), diagnostics);
+    let mut patterns = table.take_named_entries("name", diagnostics, |value, diagnostics| {
+        parse_name_pattern(value, origin, diagnostics)
+    });
+    table.finish(diagnostics);
+    let checked = patterns.iter().filter(|pattern| pattern.check.is_some());
+    let checked_patterns = checked.map(|pattern| pattern.owner.value.clone()).collect();
+    let mut services = Vec::new();
+    if let Some((mut default, writers)) = default.zip(clusters) {
+        // The pattern `*` matches every name, so it replaces `[dynamic.service]`.
+        if let Some(index) = patterns.iter().position(|pattern| pattern.owner.value == default.owner.value) {
+            default = patterns.remove(index).into_service(&default, &writers, diagnostics);
+        }
+        services.extend(
+            patterns.into_iter().map(|pattern| pattern.into_service(&default, &writers, diagnostics)),
+        );
+        services.insert(0, default);
+    }
+    let load_balancers = load_balancers.map(|list| list.parse_list(diagnostics)).unwrap_or_default();
+    let load_balancers =
+        load_balancers.iter().filter_map(|value| parse_load_balancer_domain(value, diagnostics)).collect();
+    let dynamic = RawDynamicConfig {
+        span,
+        keys,
+        writer_clusters,
+        networks,
+        records_max,
+        load_balancers,
+        checked_patterns,
+    };
+    Some((dynamic, services))
+}
+
+/// Parses an element of `load_balancers`.
+fn parse_load_balancer_domain(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let name = Name::parse(text, Some(&Name::root()))
+        .ok()
+        .filter(|name| *name != Name::root() && !text.contains('*'));
+    if name.is_none() {
+        diagnostics.push(
+            value
+                .invalid_value_error("a domain name")
+                .with_hint("e.g. `\"elb.amazonaws.com\"`, which includes all names below it"),
+        );
+    }
+    name
+}
+
+/// A parsed `[dynamic.name.…]` entry.
+struct RawNamePattern {
+    owner: SpannedValue<Name>,
+    check: Option<SpannedValue<Arc<str>>>,
+    policy: Option<ServicePolicy>,
+    clusters: Option<ClusterList>,
+    ttl_secs: Option<SpannedValue<u32>>,
+    detect_within: Option<SpannedValue<Duration>>,
+    ipv6: Option<Ipv6Mode>,
+}
+
+/// Parses one `[dynamic.name.…]` entry.
+fn parse_name_pattern(
+    value: &ConfigValue<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawNamePattern> {
+    let owner = parse_name_in_zone(
+        value.key,
+        &value.key_span,
+        origin,
+        "write the pattern relative to the zone",
+        diagnostics,
+    );
+    let rest = value.key.strip_prefix("*.").unwrap_or(value.key);
+    if rest != "*" && rest.contains('*') || value.key == "*.*" {
+        let message =
+            format!("invalid name pattern `{}`: `*` must be the whole first label", format_value(value.key));
+        diagnostics.push(
+            Diagnostic::error(value.key_span.clone(), message)
+                .with_hint("e.g. `app`, `\"*.apps\"` or `\"*\"`"),
+        );
+    }
+    let mut table = value.parse_named_table("name", diagnostics)?;
+    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let policy = table.take("policy").map(|value| value.parse_reference(diagnostics));
+    let policy = policy.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
+    let clusters = table.take("clusters").map(|value| policies::parse_cluster_list(&value, diagnostics));
+    let ttl_secs = table.take("ttl").and_then(|value| {
+        let ttl = value.parse_duration(diagnostics)?;
+        diagnostics.extend((ttl.subsec_millis() != 0).then(|| value.invalid_value_error("whole seconds")));
+        Some(value.with_span(u32::try_from(ttl.as_secs()).ok()?))
+    });
+    let detect_within = table
+        .take("detect_within")
+        .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
+    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    table.finish(diagnostics);
+    let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
+    Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6 })
+}
+
+impl RawNamePattern {
+    /// Builds the pattern's service, inheriting unset settings from `default`. Reports clusters that are not
+    /// among `writers`.
+    fn into_service(
+        self,
+        default: &RawService,
+        writers: &ClusterList,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> RawService {
+        let clusters = self.clusters.unwrap_or_else(|| writers.clone());
+        for key in
+            clusters.value.iter().filter(|key| writers.value.iter().all(|writer| writer.value != key.value))
+        {
+            let message = format!("cluster `{}` does not write this zone", format_value(&key.value));
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message)
+                    .with_hint("add it to `[dynamic.from]`, or remove it here"),
+            );
+        }
+        let inherited = Some(&default.policy).filter(|policy| !matches!(policy, ServicePolicy::Inline(_)));
+        let (policy, clusters) =
+            policy_for_clusters(self.policy.or_else(|| inherited.cloned()), clusters, &self.owner);
+        RawService {
+            owner: self.owner,
+            policy,
+            clusters,
+            check: self.check.or_else(|| default.check.clone()),
+            ttl_secs: self.ttl_secs.unwrap_or_else(|| default.ttl_secs.clone()),
+            detect_within: self.detect_within.or_else(|| default.detect_within.clone()),
+            ipv6: self.ipv6.or(default.ipv6),
+            ..default.clone()
+        }
+    }
+}
+
+/// Returns the `policy` and `clusters` fields for a service limited to `clusters`. It uses the `named` policy
+/// if given, and otherwise ranks by distance.
+fn policy_for_clusters(
+    named: Option<ServicePolicy>,
+    clusters: ClusterList,
+    owner: &SpannedValue<Name>,
+) -> (ServicePolicy, Option<ClusterList>) {
+    let Some(named) = named else {
+        let key = SpannedValue { value: format!("service {}", owner.value).into(), span: owner.span.clone() };
+        return (ServicePolicy::Inline(Box::new(RawPolicy::by_distance(key, clusters))), None);
+    };
+    (named, Some(clusters))
+}
+
+/// Parses one TSIG key name or a list of them. `keys` must always be a list.
+fn parse_tsig_key_names(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<SpannedValue<Name>> {
+    let is_single = value.key != "keys" && !value.is_list();
+    let elements = if is_single { vec![value.clone()] } else { value.parse_list(diagnostics) };
+    elements.iter().filter_map(|key| parse_tsig_key_name(key, diagnostics)).collect()
+}
+
+/// Parses `[dynamic.service]` into a service named `*.<zone>` that chooses among the writer `clusters`.
+/// Returns `None` if there are none.
+fn parse_default_service(
+    mut table: TableReader<'_>,
+    origin: &Name,
+    clusters: Option<ClusterList>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawService> {
+    let span = table.span().clone();
+    let ttl_secs = take_ttl(&mut table, &span, diagnostics);
+    let detect_within = table
+        .take("detect_within")
+        .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
+    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let named = table.take("policy").map(|value| value.parse_reference(diagnostics));
+    let (max_answers, sticky) =
+        (table.take_integer("answers", diagnostics), table.take_bool("sticky", diagnostics));
+    let is_servfail = table.take_enum("all_down", &[("serve-all", false), ("servfail", true)], diagnostics);
+    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
+    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    table.finish(diagnostics);
+    let owner = SpannedValue { value: origin.prepend_label(b"*")?, span };
+    let named = named.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
+    let (policy, clusters) = policy_for_clusters(named, clusters?, &owner);
+    Some(RawService {
+        owner,
+        policy,
+        clusters,
+        check,
+        ttl_secs,
+        max_answers,
+        spread_answers: 1,
+        all_down: if is_servfail { RawAllDown::ServFail } else { RawAllDown::ServeAll },
+        ipv6,
+        sticky,
+        failback,
+        demand: DYNAMIC_NAME_DEMAND,
+        detect_within,
+        bindings: Vec::new(),
+        is_exposed: false,
+    })
+}

@@ -1,0 +1,63 @@
+//! Parses `expose`, which gives DNS names to clusters and nodes.
+
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::document::{ConfigValue, SpannedValue};
+use crate::config::text::values::take_ttl;
+
+/// The parsed `expose` setting.
+#[derive(Clone, Debug)]
+pub struct RawExposeConfig {
+    /// The span of `expose`, used for diagnostics about the generated names.
+    pub span: SourceSpan,
+    /// Whether nodes get names, too: `<node>.<cluster>.<zone>`.
+    pub include_nodes: bool,
+    /// How queries for `<cluster>.<zone>` are answered.
+    pub cluster_answers: ClusterAnswerMode,
+    /// The check for the names of clusters that a service with this check can choose. Other clusters use
+    /// their own check, as do all clusters if this is `None`.
+    pub check: Option<SpannedValue<Arc<str>>>,
+    /// The TTL for these names, in seconds. A default value has the span of `expose`.
+    pub ttl_secs: SpannedValue<u32>,
+}
+
+/// How queries for a cluster's name are answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterAnswerMode {
+    /// The nodes that are up, or all nodes if neither `expose` nor the cluster has a check.
+    Steered,
+    /// All nodes, up or down.
+    Plain,
+}
+
+/// The values of `expose` and its `names` key, and whether each includes nodes.
+const NAMES: [(&str, bool); 2] = [("clusters", false), ("nodes", true)];
+/// The values of `clusters`.
+const CLUSTER_ANSWER_MODES: [(&str, ClusterAnswerMode); 2] =
+    [("steered", ClusterAnswerMode::Steered), ("plain", ClusterAnswerMode::Plain)];
+
+/// Parses `expose`. A string is shorthand for a table with only `names`.
+pub fn parse_expose(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawExposeConfig> {
+    let span = value.span.clone();
+    let is_shorthand = !value.is_table();
+    let mut table =
+        if is_shorthand { value.empty_table() } else { value.parse_table("`expose`", diagnostics)? };
+    let names = if is_shorthand { Some(value.clone()) } else { table.take_required("names", diagnostics) };
+    let include_nodes = names.and_then(|value| value.parse_enum(&NAMES, diagnostics));
+    let cluster_answers = table.take_enum("clusters", &CLUSTER_ANSWER_MODES, diagnostics);
+    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let unused_check = check.as_ref().filter(|_| cluster_answers == ClusterAnswerMode::Plain);
+    if let Some(unused_check) = unused_check {
+        let diagnostic = Diagnostic::warning(
+            unused_check.span.clone(),
+            "`clusters = \"plain\"` needs no check: it answers with all nodes",
+        );
+        diagnostics.push(diagnostic.with_hint("remove one of them"));
+    }
+    let ttl_secs = take_ttl(&mut table, &span, diagnostics);
+    if !is_shorthand {
+        table.finish(diagnostics);
+    }
+    Some(RawExposeConfig { span, include_nodes: include_nodes?, cluster_answers, check, ttl_secs })
+}

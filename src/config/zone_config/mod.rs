@@ -1,0 +1,404 @@
+//! Parses `zones/<origin>.toml`: a zone's services, policies and other settings.
+
+pub mod acme;
+pub mod dynamic;
+pub mod expose;
+pub mod svcb_srv;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::acme::{RawChallenge, parse_challenge};
+use self::dynamic::{RawDynamicConfig, parse_dynamic};
+use self::expose::{RawExposeConfig, parse_expose};
+use self::svcb_srv::RawServiceBinding;
+use crate::config::clusters::policies::{self, RawPolicy, parse_policy};
+use crate::config::diagnostic::{Diagnostic, SourceFile};
+use crate::config::document::{
+    ConfigValue, ParseStatus, SpannedValue, TableReader, parse_document, reject_case_collisions,
+};
+use crate::config::schema;
+use crate::config::server::transfers::{RawTransferConfig, parse_nameserver_address, parse_transfer};
+use crate::config::text::values::{parse_name_in_zone, take_ttl};
+use crate::config::text::wording::{closest_match, format_value};
+use crate::dns::dnssec::key::DnssecAlgorithm;
+use crate::dns::dnssec::signer::SigningPolicy;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::denial::DenialMethod;
+use crate::steering::service::Ipv6Mode;
+use crate::topology::cluster::FailbackMode;
+
+/// A zone's parsed TOML file. References are still names, not IDs.
+#[derive(Clone, Debug, Default)]
+pub struct ZoneConfig {
+    /// The services, in file order.
+    pub services: Vec<RawService>,
+    /// The zone's own policies.
+    pub policies: Vec<RawPolicy>,
+    /// The names for which ACME challenges may be published.
+    pub challenges: Vec<RawChallenge>,
+    /// Which clusters and nodes get DNS names.
+    pub expose: Option<RawExposeConfig>,
+    /// What zone transfers contain.
+    pub export: Option<SpannedValue<ExportMode>>,
+    /// The DNSSEC signing policy; `None` if the zone is unsigned.
+    pub dnssec: Option<SpannedValue<SigningPolicy>>,
+    /// The transfer settings; `None` inherits those of steerdns.toml.
+    pub transfer: Option<RawTransferConfig>,
+    /// Who may change the zone by UPDATE; `None` if only its files define it.
+    pub dynamic: Option<RawDynamicConfig>,
+    /// Whether the file parsed without syntax errors.
+    pub parse_status: ParseStatus,
+}
+
+/// What zone transfers contain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ExportMode {
+    /// The answers as if all nodes were up, except those that the configuration excludes. The serial comes
+    /// from the master file; for a signed zone, it is the time of the last change.
+    #[default]
+    Plan,
+    /// The current answers; the serial is the time of their last change.
+    Health,
+}
+
+/// The values of `export`.
+const EXPORT_MODES: [(&str, ExportMode); 2] = [("plan", ExportMode::Plan), ("health", ExportMode::Health)];
+
+/// A parsed service with unresolved references.
+#[derive(Clone, Debug)]
+pub struct RawService {
+    /// The owner name of the service.
+    pub owner: SpannedValue<Name>,
+    /// The policy of the service.
+    pub policy: ServicePolicy,
+    /// The subset of a named policy's clusters that the service uses; `None`: all.
+    pub clusters: Option<SpannedValue<Vec<SpannedValue<Arc<str>>>>>,
+    /// The check that decides which nodes are up.
+    pub check: Option<SpannedValue<Arc<str>>>,
+    /// The TTL in seconds. A default value has the span of the service's key.
+    pub ttl_secs: SpannedValue<u32>,
+    /// Maximum number of addresses in an answer.
+    pub max_answers: u8,
+    /// The number of clusters in an answer.
+    pub spread_answers: u8,
+    /// The answer when no node is up.
+    pub all_down: RawAllDown,
+    /// How AAAA queries are answered if some clusters lack IPv6.
+    pub ipv6: Option<Ipv6Mode>,
+    /// Whether a resolver that sends no client subnet always gets the same addresses.
+    pub sticky: bool,
+    /// How the service fails back to a cluster after an outage of the whole cluster.
+    pub failback: FailbackMode,
+    /// The load of one client of the service, relative to other services.
+    pub demand: f64,
+    /// The accepted time from a node's failure to its removal, if that exceeds the TTL.
+    pub detect_within: Option<SpannedValue<Duration>>,
+    /// The HTTPS, SVCB and SRV records of the service.
+    pub bindings: Vec<RawServiceBinding>,
+    /// Whether `expose` generated the service as a cluster's name.
+    pub is_exposed: bool,
+}
+
+/// The policy of a service.
+#[derive(Clone, Debug)]
+pub enum ServicePolicy {
+    /// The policy of this name.
+    Named(SpannedValue<Arc<str>>),
+    /// A policy defined inline in the service's table.
+    Inline(Box<RawPolicy>),
+    /// The policy is invalid. An error has been reported.
+    Invalid,
+}
+
+/// The parsed `all_down` setting: the answer when no node is up.
+#[derive(Clone, Debug)]
+pub enum RawAllDown {
+    /// All nodes of the nearest cluster.
+    ServeAll,
+    /// SERVFAIL.
+    ServFail,
+    /// The nodes of the cluster of this name.
+    Fallback(SpannedValue<Arc<str>>),
+}
+
+/// Parses the TOML file of the zone `origin`.
+pub fn parse_zone_config(
+    source: &Arc<SourceFile>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ZoneConfig {
+    let (file, parse_status) = parse_document(source, &schema::ZONE, diagnostics, |table, diagnostics| {
+        parse_root_table(table, origin, diagnostics)
+    });
+    ZoneConfig { parse_status, ..file }
+}
+
+/// The keys that a dynamic zone rejects because they add names, each with a hint.
+const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
+    (
+        "service",
+        "`[dynamic.service]` steers the names that clusters write; other services stand in another zone",
+    ),
+    ("expose", "give the clusters names in another zone"),
+    ("challenge", "an ACME client writes its proof here like any record, with a key of `[dynamic]`"),
+];
+
+fn parse_root_table(
+    mut table: TableReader<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ZoneConfig {
+    let (dynamic, dynamic_services) =
+        table.take("dynamic").and_then(|value| parse_dynamic(&value, origin, diagnostics)).unzip();
+    for (key, hint) in STATIC_ONLY_KEYS.into_iter().filter(|_| dynamic.is_some()) {
+        table.reject_key(key, &format!("`{key}` is not a key of a dynamic zone"), hint, diagnostics);
+    }
+    let mut services = table.take_named_entries("service", diagnostics, |value, diagnostics| {
+        parse_service(value, origin, diagnostics)
+    });
+    services.extend(dynamic_services.unwrap_or_default());
+    let policies = table.take_named_entries("policy", diagnostics, parse_policy);
+    for shared_key in ["cluster", "check"] {
+        let message = format!("`{shared_key}` is not a key of a zone's file");
+        table.reject_key(shared_key, &message, "clusters and checks stand in clusters.toml", diagnostics);
+    }
+    let challenges = table.take_named_entries("challenge", diagnostics, |value, diagnostics| {
+        parse_challenge(value, origin, diagnostics)
+    });
+    let expose = table.take("expose").and_then(|value| parse_expose(&value, diagnostics));
+    let export = table
+        .take("export")
+        .and_then(|value| Some(value.with_span(value.parse_enum(&EXPORT_MODES, diagnostics)?)));
+    let dnssec = table.take("dnssec").and_then(|value| parse_dnssec(&value, diagnostics));
+    let transfer = table
+        .take_table("transfer", "`[transfer]`", diagnostics)
+        .map(|table| parse_transfer(table, diagnostics));
+    table.finish(diagnostics);
+    reject_case_collisions(policies.iter().map(|policy| &policy.key), "policy", diagnostics);
+    ZoneConfig {
+        services,
+        policies,
+        challenges,
+        expose,
+        export,
+        dnssec,
+        transfer,
+        dynamic,
+        parse_status: ParseStatus::Complete,
+    }
+}
+
+/// Parses `[dnssec]`. Returns `None` unless `sign` is true.
+fn parse_dnssec(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<SigningPolicy>> {
+    let mut table = value.parse_table("`[dnssec]`", diagnostics)?;
+    let sign = table.take_bool("sign", diagnostics);
+    let algorithm = table.take_enum("algorithm", &DnssecAlgorithm::ALL, diagnostics);
+    let is_split = table.take_enum("keys", &[("one", false), ("two", true)], diagnostics);
+    let proof = table.take_enum("proof", &DenialMethod::ALL, diagnostics);
+    let parent = table.take("parent").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
+    let parent = parent.iter().filter_map(|element| parse_nameserver_address(element, diagnostics)).collect();
+    let withdraws = table.take_bool("withdraw", diagnostics);
+    table.finish(diagnostics);
+    sign.then(|| {
+        value.with_span(SigningPolicy {
+            algorithm,
+            has_separate_zsk: is_split,
+            denial_method: proof,
+            parent_servers: parent,
+            withdraw_ds: withdraws,
+        })
+    })
+}
+
+fn parse_service(
+    value: &ConfigValue<'_>,
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawService> {
+    let owner = parse_name_in_zone(
+        value.key,
+        &value.key_span,
+        origin,
+        "a service stands in the file of its zone",
+        diagnostics,
+    );
+    let mut table = value.parse_named_table("service", diagnostics)?;
+    let ttl_secs = take_ttl(&mut table, &value.key_span, diagnostics);
+    let detect_within = table
+        .take("detect_within")
+        .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
+    let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
+    let max_answers = table.take_integer("answers", diagnostics);
+    let spread_answers = table.take_integer("spread_answers", diagnostics);
+    let all_down = table.take("all_down").and_then(|value| parse_all_down(&value, diagnostics));
+    let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
+    let sticky = table.take_bool("sticky", diagnostics);
+    let failback = table.take_enum("failback", &FailbackMode::ALL, diagnostics);
+    let demand = table.take_number("demand", diagnostics);
+    // With a named policy, `clusters` selects a subset of it. Otherwise it is part of the inline policy.
+    let clusters = if table.peek("policy").is_some() { table.take("clusters") } else { None };
+    let clusters = clusters.map(|value| policies::parse_cluster_list(&value, diagnostics));
+    let policy = parse_service_policy(value, owner.as_ref(), &mut table, diagnostics);
+    let bindings = svcb_srv::parse_service_bindings(&mut table, owner.as_ref(), diagnostics);
+    let message = format!("`alias` is not a key of service `{}`", format_value(value.key));
+    table.reject_key(
+        "alias",
+        &message,
+        "for a CDN, write `[cluster.cdn] target = \"…\"` into clusters.toml and name it in `clusters`; for another service here, give this \
+         one the same policy",
+        diagnostics,
+    );
+    reject_nested_tables(value, &mut table, diagnostics);
+    table.finish(diagnostics);
+    Some(RawService {
+        owner: SpannedValue { value: owner?, span: value.key_span.clone() },
+        policy,
+        clusters,
+        check,
+        ttl_secs,
+        max_answers,
+        spread_answers,
+        all_down: all_down.unwrap_or(RawAllDown::ServeAll),
+        ipv6,
+        sticky,
+        failback,
+        demand,
+        detect_within,
+        bindings,
+        is_exposed: false,
+    })
+}
+
+/// The values of `ipv6`.
+const IPV6_MODES: [(&str, Ipv6Mode); 2] = [("far", Ipv6Mode::Far), ("off", Ipv6Mode::Off)];
+
+/// Reports unknown nested tables in a service. These usually come from an unquoted dotted name, as in
+/// `[service.play.eu]`.
+fn reject_nested_tables(
+    value: &ConfigValue<'_>,
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for (inner, span) in table.take_remaining_tables() {
+        let (outer, inner_key) = (format_value(value.key), format_value(inner));
+        let message = format!("`{inner_key}` is not a key of service `{outer}`");
+        let hint =
+            match closest_match(inner, ["policy", "all_down", "rule", "spread", "https", "svcb", "srv"]) {
+                Some(suggestion) => format!("there is `{suggestion}`"),
+                None => format!("a name with dots stands in quotes: `[service.\"{outer}.{inner_key}\"]`"),
+            };
+        diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
+    }
+}
+
+fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAllDown> {
+    if value.is_table() {
+        let mut table = value.parse_table("`all_down`", diagnostics)?;
+        let cluster =
+            table.take_required("fallback", diagnostics).and_then(|value| value.parse_reference(diagnostics));
+        table.finish(diagnostics);
+        return cluster.map(RawAllDown::Fallback);
+    }
+    let text = value.as_str().unwrap_or_default();
+    match text {
+        "serve-all" => return Some(RawAllDown::ServeAll),
+        "servfail" => return Some(RawAllDown::ServFail),
+        _ => {}
+    }
+    let diagnostic = value.invalid_value_error("`serve-all`, `servfail` or `{ fallback = \"cluster\" }`");
+    diagnostics.push(match closest_match(text, ["serve-all", "servfail"]) {
+        Some(suggestion) => diagnostic.with_hint(format!("there is `{suggestion}`")),
+        None if text.is_empty() => diagnostic,
+        None => diagnostic
+            .with_hint(format!("a cluster is written `{{ fallback = \"{}\" }}`", format_value(text))),
+    });
+    None
+}
+
+/// Parses a service's policy, either named or inline. With neither, all clusters are ranked by distance.
+fn parse_service_policy(
+    value: &ConfigValue<'_>,
+    owner: Option<&Name>,
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ServicePolicy {
+    let by_name = table.take("policy");
+    let inline_span = table.find_key_in_schema(&schema::POLICY);
+    let key = owner.map_or_else(|| format_value(value.key), Name::to_string);
+    let key = SpannedValue { value: format!("service {key}").into(), span: value.key_span.clone() };
+    let inline = policies::parse_policy_settings(table, key, diagnostics);
+    match (by_name, inline_span) {
+        (None, _) => ServicePolicy::Inline(Box::new(inline)),
+        (Some(by_name), None) => {
+            by_name.parse_reference(diagnostics).map_or(ServicePolicy::Invalid, ServicePolicy::Named)
+        }
+        (Some(by_name), Some(inline_span)) => {
+            let diagnostic =
+                Diagnostic::error(inline_span, "a service names a policy or has a policy's keys, not both");
+            diagnostics.push(diagnostic.with_related(by_name.key_span, "the policy is named here"));
+            ServicePolicy::Invalid
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse_valid_config(text: &str) -> ZoneConfig {
+        let mut diagnostics = Vec::new();
+        let source = Arc::new(SourceFile { path: "zones/live.example.com.toml".into(), text: text.into() });
+        let origin = Name::parse("live.example.com.", None).unwrap();
+        let file = parse_zone_config(&source, &origin, &mut diagnostics);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        file
+    }
+
+    #[test]
+    fn service_name_can_be_apex_wildcard_or_absolute() {
+        let file = parse_valid_config(
+            "[service.\"@\"]\n[service.\"*.play\"]\n[service.\"a.b.live.example.com.\"]\n[service.Ingest]",
+        );
+        let owners: Vec<String> =
+            file.services.iter().map(|service| service.owner.value.to_string()).collect();
+        let expected = [
+            "live.example.com.",
+            "*.play.live.example.com.",
+            "a.b.live.example.com.",
+            "ingest.live.example.com.",
+        ];
+        assert_eq!(owners, expected);
+        assert!(file.services[1].owner.value.is_wildcard());
+    }
+
+    #[test]
+    fn empty_service_has_defaults() {
+        let file = parse_valid_config("[service.play]");
+        let play = &file.services[0];
+        assert_eq!((play.ttl_secs.value, play.max_answers, play.sticky, play.ipv6), (20, 8, false, None));
+        assert!(matches!(play.all_down, RawAllDown::ServeAll));
+        let ServicePolicy::Inline(policy) = &play.policy else { panic!("inline") };
+        assert_eq!(&*policy.key.value, "service play.live.example.com.");
+        assert!(policy.clusters.is_none() && policy.ecs);
+    }
+
+    #[test]
+    fn parses_all_service_keys() {
+        let file = parse_valid_config(
+            "[service.play]\npolicy = \"everywhere\"\ncheck = \"edge\"\nttl = \"1m\"\nanswers = 2\nsticky = true\n\
+             ipv6 = \"off\"\nall_down = { fallback = \"sin\" }\ndetect_within = \"90s\"",
+        );
+        let play = &file.services[0];
+        assert!(matches!(&play.policy, ServicePolicy::Named(key) if &*key.value == "everywhere"));
+        assert!(matches!(&play.all_down, RawAllDown::Fallback(key) if &*key.value == "sin"));
+        assert_eq!(
+            (play.ttl_secs.value, play.max_answers, play.sticky, play.ipv6),
+            (60, 2, true, Some(Ipv6Mode::Off))
+        );
+        assert_eq!(play.detect_within.as_ref().map(|within| within.value), Some(Duration::from_secs(90)));
+    }
+}

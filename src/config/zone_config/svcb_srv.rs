@@ -1,0 +1,192 @@
+//! Parses a service's `https`, `svcb` and `srv` settings, which define its HTTPS, SVCB and SRV records.
+
+use crate::config::diagnostic::Diagnostic;
+use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::config::text::wording::format_value;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+use crate::steering::svcb_srv::BindingRecords;
+
+/// SvcParamKeys (RFC 9460 §14.3.2).
+const SVC_PARAM_ALPN: u16 = 1;
+const SVC_PARAM_PORT: u16 = 3;
+
+/// A parsed HTTPS, SVCB or SRV record of a service.
+#[derive(Clone, Debug)]
+pub struct RawServiceBinding {
+    /// The record's owner: the service's own name, or one below it.
+    pub owner: SpannedValue<Name>,
+    /// HTTPS, SVCB or SRV.
+    pub rtype: u16,
+    /// Target and parameters.
+    pub form: BindingRecords,
+    /// How many clusters are listed after the first. `None` means one if clusters have names (`expose`),
+    /// otherwise zero.
+    pub extra_clusters: Option<SpannedValue<u8>>,
+}
+
+impl RawServiceBinding {
+    /// Returns the mnemonic of the record type.
+    pub fn rtype_name(&self) -> &'static str {
+        match self.rtype {
+            rtype::HTTPS => "HTTPS",
+            rtype::SVCB => "SVCB",
+            _ => "SRV",
+        }
+    }
+}
+
+/// Takes `https`, `svcb` and `srv` from a service's table and parses them. Returns nothing if the service has
+/// no valid `owner`.
+pub fn parse_service_bindings(
+    table: &mut TableReader<'_>,
+    owner: Option<&Name>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<RawServiceBinding> {
+    let mut bindings = Vec::new();
+    let values = [(rtype::HTTPS, table.take("https")), (rtype::SVCB, table.take("svcb"))];
+    let srv = table.take("srv");
+    let Some(owner) = owner else { return bindings };
+    for (rtype, value) in values {
+        bindings.extend(value.and_then(|value| parse_svcb_binding(rtype, &value, owner, diagnostics)));
+    }
+    if let Some(value) = srv {
+        bindings.extend(parse_srv_bindings(&value, owner, diagnostics));
+    }
+    bindings
+}
+
+/// Parses `https` or `svcb`: a boolean, or a table of parameters.
+fn parse_svcb_binding(
+    rtype: u16,
+    value: &ConfigValue<'_>,
+    owner: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawServiceBinding> {
+    let service_owner = || SpannedValue { value: owner.clone(), span: value.key_span.clone() };
+    if !value.is_table() {
+        let is_enabled = value.parse_bool(diagnostics)?;
+        let form = BindingRecords::Svcb { target: [0].into(), params: [].into() };
+        return is_enabled.then(|| RawServiceBinding {
+            owner: service_owner(),
+            rtype,
+            form,
+            extra_clusters: None,
+        });
+    }
+    let mut table = value.parse_table(format!("`{}`", value.key), diagnostics)?;
+    let prefix = table.take("name");
+    let record_owner = match &prefix {
+        Some(prefix) => parse_prefixed_owner(prefix, owner, diagnostics),
+        None => Some(service_owner()),
+    };
+    let alpn = table.take("alpn").map(|value| encode_alpn(&value, diagnostics));
+    let port = table.take("port").and_then(|value| value.parse_integer::<u16>(diagnostics));
+    let extra_clusters = parse_extra_clusters(&mut table, diagnostics);
+    table.finish(diagnostics);
+    let mut params = Vec::new();
+    if let Some(ids) = alpn.filter(|ids| !ids.is_empty()) {
+        append_svc_param(&mut params, SVC_PARAM_ALPN, &ids);
+    }
+    if let Some(port) = port {
+        append_svc_param(&mut params, SVC_PARAM_PORT, &port.to_be_bytes());
+    }
+    // RFC 9460 §2.5.2: the target `.` is the record's owner, and an owner like `_8443._https.play` has no
+    // addresses.
+    let target: Box<[u8]> = if prefix.is_none() { [0].into() } else { owner.as_wire().into() };
+    let form = BindingRecords::Svcb { target, params: params.into() };
+    Some(RawServiceBinding { owner: record_owner?, rtype, form, extra_clusters })
+}
+
+/// Parses `srv`: one name, a list of names, or a table.
+fn parse_srv_bindings(
+    value: &ConfigValue<'_>,
+    owner: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Vec<RawServiceBinding> {
+    let mut port = None;
+    let mut extra_clusters = None;
+    let names = if value.is_table() {
+        let Some(mut table) = value.parse_table("`srv`", diagnostics) else { return Vec::new() };
+        let names = table.take_required("names", diagnostics);
+        port = table.take("port").and_then(|value| value.parse_integer(diagnostics));
+        extra_clusters = parse_extra_clusters(&mut table, diagnostics);
+        table.finish(diagnostics);
+        names.map(|names| names.parse_list(diagnostics)).unwrap_or_default()
+    } else if value.is_list() {
+        value.parse_list(diagnostics)
+    } else {
+        vec![value.clone()]
+    };
+    let bindings = names.iter().filter_map(|name| {
+        let owner = parse_prefixed_owner(name, owner, diagnostics)?;
+        let (form, extra) = (BindingRecords::Srv { port }, extra_clusters.clone());
+        Some(RawServiceBinding { owner, rtype: rtype::SRV, form, extra_clusters: extra })
+    });
+    bindings.collect()
+}
+
+/// Parses `next`: how many clusters are listed after the first.
+fn parse_extra_clusters(
+    table: &mut TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<u8>> {
+    let value = table.take("next")?;
+    Some(value.with_span(value.parse_integer(diagnostics)?))
+}
+
+/// Parses underscore labels such as `_rtmp._tcp`, and prepends them to `owner` (RFC 2782, RFC 9460 §2.3).
+fn parse_prefixed_owner(
+    value: &ConfigValue<'_>,
+    owner: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<SpannedValue<Name>> {
+    let text = value.parse_non_empty_string(diagnostics)?;
+    let labels = text.split('.');
+    let underscored = labels.clone().all(|label| label.len() > 1 && label.starts_with('_'));
+    if !underscored || text.contains('\\') {
+        diagnostics.push(value.invalid_value_error("labels that begin with `_`, such as `_rtmp._tcp`"));
+        return None;
+    }
+    if owner.is_wildcard() {
+        let message =
+            format!("`{text}` cannot stand below the wildcard `{owner}`: `*` is the first label of a name");
+        diagnostics.push(
+            Diagnostic::error(value.span.clone(), message).with_hint("give the names services of their own"),
+        );
+        return None;
+    }
+    match Name::parse(text, Some(owner)) {
+        Ok(name) => Some(value.with_span(name)),
+        Err(error) => {
+            diagnostics.push(Diagnostic::error(
+                value.span.clone(),
+                format!("`{}` is not a name: {error}", format_value(text)),
+            ));
+            None
+        }
+    }
+}
+
+/// Encodes the protocol IDs in `alpn` in wire format, each prefixed by its length (RFC 9460 §7.1.1).
+fn encode_alpn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for element in value.parse_list(diagnostics) {
+        let Some(id) = element.parse_non_empty_string(diagnostics) else { continue };
+        match u8::try_from(id.len()) {
+            Ok(len) => {
+                bytes.push(len);
+                bytes.extend(id.as_bytes());
+            }
+            Err(_) => diagnostics.push(element.invalid_value_error("at most 255 octets")),
+        }
+    }
+    bytes
+}
+
+/// Appends one SvcParam in wire format: key, length and value.
+fn append_svc_param(params: &mut Vec<u8>, key: u16, value: &[u8]) {
+    params.extend(key.to_be_bytes());
+    params.extend((value.len() as u16).to_be_bytes());
+    params.extend(value);
+}

@@ -1,0 +1,265 @@
+//! Warns about records whose target does not exist. These checks depend on the services, so they run after
+//! validation.
+
+use hashbrown::{HashMap, HashSet};
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
+use crate::config::zonefile::file::ZoneFile;
+use crate::config::zonefile::lint_targets::{
+    guess_intended_fqdn, lint_non_hostname_target, relative_part_as_fqdn,
+};
+use crate::config::zonefile::rdata::{embedded_names, mnemonic_with_article};
+use crate::config::zonefile::reverse::is_reverse_name;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::{Record, rtype};
+
+/// The maximum number of notes per record type. The last note includes a count of the rest.
+const NOTES_PER_TYPE_MAX: usize = 10;
+
+/// Warns about nameservers and mail exchangers that are aliases or have no address, missing glue, aliases to
+/// nonexistent names, and alias loops. Also adds notes about names in any RDATA that do not exist or look
+/// mistyped. Only names within the zone are looked up, because other zones are unknown.
+///
+/// `is_steered` returns whether a service, including a wildcard service, answers a name.
+pub fn lint_dangling_targets(
+    zone: &ZoneFile,
+    is_steered: &dyn Fn(&Name) -> bool,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let mut collector = DiagnosticCollector::new(diagnostics);
+    let linter = TargetLinter::new(zone, is_steered);
+    let mut note_counts: HashMap<u16, usize> = HashMap::new();
+    for (record, span) in zone.records.iter().zip(&zone.spans) {
+        let typos = embedded_names(record.rtype, &record.rdata)
+            .filter_map(|(role, name)| linter.find_name_typo(record, role, &name));
+        let typos = typos.map(|(message, hint)| Diagnostic::note(span.clone(), message).with_hint(hint));
+        match linter.check_target(record, span) {
+            Some(warning) => collector.report(warning),
+            None => typos.for_each(|typo| {
+                let count = note_counts.entry(record.rtype).or_default();
+                *count += 1;
+                match *count < NOTES_PER_TYPE_MAX {
+                    true => collector.report(typo),
+                    false => collector.report_once(SharedCause::TargetTypo(record.rtype), typo),
+                }
+            }),
+        }
+    }
+    linter.report_cname_loops(&mut collector);
+    collector.finish();
+}
+
+/// Returns the target of an NS, CNAME or MX record, and the term for it in messages.
+fn record_target(record: &Record) -> Option<(&'static str, Name)> {
+    let (role, offset) = match record.rtype {
+        rtype::NS => ("nameserver", 0),
+        rtype::CNAME => ("target", 0),
+        rtype::MX => ("mail exchanger", 2),
+        _ => return None,
+    };
+    let target = record.rdata.get(offset..).and_then(Name::from_wire)?;
+    (target != Name::root()).then_some((role, target)) // RFC 7505: a null MX
+}
+
+/// The result of looking up a target's addresses in the zone.
+enum TargetLookup {
+    /// The name is outside the zone or is steered, so there is nothing to report.
+    AssumedValid,
+    Exists {
+        has_address: bool,
+    },
+    /// The index of a CNAME at the name, or of a DNAME above it.
+    Alias(usize),
+    Delegated {
+        has_glue: bool,
+    },
+    NotFound,
+}
+
+/// The records at one owner that affect a target lookup. `cname` and `dname` are record indices.
+#[derive(Default)]
+struct OwnerInfo {
+    has_address: bool,
+    cname: Option<usize>,
+    dname: Option<usize>,
+    has_ns: bool,
+}
+
+/// An index of a zone for checking the targets of its records.
+struct TargetLinter<'a> {
+    zone: &'a ZoneFile,
+    is_steered: &'a dyn Fn(&Name) -> bool,
+    owners: HashMap<&'a [u8], OwnerInfo>,
+    /// All owners and their ancestors, because empty non-terminals exist too (RFC 4592 §2.2.2).
+    existing_names: HashSet<&'a [u8]>,
+}
+
+impl<'a> TargetLinter<'a> {
+    fn new(zone: &'a ZoneFile, is_steered: &'a dyn Fn(&Name) -> bool) -> TargetLinter<'a> {
+        let mut owners: HashMap<&[u8], OwnerInfo> = HashMap::with_capacity(zone.records.len());
+        let mut existing_names = HashSet::with_capacity(zone.records.len());
+        for (index, record) in zone.records.iter().enumerate() {
+            let info = owners.entry(record.owner.as_wire()).or_default();
+            match record.rtype {
+                rtype::A | rtype::AAAA => info.has_address = true,
+                rtype::CNAME => info.cname = Some(index),
+                rtype::DNAME => info.dname = Some(index),
+                rtype::NS => info.has_ns = true,
+                _ => {}
+            }
+            let mut bytes = record.owner.as_wire();
+            while existing_names.insert(bytes) && bytes.len() > zone.origin.as_wire().len() {
+                bytes = &bytes[1 + usize::from(bytes[0])..];
+            }
+        }
+        TargetLinter { zone, is_steered, owners, existing_names }
+    }
+
+    /// Returns a warning if the target of an NS, MX or CNAME record is unusable.
+    fn check_target(&self, record: &Record, span: &SourceSpan) -> Option<Diagnostic> {
+        let (owner, (role, target)) = (&record.owner, record_target(record)?);
+        let warning = |message: String| Diagnostic::warning(span.clone(), message);
+        let result = self.lookup(&target);
+        if let TargetLookup::NotFound = result
+            && let Some((message, hint)) = lint_non_hostname_target(record, &target, &self.zone.origin)
+        {
+            return Some(warning(message).with_hint(hint));
+        }
+        Some(match (record.rtype, result) {
+            (rtype::CNAME, TargetLookup::NotFound) => {
+                warning(format!("`{owner}` is an alias of `{target}`, which does not exist"))
+                    .with_hint("write the target with a dot at its end if it lies outside the zone")
+            }
+            (rtype::CNAME, _) => return None,
+            (_, TargetLookup::Alias(alias)) => {
+                warning(format!("the {role} `{target}` is an alias (RFC 2181 §10.3)"))
+                    .with_hint("name the host itself")
+                    .with_related(self.zone.spans[alias].clone(), "the alias")
+            }
+            (_, TargetLookup::NotFound | TargetLookup::Exists { has_address: false }) => {
+                warning(format!("the {role} `{target}` has no address"))
+                    .with_hint("give it an A or AAAA, or write a dot at its end if it lies outside the zone")
+            }
+            (rtype::NS, TargetLookup::Delegated { has_glue: false }) if target.is_within(owner) => {
+                warning(format!("the {role} `{target}` lies below the delegation and has no glue"))
+                    .with_hint("give it an A or AAAA here: without one nobody can ask it (RFC 1034 §4.2.1)")
+            }
+            _ => return None,
+        })
+    }
+
+    /// Returns a message and hint if `name`, from the RDATA field `role`, looks mistyped. A wildcard may
+    /// match the name and hide the typo.
+    fn find_name_typo(&self, record: &Record, role: &str, name: &Name) -> Option<(String, String)> {
+        let zone = &self.zone.origin;
+        if self.existing_names.contains(name.as_wire()) {
+            return None;
+        }
+        let non_hostname = lint_non_hostname_target(record, name, zone);
+        if non_hostname.is_some() || !name.is_within(zone) {
+            return non_hostname;
+        }
+        let subject = format!("the {role} of {} is `{name}`", mnemonic_with_article(record.rtype));
+        // Aliases in reverse zones point into classless delegations (RFC 2317).
+        let is_classless = is_reverse_name(zone) && matches!(record.rtype, rtype::CNAME | rtype::DNAME);
+        if let Some(fqdn) =
+            guess_intended_fqdn(name, zone).filter(|fqdn| !is_classless || fqdn.ends_with(".arpa."))
+        {
+            return Some((subject, format!("write a dot at its end: `{fqdn}`")));
+        }
+        // Mailboxes, hidden primaries and the apex of a DNAME target need not exist.
+        let may_be_absent =
+            record.rtype == rtype::SOA || record.rtype == rtype::DNAME || role.ends_with("mailbox");
+        if may_be_absent || !matches!(self.lookup(name), TargetLookup::NotFound) {
+            return None;
+        }
+        let hint = match relative_part_as_fqdn(name, zone) {
+            Some(fqdn) => format!("write a dot at its end if it lies outside the zone: `{fqdn}`"),
+            None => "add it, or write the whole name with a dot at its end".into(),
+        };
+        Some((format!("{subject}, which does not exist"), hint))
+    }
+
+    /// Returns what an address query for `name` would find.
+    fn lookup(&self, name: &Name) -> TargetLookup {
+        let origin_len = self.zone.origin.as_wire().len();
+        if !name.is_within(&self.zone.origin) {
+            return TargetLookup::AssumedValid;
+        }
+        // Walk down from the apex. The first zone cut or DNAME determines the result.
+        let mut starts: Vec<usize> = vec![0];
+        let bytes = name.as_wire();
+        while let Some(&start) = starts.last()
+            && bytes.len() - start > origin_len
+        {
+            starts.push(start + 1 + usize::from(bytes[start]));
+        }
+        let mut encloser = self.zone.origin.as_wire();
+        for &start in starts.iter().rev() {
+            let suffix = &bytes[start..];
+            if self.existing_names.contains(suffix) {
+                encloser = suffix;
+            }
+            let Some(info) = self.owners.get(suffix) else { continue };
+            if info.has_ns && suffix.len() > origin_len {
+                return TargetLookup::Delegated {
+                    has_glue: self.owners.get(bytes).is_some_and(|info| info.has_address),
+                };
+            }
+            if let Some(dname) = info.dname.filter(|_| start > 0) {
+                return TargetLookup::Alias(dname);
+            }
+        }
+        if (self.is_steered)(name) {
+            return TargetLookup::AssumedValid;
+        }
+        if encloser.len() == bytes.len() {
+            return self
+                .owners
+                .get(bytes)
+                .map_or(TargetLookup::Exists { has_address: false }, OwnerInfo::to_lookup_result);
+        }
+        let wildcard = [b"\x01*", encloser].concat();
+        self.owners.get(&*wildcard).map_or(TargetLookup::NotFound, OwnerInfo::to_lookup_result)
+    }
+
+    /// Warns about each CNAME loop once, at the record where the search entered it.
+    fn report_cname_loops(&self, collector: &mut DiagnosticCollector<'_>) {
+        const UNSEEN: usize = usize::MAX;
+        let mut visited_from = vec![UNSEEN; self.zone.records.len()];
+        for (start, record) in self.zone.records.iter().enumerate() {
+            let mut next = (record.rtype == rtype::CNAME).then_some(start);
+            while let Some(index) = next {
+                if visited_from[index] != UNSEEN {
+                    if visited_from[index] == start {
+                        let owner = &self.zone.records[index].owner;
+                        let message = format!("the alias `{owner}` leads back to itself");
+                        collector.report(
+                            Diagnostic::warning(self.zone.spans[index].clone(), message)
+                                .with_hint("one alias of the ring must go"),
+                        );
+                    }
+                    break;
+                }
+                visited_from[index] = start;
+                next = match record_target(&self.zone.records[index]).map(|(_, target)| self.lookup(&target))
+                {
+                    Some(TargetLookup::Alias(alias)) if self.zone.records[alias].rtype == rtype::CNAME => {
+                        Some(alias)
+                    }
+                    _ => None,
+                };
+            }
+        }
+    }
+}
+
+impl OwnerInfo {
+    fn to_lookup_result(&self) -> TargetLookup {
+        match self.cname {
+            Some(cname) => TargetLookup::Alias(cname),
+            None => TargetLookup::Exists { has_address: self.has_address },
+        }
+    }
+}

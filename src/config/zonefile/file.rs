@@ -1,0 +1,16 @@
+//! The parsed records of a zone file.
+
+use crate::config::diagnostic::SourceSpan;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::Record;
+
+/// The records of a zone file, without duplicates.
+#[derive(Debug)]
+pub struct ZoneFile {
+    /// The name of the zone.
+    pub origin: Name,
+    /// The records, in file order.
+    pub records: Vec<Record>,
+    /// The span of each record, from its first token to its type.
+    pub spans: Vec<SourceSpan>,
+}

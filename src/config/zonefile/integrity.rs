@@ -1,0 +1,398 @@
+//! Enforces the rules that apply to a zone's records as a whole, regardless of steering (RFC 1034, 2181,
+//! 6672).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use hashbrown::hash_map::Entry;
+use hashbrown::{HashMap, HashSet};
+
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::config::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
+use crate::config::zonefile::file::ZoneFile;
+use crate::config::zonefile::rdata::{mnemonic_with_article, type_mnemonic};
+use crate::dns::wire::name::{Name, wire_len};
+use crate::dns::zone::precompiled::BODY_LEN_MAX;
+use crate::dns::zone::record::{Record, rtype};
+
+/// Removes duplicates, gives each RRset a single TTL, and reports and removes records that are invalid in any
+/// zone.
+///
+/// After earlier errors, a missing SOA or NS record is not reported, because it may be on a line that failed
+/// to parse. An invalid record is removed even if its diagnostic is over the reporting limit.
+pub(super) fn check_zone_integrity(
+    zone: &mut ZoneFile,
+    source: &Arc<SourceFile>,
+    collector: &mut DiagnosticCollector<'_>,
+) {
+    let is_complete = !collector.has_errors();
+    remove_duplicates(zone, collector);
+    check_rrset_sizes(zone, collector);
+    unify_rrset_ttls(zone, collector);
+    lint_cloudflare_ttls(zone, collector);
+    let mut invalid = InvalidRecords { collector, indices: HashSet::new() };
+    check_apex(zone, source, is_complete, &mut invalid);
+    let owners = index_and_check_owners(zone, &mut invalid);
+    check_occluded_records(zone, &owners, &mut invalid);
+    drop(owners);
+    let InvalidRecords { indices, .. } = invalid;
+    if !indices.is_empty() {
+        remove_indices(&mut zone.records, &indices);
+        remove_indices(&mut zone.spans, &indices);
+    }
+}
+
+/// Collects the records that must be removed from the zone, and reports their diagnostics.
+struct InvalidRecords<'f, 'i> {
+    collector: &'f mut DiagnosticCollector<'i>,
+    /// The indices of these records in `ZoneFile::records`.
+    indices: HashSet<usize>,
+}
+
+impl InvalidRecords<'_, '_> {
+    /// Reports a diagnostic for the record at `index`, and marks the record for removal.
+    fn reject(&mut self, index: usize, diagnostic: Diagnostic) {
+        self.indices.insert(index);
+        self.collector.report(diagnostic);
+    }
+}
+
+/// The records of one owner that restrict what may exist at or below it, as indices in `ZoneFile::records`.
+#[derive(Default)]
+struct OwnerRecords {
+    cname: Option<usize>,
+    dname: Option<usize>,
+    ns: Option<usize>,
+    /// The first record that is not a CNAME.
+    other: Option<usize>,
+}
+
+/// Returns a record's RDATA for comparison, with the embedded names of the older types in lowercase
+/// (RFC 4034 §6.2).
+fn canonical_rdata(record: &Record) -> Cow<'_, [u8]> {
+    let name_offset = match record.rtype {
+        rtype::NS | rtype::CNAME | rtype::PTR | rtype::DNAME | rtype::SOA => 0,
+        rtype::MX => 2,
+        rtype::SRV => 6,
+        _ => return Cow::Borrowed(&record.rdata),
+    };
+    let mut rdata = record.rdata.to_vec();
+    let mut end = name_offset + rdata.get(name_offset..).and_then(wire_len).unwrap_or(0);
+    if record.rtype == rtype::SOA {
+        end += rdata.get(end..).and_then(wire_len).unwrap_or(0);
+    }
+    rdata[name_offset..end].make_ascii_lowercase();
+    Cow::Owned(rdata)
+}
+
+/// Removes duplicate records with a warning. The remaining record gets the lowest TTL.
+fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>) {
+    let mut first: HashMap<(&Name, u16, Cow<'_, [u8]>), usize> = HashMap::with_capacity(zone.records.len());
+    let mut duplicates = Vec::new();
+    for (index, record) in zone.records.iter().enumerate() {
+        match first.entry((&record.owner, record.rtype, canonical_rdata(record))) {
+            Entry::Occupied(original) => duplicates.push((index, *original.get())),
+            Entry::Vacant(new) => {
+                new.insert(index);
+            }
+        }
+    }
+    drop(first);
+    for &(index, original) in &duplicates {
+        let record = &zone.records[index];
+        let message = format!(
+            "this {} of `{}` stands here for the second time",
+            type_mnemonic(record.rtype),
+            record.owner
+        );
+        let diagnostic =
+            Diagnostic::warning(zone.spans[index].clone(), message).with_hint("delete it: it counts once");
+        collector.report(diagnostic.with_related(zone.spans[original].clone(), "first written here"));
+    }
+    if duplicates.is_empty() {
+        return;
+    }
+    for &(index, original) in &duplicates {
+        zone.records[original].ttl_secs = zone.records[original].ttl_secs.min(zone.records[index].ttl_secs);
+    }
+    let duplicates: HashSet<usize> = duplicates.into_iter().map(|(index, _)| index).collect();
+    remove_indices(&mut zone.records, &duplicates);
+    remove_indices(&mut zone.spans, &duplicates);
+}
+
+fn remove_indices<T>(items: &mut Vec<T>, indices: &HashSet<usize>) {
+    let mut index = 0;
+    items.retain(|_| {
+        index += 1;
+        !indices.contains(&(index - 1))
+    });
+}
+
+/// The size of a record in a response without its RDATA: owner pointer, type, class, TTL and length.
+const RECORD_OVERHEAD_BYTES: usize = 12;
+
+/// Reports RRsets that cannot fit in any message. One that is only slightly too large is reported later, when
+/// its answer is compiled.
+fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
+    let mut sizes: HashMap<(&Name, u16), (usize, usize)> = HashMap::new();
+    for (index, record) in zone.records.iter().enumerate() {
+        // A compressible name takes at least two bytes (RFC 1035 §4.1.4).
+        let rdata_len = match record.rtype {
+            rtype::NS | rtype::CNAME | rtype::PTR => 2,
+            rtype::MX => 4,
+            _ => record.rdata.len(),
+        };
+        let (size, first) = sizes.entry((&record.owner, record.rtype)).or_insert((0, index));
+        let before = std::mem::replace(size, *size + RECORD_OVERHEAD_BYTES + rdata_len);
+        if before <= BODY_LEN_MAX && *size > BODY_LEN_MAX {
+            let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
+            let message = format!(
+                "the {type_name} records of `{owner}` are more than a message of 65,535 octets can hold"
+            );
+            let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
+                .with_hint("spread them over several names");
+            collector.report(diagnostic.with_related(zone.spans[*first].clone(), "the first of them"));
+        }
+    }
+}
+
+/// Gives all records of an RRset its lowest TTL (RFC 2181 §5.2).
+fn unify_rrset_ttls(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>) {
+    let mut lowest: HashMap<(&Name, u16), (u32, usize)> = HashMap::new();
+    let mut mismatches = Vec::new();
+    for (index, record) in zone.records.iter().enumerate() {
+        let (ttl_secs, first) =
+            lowest.entry((&record.owner, record.rtype)).or_insert((record.ttl_secs, index));
+        if *ttl_secs != record.ttl_secs {
+            mismatches.push((index, *first));
+            *ttl_secs = record.ttl_secs.min(*ttl_secs);
+        }
+    }
+    if mismatches.is_empty() {
+        return;
+    }
+    let ttls: Vec<u32> = zone.records.iter().map(|record| lowest[&(&record.owner, record.rtype)].0).collect();
+    drop(lowest);
+    for (index, first) in mismatches {
+        let (record, ttl_secs) = (&zone.records[index], ttls[index]);
+        if record.ttl_secs == zone.records[first].ttl_secs {
+            continue;
+        }
+        let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
+        let message = format!(
+            "the {type_name} records of `{owner}` have TTLs of {} and {}; the lowest, {ttl_secs}, is used for all",
+            zone.records[first].ttl_secs, record.ttl_secs
+        );
+        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
+            .with_hint("give all records of a set the same TTL");
+        collector.report(diagnostic.with_related(zone.spans[first].clone(), "the first of them"));
+    }
+    for (record, ttl_secs) in zone.records.iter_mut().zip(ttls) {
+        record.ttl_secs = ttl_secs;
+    }
+}
+
+/// Warns about TTLs of 1 in a Cloudflare export, where 1 means "automatic".
+fn lint_cloudflare_ttls(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
+    const CLOUDFLARE_MARKER: &str = "cf_tags=";
+    let short = zone.records.iter().zip(&zone.spans).filter(|(record, _)| record.ttl_secs == 1);
+    let mut short = short.map(|(_, span)| span).peekable();
+    if !short.peek().is_some_and(|span| span.source.text.contains(CLOUDFLARE_MARKER)) {
+        return;
+    }
+    for span in short {
+        let diagnostic =
+            Diagnostic::warning(span.clone(), "a TTL of 1 second, by which Cloudflare means \"automatic\"");
+        collector.report_once(
+            SharedCause::AutomaticTtl,
+            diagnostic.with_hint("write how long it may be kept: `300`"),
+        );
+    }
+}
+
+/// Reports misplaced and duplicate SOA records. If the file parsed without errors (`is_complete`), also
+/// reports a missing apex SOA or NS record.
+fn check_apex(
+    zone: &ZoneFile,
+    source: &Arc<SourceFile>,
+    is_complete: bool,
+    invalid: &mut InvalidRecords<'_, '_>,
+) {
+    let origin = &zone.origin;
+    let mut soa: Option<usize> = None;
+    let (mut has_ns, mut has_misplaced_soa) = (false, false);
+    for (index, record) in zone.records.iter().enumerate() {
+        match record.rtype {
+            rtype::SOA if record.owner != *origin => {
+                has_misplaced_soa = true;
+                let diagnostic = Diagnostic::error(
+                    zone.spans[index].clone(),
+                    format!("the SOA of `{}` in the zone `{origin}`", record.owner),
+                );
+                let twice = format!("{origin}{origin}");
+                invalid.reject(
+                    index,
+                    match record.owner.to_string() == twice {
+                        true => diagnostic.with_hint(format!("write a dot at its end: `{origin}`")),
+                        false => diagnostic.with_hint("the SOA stands at the apex: `@`"),
+                    },
+                );
+            }
+            rtype::SOA => match soa {
+                None => soa = Some(index),
+                Some(first) => {
+                    let diagnostic =
+                        Diagnostic::error(zone.spans[index].clone(), "the zone has a second SOA");
+                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "the first"));
+                }
+            },
+            rtype::NS if record.owner == *origin => has_ns = true,
+            _ => {}
+        }
+    }
+    // If the SOA has the wrong owner, the NS records probably do too.
+    if !is_complete || (soa.is_none() && has_misplaced_soa) {
+        return;
+    }
+    let start = || SourceSpan { source: source.clone(), range: 0..0 };
+    if soa.is_none() {
+        invalid.collector.report(
+            Diagnostic::error(start(), format!("the zone `{origin}` has no SOA"))
+                .with_hint("write `@ SOA ns1 hostmaster 1 1h 15m 2w 5m` as its first record"),
+        );
+    }
+    if !has_ns {
+        let span = soa.map_or_else(start, |soa| zone.spans[soa].clone());
+        invalid.collector.report(
+            Diagnostic::error(span, format!("the zone `{origin}` has no NS at its apex"))
+                .with_hint("write `@ NS` with the name of each of its nameservers"),
+        );
+    }
+}
+
+/// Indexes the records by owner name in wire format, and reports CNAME and DNAME records that conflict with
+/// other records.
+fn index_and_check_owners<'a>(
+    zone: &'a ZoneFile,
+    invalid: &mut InvalidRecords<'_, '_>,
+) -> HashMap<&'a [u8], OwnerRecords> {
+    let mut owners: HashMap<&[u8], OwnerRecords> = HashMap::with_capacity(zone.records.len());
+    for (index, record) in zone.records.iter().enumerate() {
+        let name = &record.owner;
+        let owner = owners.entry(name.as_wire()).or_default();
+        let mut reject = |message: String, other: usize, label: &str, hint: &str| {
+            let diagnostic = Diagnostic::error(zone.spans[index].clone(), message).with_hint(hint);
+            invalid.reject(index, diagnostic.with_related(zone.spans[other].clone(), label));
+        };
+        let cname_hint =
+            "a CNAME stands for all data of its name (RFC 2181 §10.1): keep the one or the other";
+        match (record.rtype, owner.cname, owner.other) {
+            (rtype::CNAME, Some(first), _) => {
+                reject(format!("`{name}` has a second CNAME"), first, "the first", "an alias has one target");
+            }
+            (rtype::CNAME, None, Some(other)) => {
+                let message =
+                    format!("`{name}` has a CNAME beside its {}", type_mnemonic(zone.records[other].rtype));
+                reject(message, other, "the other data", cname_hint);
+            }
+            (rtype::CNAME, None, None) => owner.cname = Some(index),
+            (_, Some(_), Some(_)) => _ = invalid.indices.insert(index), // Only the first record that conflicts with the CNAME is reported.
+            (other, Some(cname), None) => {
+                reject(
+                    format!("`{name}` has {} beside its CNAME", mnemonic_with_article(other)),
+                    cname,
+                    "the CNAME",
+                    cname_hint,
+                );
+            }
+            _ => {}
+        }
+        match record.rtype {
+            rtype::DNAME => {
+                if let Some(first) = owner.dname {
+                    let diagnostic =
+                        Diagnostic::error(zone.spans[index].clone(), format!("`{name}` has a second DNAME"))
+                            .with_hint("a subtree has one target (RFC 6672 §2.4)");
+                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "the first"));
+                }
+                owner.dname = owner.dname.or(Some(index));
+            }
+            rtype::NS => owner.ns = owner.ns.or(Some(index)),
+            _ => {}
+        }
+        if record.rtype != rtype::CNAME {
+            owner.other = owner.other.or(Some(index));
+        }
+        if let (Some(dname), Some(ns), false) = (owner.dname, owner.ns, *name == zone.origin)
+            && index == dname.max(ns)
+        {
+            let message = format!("`{name}` has a DNAME and is delegated: the DNAME is never answered");
+            let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message);
+            let diagnostic = diagnostic.with_hint("one of them must go (RFC 6672 §2.3)");
+            invalid.collector.report(diagnostic.with_related(zone.spans[dname.min(ns)].clone(), "the other"));
+        }
+    }
+    owners
+}
+
+/// Reports records that no query can reach. A record below a DNAME is an error, as in NSD and Knot. A record
+/// at or below a delegation is a warning, unless it is glue.
+fn check_occluded_records(
+    zone: &ZoneFile,
+    owners: &HashMap<&[u8], OwnerRecords>,
+    invalid: &mut InvalidRecords<'_, '_>,
+) {
+    if !owners.values().any(|owner| owner.dname.is_some() || owner.ns.is_some()) {
+        return;
+    }
+    let is_ns = |record: &&Record| record.rtype == rtype::NS;
+    let hosts: HashSet<Name> =
+        zone.records.iter().filter(is_ns).filter_map(|record| Name::from_wire(&record.rdata)).collect();
+    for (index, record) in zone.records.iter().enumerate() {
+        let (name, subject) = (&record.owner, describe_record(record));
+        let (mut cut, mut dname) = (None, None);
+        for (bytes, is_self) in name_and_ancestors(name, &zone.origin) {
+            let Some(owner) = owners.get(bytes) else { continue };
+            if bytes != zone.origin.as_wire() {
+                cut = owner.ns.map(|ns| (ns, is_self)).or(cut);
+            }
+            dname = owner.dname.filter(|_| !is_self).or(dname);
+        }
+        if let Some(dname) = dname {
+            let dname_owner = &zone.records[dname].owner;
+            let message = format!("{subject} of `{name}` lies below the DNAME of `{dname_owner}`");
+            let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
+                .with_hint("all names below a DNAME belong to its target (RFC 6672 §2.4)");
+            invalid.reject(index, diagnostic.with_related(zone.spans[dname].clone(), "the DNAME"));
+            continue;
+        }
+        let Some((ns, is_self)) = cut else { continue };
+        let is_glue = matches!(record.rtype, rtype::A | rtype::AAAA) && hosts.contains(name);
+        if is_glue || (is_self && matches!(record.rtype, rtype::NS | rtype::DS | rtype::DNAME)) {
+            continue;
+        }
+        let child = &zone.records[ns].owner;
+        let message = format!("{subject} of `{name}` is never answered: `{child}` is delegated");
+        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
+            .with_hint("it belongs into the delegated zone; only NS, DS and glue stand here");
+        invalid.collector.report(diagnostic.with_related(zone.spans[ns].clone(), "the delegation"));
+    }
+}
+
+/// Refers to a record by its type in a message, such as `the MX`.
+fn describe_record(record: &Record) -> String {
+    format!("the {}", type_mnemonic(record.rtype))
+}
+
+/// Yields the wire format of `name` and of each ancestor up to `origin`, along with whether it is `name`
+/// itself.
+fn name_and_ancestors<'a>(name: &'a Name, origin: &Name) -> impl Iterator<Item = (&'a [u8], bool)> + use<'a> {
+    let (bytes, end) = (name.as_wire(), origin.as_wire().len());
+    let mut next_offset = Some(0);
+    std::iter::from_fn(move || {
+        let offset = next_offset?;
+        let rest = &bytes[offset..];
+        next_offset = (rest.len() > end).then(|| offset + 1 + usize::from(rest[0]));
+        Some((rest, offset == 0))
+    })
+}

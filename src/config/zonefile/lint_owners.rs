@@ -1,0 +1,77 @@
+//! Reports owner names that are valid but probably not what was intended.
+
+use super::diagnostics::SharedCause;
+use super::lexer::{ZoneSyntaxError, ZoneToken, truncate_token};
+use super::{CurrentOwner, EntryContext, SourceText, ZoneParser, lint_typos, reverse};
+use crate::config::diagnostic::{Diagnostic, Severity};
+use crate::config::text::idn;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+
+impl ZoneParser<'_> {
+    /// Reports likely errors in the explicit owner of a record of type `rtype`.
+    pub(super) fn lint_owner(
+        &mut self,
+        source_text: &SourceText<'_>,
+        token: ZoneToken,
+        owner: &Name,
+        rtype: u16,
+    ) {
+        let raw = token.raw_text(source_text.text);
+        let typo = lint_typos::find_owner_typo(source_text.text, token);
+        if !raw.is_ascii() {
+            let message = "an owner with letters beyond ASCII, taken as UTF-8 octets";
+            let error = typo.unwrap_or_else(|| {
+                ZoneSyntaxError::new(token.range(), message).with_hint(idn::ascii_form_hint(raw))
+            });
+            self.collector.report(source_text.diagnostic_with_severity(Severity::Warning, error));
+        } else {
+            self.report_note(source_text, typo);
+        }
+        // For an SOA record this is an error, which `integrity` reports.
+        if rtype != rtype::SOA && is_missing_trailing_dot(raw, owner, &self.zone_suffix) {
+            let raw = truncate_token(raw);
+            let diagnostic = Diagnostic::warning(
+                source_text.source_span(token.range()),
+                format!("`{raw}` is `{owner}` here"),
+            );
+            let hint = format!("write a dot at its end: `{raw}.`");
+            self.collector.report_once(SharedCause::MissingTrailingDot, diagnostic.with_hint(hint));
+        } else if rtype == rtype::PTR {
+            let problem = reverse::lint_ptr_owner(raw, owner, &self.zone.origin);
+            self.report_note(
+                source_text,
+                problem.map(|(message, hint)| ZoneSyntaxError::new(token.range(), message).with_hint(hint)),
+            );
+        }
+    }
+
+    /// Warns about an entry without an owner directly after `$ORIGIN`, because it inherits the previous owner
+    /// rather than the new origin.
+    pub(super) fn lint_inherited_owner(
+        &mut self,
+        source_text: &SourceText<'_>,
+        first: ZoneToken,
+        context: &EntryContext,
+    ) {
+        let CurrentOwner::InZone(owner) = &context.owner else { return };
+        let origin = &context.origin.name;
+        if owner != origin {
+            let message =
+                format!("this record belongs to `{owner}`, not to `{origin}`: the line begins with a blank");
+            let diagnostic = Diagnostic::warning(source_text.source_span(first.range()), message);
+            self.collector
+                .report(diagnostic.with_hint("write its owner; `@` is the name that `$ORIGIN` gives"));
+        }
+    }
+}
+
+/// Returns whether an owner was written with the zone name, `suffix`, but no trailing dot, so that the zone
+/// name is repeated.
+fn is_missing_trailing_dot(raw: &str, owner: &Name, suffix: &str) -> bool {
+    let end = raw.len().checked_sub(suffix.len()).map(|offset| &raw.as_bytes()[offset..]);
+    let is_absolute = || Name::parse(raw, Some(&Name::root())).as_ref() == Ok(owner);
+    suffix.contains('.')
+        && end.is_some_and(|end| end.eq_ignore_ascii_case(suffix.as_bytes()))
+        && !is_absolute()
+}

@@ -1,0 +1,93 @@
+//! Detects names in RDATA that were intended as something else: a fully qualified name without its trailing
+//! dot, an address, or a URL.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use crate::config::zonefile::rdata::mnemonic_with_article;
+use crate::config::zonefile::reverse::is_reverse_name;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::{Record, rtype};
+
+/// Top-level domains that, unlike `de`, `dev` or `app`, are rarely used as a label within a zone.
+const WELL_KNOWN_TLDS: [&str; 7] = ["arpa", "biz", "com", "edu", "gov", "net", "org"];
+
+/// Returns whether a name ends with a well-known top-level domain.
+pub(in crate::config) fn has_well_known_tld(name: &str) -> bool {
+    name.rsplit_once('.')
+        .is_some_and(|(_, last)| WELL_KNOWN_TLDS.iter().any(|tld| tld.eq_ignore_ascii_case(last)))
+}
+
+/// Returns whether a relative name was probably intended as fully qualified, because it ends with the zone
+/// name or a top-level domain.
+pub(super) fn looks_fully_qualified(relative: &str, zone: &Name) -> bool {
+    has_well_known_tld(relative)
+        || Name::parse(relative, Some(&Name::root())).is_ok_and(|name| name.is_within(zone))
+}
+
+/// Returns the labels of `target` before the zone name as text, or all labels if it is outside the zone.
+fn strip_zone_suffix(target: &Name, zone: &Name) -> String {
+    let label_count = target.label_count() - if target.is_within(zone) { zone.label_count() } else { 0 };
+    target.labels().take(label_count).map(String::from_utf8_lossy).collect::<Vec<_>>().join(".")
+}
+
+/// Yields the prefixes of `name` that end at a label boundary, longest first. Under an `$ORIGIN`, one of them
+/// is the name as written.
+fn label_prefixes(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0))
+}
+
+/// Returns a message and hint if `target`, which owns no record in the zone, is really an address, a URL, or
+/// a name with a misplaced `@`.
+pub(super) fn lint_non_hostname_target(
+    record: &Record,
+    target: &Name,
+    zone: &Name,
+) -> Option<(String, String)> {
+    let (relative_part, owner, type_name) =
+        (strip_zone_suffix(target, zone), &record.owner, mnemonic_with_article(record.rtype));
+    let is_alias = record.rtype == rtype::CNAME;
+    // Aliases in reverse zones point to names with numbers and slashes (RFC 2317).
+    if is_alias && is_reverse_name(owner) {
+        return None;
+    }
+    // `192.0.2.80.sslip.io.` is a legitimate name.
+    let raw = label_prefixes(&relative_part).take(if target.is_within(zone) { usize::MAX } else { 1 });
+    if let Some(address) = raw.into_iter().find_map(|raw| raw.parse::<IpAddr>().ok()) {
+        let rtype = if address.is_ipv4() { "A" } else { "AAAA" };
+        let message = format!("`{address}` is an address, and {type_name} leads to a name");
+        return Some(match (is_alias, record.rtype) {
+            (true, _) => (message, format!("write an {rtype} record: `{owner} {rtype} {address}`")),
+            (_, rtype::PTR) => (message, "write the name of the host".into()),
+            _ => (message, format!("write the name of a host here, and give that an {rtype} record")),
+        });
+    }
+    let is_url = relative_part.contains(':') && relative_part.parse::<Ipv6Addr>().is_err()
+        || relative_part.contains('/') && !is_reverse_name(target);
+    if is_url {
+        let message = format!("`{target}` has parts of a URL, and {type_name} leads to a name");
+        return Some((message, "write the name of the host alone: no scheme, port or path".into()));
+    }
+    let (relative, _) = relative_part.split_once(".@")?;
+    let message = format!(
+        "the `@` in `{target}` is a letter of the name: it means the origin only where it stands alone"
+    );
+    Some((message, format!("write `{}`", relative.escape_debug())))
+}
+
+/// Returns the fully qualified name that an in-zone target was probably intended to be, if its labels suggest
+/// a missing trailing dot.
+pub(super) fn guess_intended_fqdn(target: &Name, zone: &Name) -> Option<String> {
+    let relative_part = strip_zone_suffix(target, zone);
+    let fqdn = label_prefixes(&relative_part).find(|raw| looks_fully_qualified(raw, zone));
+    // Host names are never in a reverse zone.
+    let fqdn =
+        fqdn.or_else(|| (is_reverse_name(zone) && relative_part.contains('.')).then_some(&*relative_part));
+    fqdn.map(|fqdn| format!("{}.", fqdn.escape_debug()))
+}
+
+/// Returns the part of `target` before the zone name with a trailing dot, or `None` if that part is a single
+/// label.
+pub(super) fn relative_part_as_fqdn(target: &Name, zone: &Name) -> Option<String> {
+    let relative_part = strip_zone_suffix(target, zone);
+    relative_part.contains('.').then(|| format!("{}.", relative_part.escape_debug()))
+}

@@ -1,0 +1,80 @@
+//! Reports records whose owner is outside the zone. They are skipped, as in BIND and Knot.
+
+use crate::config::diagnostic::{Diagnostic, SourceSpan};
+use crate::config::read::filesystem::zone_file_stem;
+use crate::config::zonefile::diagnostics::DiagnosticCollector;
+use crate::config::zonefile::file::ZoneFile;
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
+
+/// The out-of-zone records of one zone file.
+#[derive(Default)]
+pub(super) struct OutOfZoneRecords(Vec<OutOfZoneRecord>);
+
+/// A record whose owner is outside the zone.
+pub(super) struct OutOfZoneRecord {
+    pub(super) owner: Name,
+    pub(super) rtype: u16,
+    /// The span of the owner.
+    pub(super) span: SourceSpan,
+    /// Whether the owner is `@` or another relative name under `$ORIGIN .`.
+    pub(super) is_relative_to_root: bool,
+}
+
+impl OutOfZoneRecords {
+    /// Adds a record.
+    pub(super) fn push(&mut self, record: OutOfZoneRecord) {
+        self.0.push(record);
+    }
+
+    /// Warns about each record, or reports an error if it is the zone's only SOA. If the zone has no records
+    /// (`is_empty`) and no other errors, reports a single error instead: the file belongs to a different
+    /// zone.
+    pub(super) fn report(self, zone: &ZoneFile, is_empty: bool, collector: &mut DiagnosticCollector<'_>) {
+        let origin = &zone.origin;
+        let is_wrong_zone =
+            is_empty && !collector.has_errors() && !self.0.iter().any(|record| record.is_relative_to_root);
+        let Some(first) = self.0.first().filter(|_| is_wrong_zone) else {
+            let lacks_soa = !zone.records.iter().any(|record| record.rtype == rtype::SOA);
+            self.0.into_iter().for_each(|record| collector.report(record.into_diagnostic(origin, lacks_soa)));
+            return;
+        };
+        let message = format!("no record of this file lies within `{origin}`, the zone that its name says");
+        let hint = match self.0.iter().find(|record| record.rtype == rtype::SOA) {
+            Some(apex) => format!("call it `{}.zone`", zone_file_stem(&apex.owner)),
+            None => "a master file is called after its zone".into(),
+        };
+        collector.report(Diagnostic::error(first.span.clone(), message).with_hint(hint));
+    }
+}
+
+impl OutOfZoneRecord {
+    /// Builds the warning that this record is skipped, or an error if it is an SOA and the zone has none
+    /// (`lacks_soa`).
+    fn into_diagnostic(self, origin: &Name, lacks_soa: bool) -> Diagnostic {
+        let OutOfZoneRecord { owner, rtype, span, is_relative_to_root } = self;
+        let is_root = owner == Name::root();
+        let (message, hint) = match (is_relative_to_root, owner.label_count()) {
+            (true, 0) => ("`@` is the root here, because of `$ORIGIN .`".into(), format!("write `{origin}`")),
+            (true, _) => (
+                format!("`{}` is `{owner}` here, because of `$ORIGIN .`", zone_file_stem(&owner)),
+                format!("write `$ORIGIN {origin}` above it, or delete it if it belongs to another zone"),
+            ),
+            (false, labels) => (
+                format!("`{owner}` lies outside the zone `{origin}`"),
+                match labels {
+                    _ if rtype == rtype::SOA && lacks_soa || is_root => {
+                        "write `@`, which is the zone itself".into()
+                    }
+                    // `www.` is usually `www` with an extra dot.
+                    1 => format!("write `{}`: a dot ends a whole name", zone_file_stem(&owner)),
+                    _ => "delete it: its own zone answers for it".into(),
+                },
+            ),
+        };
+        match rtype == rtype::SOA && lacks_soa {
+            true => Diagnostic::error(span, format!("{message}, so the zone has no SOA")).with_hint(hint),
+            false => Diagnostic::warning(span, format!("{message}, and is left out")).with_hint(hint),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Detects comments in which export tools record features that zone files cannot express, such as Route 53
+//! routing. Nameservers ignore these comments.
+
+use std::sync::Arc;
+
+use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+
+/// For each kind of comment: its marker, a message about what is lost, and a hint.
+const VENDOR_MARKERS: [(&str, &str, &str); 4] = [
+    (
+        "; AWS routing=",
+        "cli53 exported the routing of Route 53 as comments, which are not read: all clients get all of these records",
+        "`steerdns import route53` reads this file with its routing",
+    ),
+    (" IN R53_ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),
+    (" IN AZURE_ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),
+    (" IN ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),
+];
+const ALIAS_MESSAGE: &str = "an alias stands in a comment, as DNSControl exports it: no client gets it";
+const ALIAS_HINT: &str = "`steerdns import dnscontrol` reads this file with its aliases";
+
+/// Returns a note for the first vendor comment of each kind in a zone file.
+pub(super) fn lint_vendor_comments(source: &Arc<SourceFile>) -> impl Iterator<Item = Diagnostic> {
+    VENDOR_MARKERS.into_iter().filter_map(|(marker, message, hint)| {
+        let text = &source.text;
+        let line_prefix = |offset: usize| &text[text[..offset].rfind('\n').map_or(0, |end| end + 1)..offset];
+        // cli53 appends a comment to a record. DNSControl puts `;` directly before a record, whereas people
+        // and importers leave a space.
+        let is_exported = |before: &str| match before.strip_prefix(';') {
+            Some(record) => !marker.starts_with(';') && !record.starts_with([' ', '\t', ';']),
+            None => marker.starts_with(';') && !before.trim().is_empty(),
+        };
+        let (offset, _) = text.match_indices(marker).find(|(offset, _)| is_exported(line_prefix(*offset)))?;
+        Some(
+            Diagnostic::note(
+                SourceSpan { source: source.clone(), range: offset..offset + marker.len() },
+                message,
+            )
+            .with_hint(hint),
+        )
+    })
+}

@@ -1,0 +1,99 @@
+//! Shares the active alerts and the notification counters with `/status` and `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::condition::{AlertCondition, AlertKind};
+use super::evaluate::health_conditions;
+use super::expiry::expiry_conditions;
+use super::manager::AlertStage;
+use super::notification::Alert;
+use super::summary::ProblemSummary;
+use crate::authority::snapshot::Snapshot;
+use crate::base::lock::lock_ignore_poison;
+use crate::base::metrics::{self, Counter, Exposition, counters};
+
+/// The active alerts, and notification counters for each receiver.
+#[derive(Debug, Default)]
+pub struct ActiveAlerts {
+    stages: Mutex<Vec<(Alert, AlertStage)>>,
+    /// The conditions that are not derived from a snapshot.
+    external_conditions: Mutex<Vec<AlertCondition>>,
+    /// Counters by receiver name. Entries are never removed, so that a reload loses no counts; operators
+    /// configure few receivers.
+    receivers: Mutex<BTreeMap<Arc<str>, Arc<ReceiverCounters>>>,
+}
+
+counters! {
+    /// Outcomes of notifications to a receiver.
+    pub enum NotificationCount {
+        // Failed attempts are retried; refused notifications are not.
+        Delivered {outcome = "delivered"}, Failed {outcome = "failed"}, Refused {outcome = "refused"}:
+            "steerdns_alert_notifications_total",
+            "Notifications to receivers (to an Alertmanager: requests), by outcome.";
+        Dropped:
+            "steerdns_alert_notifications_dropped_total",
+            "Notifications that were dropped because too many waited for their receiver.";
+    }
+}
+
+/// The notification counters of one receiver. The notifiers of several mailboxes share them, and so use
+/// [`Counter::increment_shared`].
+pub type ReceiverCounters = [Counter; NotificationCount::LEN];
+
+impl ActiveAlerts {
+    /// Replaces the active alerts and their stages.
+    pub fn set_stages(&self, stages: Vec<(Alert, AlertStage)>) {
+        *lock_ignore_poison(&self.stages) = stages;
+    }
+
+    /// Returns the counters of the named receiver, creating them if necessary.
+    pub fn receiver_counters(&self, name: &Arc<str>) -> Arc<ReceiverCounters> {
+        Arc::clone(lock_ignore_poison(&self.receivers).entry(Arc::clone(name)).or_default())
+    }
+
+    /// Returns the active alerts with their stages.
+    pub fn stages(&self) -> Vec<(Alert, AlertStage)> {
+        lock_ignore_poison(&self.stages).clone()
+    }
+
+    /// Replaces the conditions that are not derived from a snapshot.
+    pub fn set_external_conditions(&self, conditions: Vec<AlertCondition>) {
+        *lock_ignore_poison(&self.external_conditions) = conditions;
+    }
+
+    /// Summarizes all current problems. `now` and `unix_time` must be the same moment.
+    pub fn summarize_problems(
+        &self,
+        snapshot: &Snapshot,
+        now: Instant,
+        unix_time: Duration,
+    ) -> ProblemSummary {
+        let mut conditions = health_conditions(snapshot, now, unix_time).unwrap_or_default();
+        conditions.extend(expiry_conditions(snapshot, now, unix_time));
+        conditions.extend(lock_ignore_poison(&self.external_conditions).iter().cloned());
+        let stages = self.stages().into_iter().map(|(alert, stage)| (alert.identity, (stage, alert.since)));
+        ProblemSummary::new(snapshot, &conditions, &stages.collect())
+    }
+
+    /// Writes the firing-alert gauges and the notification counters.
+    pub fn write_metrics(&self, exposition: &mut Exposition) {
+        let mut counts = BTreeMap::new();
+        for (alert, stage) in lock_ignore_poison(&self.stages).iter() {
+            *counts.entry(alert.identity.kind).or_insert(0u64) +=
+                u64::from(matches!(stage, AlertStage::Firing | AlertStage::Ending));
+        }
+        let help = "Alerts that were reported and have not ended.";
+        let mut firing = exposition.family("steerdns_alerts_firing", metrics::MetricKind::Gauge, help);
+        for kind in AlertKind::ALL {
+            let labels = [("alert", kind.name()), ("severity", kind.severity().name())];
+            firing.add_sample(&labels, counts.get(&kind).copied().unwrap_or(0));
+        }
+        let receivers = lock_ignore_poison(&self.receivers);
+        let counts = |counters: &ReceiverCounters| counters.each_ref().map(Counter::count);
+        let sets: Vec<_> =
+            receivers.iter().map(|(name, counters)| ([("receiver", &**name)], counts(counters))).collect();
+        NotificationCount::write(exposition, "", &sets);
+    }
+}

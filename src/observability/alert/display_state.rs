@@ -1,0 +1,161 @@
+//! The state of nodes and clusters as shown by the dashboard, `status`, `nodes`, `top` and `/status`.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::node_health::PoolEvaluation;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::health::verdict::Verdict;
+use crate::topology::cluster::{Cluster, OverrideKind};
+
+/// The state of a node or cluster, as shown to operators.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DisplayState {
+    /// The node or cluster is in rotation.
+    Up,
+    /// An override keeps the node in rotation although its checks fail.
+    HeldUp,
+    /// The node is still in rotation while a failure is being confirmed.
+    Suspect,
+    /// The node is down at some of its addresses or under some checks. For a cluster, some of its nodes are
+    /// down or forced up.
+    PartlyDown,
+    /// The node is out of rotation because its checks fail.
+    Down,
+    /// The node has requested no new clients, and gets none while other nodes are up.
+    Draining,
+    /// An override keeps new clients away from the node.
+    Drained,
+    /// An override removes the node from all DNS responses.
+    TakenOut,
+    /// Overrides remove some nodes of a cluster, and the others are up.
+    PartlyOut,
+    /// No service uses the cluster, and nothing probes its nodes.
+    Unused,
+    /// No probe has finished yet.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl DisplayState {
+    const ALL: [(DisplayState, &str); 11] = [
+        (DisplayState::Up, "up"),
+        (DisplayState::HeldUp, "held up"),
+        (DisplayState::Suspect, "suspect"),
+        (DisplayState::PartlyDown, "partly down"),
+        (DisplayState::Down, "down"),
+        (DisplayState::Draining, "draining"),
+        (DisplayState::Drained, "drained"),
+        (DisplayState::TakenOut, "taken out"),
+        (DisplayState::PartlyOut, "partly out"),
+        (DisplayState::Unused, "not used"),
+        (DisplayState::Unknown, "unknown"),
+    ];
+
+    /// Returns the human-readable name of the state.
+    pub fn display_name(self) -> &'static str {
+        DisplayState::ALL[self as usize].1
+    }
+
+    /// Derives a node's state from the states of its addresses under each check that services use.
+    /// `is_draining` says whether the node itself has requested no new clients.
+    pub fn from_address_states(
+        addresses: &[DisplayState],
+        override_kind: Option<OverrideKind>,
+        is_draining: bool,
+    ) -> DisplayState {
+        let has_any = |state| addresses.contains(&state);
+        match override_kind {
+            _ if addresses.is_empty() => DisplayState::Unused,
+            Some(OverrideKind::Drain) => DisplayState::Drained,
+            Some(OverrideKind::Down) => DisplayState::TakenOut,
+            Some(OverrideKind::Up) if has_any(DisplayState::Down) => DisplayState::HeldUp,
+            Some(OverrideKind::Up) => DisplayState::Up,
+            None if addresses.iter().all(|state| *state == DisplayState::Down) => DisplayState::Down,
+            None if has_any(DisplayState::Down) => DisplayState::PartlyDown,
+            None if has_any(DisplayState::Suspect) => DisplayState::Suspect,
+            None if has_any(DisplayState::Unknown) => DisplayState::Unknown,
+            None if is_draining => DisplayState::Draining,
+            None => DisplayState::Up,
+        }
+    }
+
+    /// Derives a cluster's state from the states of its nodes.
+    pub fn from_node_states(nodes: &[DisplayState]) -> DisplayState {
+        let has_any = |states: &[DisplayState]| nodes.iter().any(|state| states.contains(state));
+        match nodes {
+            [] => DisplayState::Unused,
+            [first, others @ ..] if others.iter().all(|other| other == first) => *first,
+            _ if !has_any(&[
+                DisplayState::Up,
+                DisplayState::HeldUp,
+                DisplayState::Suspect,
+                DisplayState::PartlyDown,
+                DisplayState::Draining,
+            ]) =>
+            {
+                DisplayState::Down
+            }
+            _ if has_any(&[DisplayState::Down, DisplayState::PartlyDown, DisplayState::HeldUp]) => {
+                DisplayState::PartlyDown
+            }
+            _ if has_any(&[DisplayState::Suspect]) => DisplayState::Suspect,
+            _ if has_any(&[DisplayState::Drained, DisplayState::TakenOut, DisplayState::Draining]) => {
+                DisplayState::PartlyOut
+            }
+            _ => DisplayState::Up,
+        }
+    }
+}
+
+impl From<Verdict> for DisplayState {
+    fn from(verdict: Verdict) -> DisplayState {
+        match verdict {
+            Verdict::Up => DisplayState::Up,
+            Verdict::Suspect { .. } => DisplayState::Suspect,
+            Verdict::Down => DisplayState::Down,
+            Verdict::Unknown => DisplayState::Unknown,
+        }
+    }
+}
+
+/// The states of the nodes of a cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClusterNodeStates {
+    /// Whether any service uses the cluster.
+    pub is_used: bool,
+    /// The state of each node, in configuration order.
+    pub states: Vec<DisplayState>,
+}
+
+/// Returns the states of all nodes, by cluster in inventory order.
+pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+    let (mut is_used, mut addresses) =
+        (vec![false; snapshot.pools.len()], HashMap::<_, Vec<DisplayState>>::new());
+    for pool in PoolEvaluation::evaluate_all(snapshot) {
+        let id = usize::from(pool.id.0);
+        is_used[id] |= pool.is_used;
+        for member in pool.members() {
+            let verdict = pool.verdict(&member).map(DisplayState::from);
+            addresses.entry((id, member.node_index)).or_default().extend(verdict);
+        }
+    }
+    let cluster_states = |(id, (cluster, pools)): (usize, (&Cluster, &Arc<ClusterPools>))| {
+        let draining = pools.targets.iter().filter(|target_state| target_state.self_report.drain);
+        let draining: HashSet<usize> =
+            draining.map(|target_state| usize::from(target_state.target.node)).collect();
+        let state = |node_index: usize| {
+            let override_kind =
+                pools.overrides.get(node_index).and_then(Option::as_ref).map(|effective| effective.kind);
+            let addresses = addresses.get(&(id, node_index)).map_or(&[][..], Vec::as_slice);
+            DisplayState::from_address_states(addresses, override_kind, draining.contains(&node_index))
+        };
+        ClusterNodeStates { is_used: is_used[id], states: (0..cluster.nodes.len()).map(state).collect() }
+    };
+    clusters.enumerate().map(cluster_states).collect()
+}

@@ -1,0 +1,99 @@
+//! Alerts about dynamic names. A zone may have a very large number of names, so one condition covers a whole
+//! zone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
+use crate::topology::cluster::IpFamily;
+
+/// Returns a condition for each zone and family with names that leave some viewers without a healthy address.
+pub(super) fn names_down_conditions(
+    snapshot: &Snapshot,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut by_zone: BTreeMap<(u32, IpFamily), Vec<&(NameGroup, ViewerImpact)>> = BTreeMap::new();
+    for down in analyzer.names_down() {
+        by_zone.entry((down.0.route.zone, down.0.route.family)).or_default().push(down);
+    }
+    let condition = |((zone, family), down): ((u32, IpFamily), Vec<&(NameGroup, ViewerImpact)>)| {
+        let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
+        let labels = vec![(AlertLabel::Zone, origin.into()), (AlertLabel::Family, family.label().into())];
+        let (names, verb) = format_names_subject(down.iter().map(|(group, _)| group));
+        let is_by_rule = down.iter().any(|(_, impact)| impact.is_caused_by_rule());
+        let allowed = if is_by_rule { " that a rule allows for some viewers" } else { "" };
+        AlertCondition {
+            identity: AlertKey { kind: AlertKind::NamesDown, labels },
+            summary: sanitize_line(&format!(
+                "{names} {verb} no {} address up in any cluster{allowed}",
+                family.name()
+            )),
+            since: unix_time,
+            place: None,
+            is_inhibited: down
+                .iter()
+                .all(|(group, impact)| analyzer.is_covered_by_broader_alert(group, *impact)),
+        }
+    };
+    by_zone.into_iter().map(condition).collect()
+}
+
+/// Returns a condition for each zone with names that have IPv6 in only some of their clusters, unless the
+/// `ipv6` setting says how to handle that.
+pub(super) fn incomplete_ipv6_conditions(
+    snapshot: &Snapshot,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut by_zone: BTreeMap<u32, Vec<&NameGroup>> = BTreeMap::new();
+    for group in analyzer.dynamic_names().iter().filter(|group| group.route.family == IpFamily::V6) {
+        let Some(dynamic) = snapshot.plan.dynamic_config(group.route.zone) else { continue };
+        let service = &dynamic.services[group.nodes.service];
+        let has_family = |id, family| {
+            group.nodes.pool_endpoints(snapshot.plan.inventory.cluster(id), family).next().is_some()
+        };
+        let mut ids = service.clusters.iter().map(|(_, id)| *id);
+        if service.ipv6.is_none()
+            && ids.any(|id| has_family(id, IpFamily::V4) && !has_family(id, IpFamily::V6))
+        {
+            by_zone.entry(group.route.zone).or_default().push(group);
+        }
+    }
+    let condition = |(zone, groups): (u32, Vec<&NameGroup>)| {
+        let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
+        let (names, verb) = format_names_subject(groups);
+        AlertCondition {
+            identity: AlertKey {
+                kind: AlertKind::Ipv6Incomplete,
+                labels: vec![(AlertLabel::Zone, origin.into())],
+            },
+            summary: sanitize_line(&format!(
+                "{names} {verb} IPv6 in only some clusters, which attract the dual-stack viewers of the others; \
+                 set `ipv6` to \"off\" or \"far\" in `[dynamic.service]`"
+            )),
+            since: unix_time,
+            place: None,
+            is_inhibited: false,
+        }
+    };
+    by_zone.into_iter().map(condition).collect()
+}
+
+/// Formats the names in `groups` as the subject of a sentence. Also returns the matching verb, "has" or
+/// "have".
+pub(super) fn format_names_subject<'g>(
+    groups: impl IntoIterator<Item = &'g NameGroup>,
+) -> (String, &'static str) {
+    let Some((first, others)) = first_name_and_remainder(groups) else { return ("no name".into(), "has") };
+    let first = first.to_string();
+    let first = first.trim_end_matches('.');
+    match others {
+        0 => (first.into(), "has"),
+        1 => (format!("{first} and 1 more name"), "have"),
+        others => (format!("{first} and {others} more names"), "have"),
+    }
+}

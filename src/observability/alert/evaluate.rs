@@ -1,0 +1,447 @@
+//! Derives the active alert conditions from the current state, never from past events.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::condition::{
+    AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
+};
+use super::dynamic_names::{format_names_subject, incomplete_ipv6_conditions, names_down_conditions};
+use super::failback::pending_failback_conditions;
+use super::isolation::isolation_condition;
+use super::message::format_date;
+use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
+use super::overloaded::overload_conditions;
+use super::overridden::all_overridden_conditions;
+use super::unprobeable::unprobeable_check_conditions;
+use super::viewer_impact::ViewerImpactAnalyzer;
+use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::DRILL_LAYER;
+use crate::steering::balance::output::BalanceRole;
+use crate::steering::choose::PoolStatus;
+use crate::steering::rules::RttTableDate;
+use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
+
+/// A GeoIP database in use, and its build date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatabaseBuildDate {
+    /// The configured name of the database.
+    pub name: Arc<str>,
+    /// When the database was built, as Unix time.
+    pub built_at: Duration,
+}
+
+/// A summary of configuration errors, from a rejected reload or from violated expectations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigErrorSummary {
+    /// When the first error occurred, as Unix time.
+    pub since: Duration,
+    /// The first error.
+    pub first_error: String,
+    /// The number of additional errors.
+    pub other_error_count: usize,
+}
+
+/// Returns the conditions derived from the health state in a snapshot, or `None` while the server is warming
+/// up. `now` and `unix_time` must be the same moment.
+pub fn health_conditions(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Option<Vec<AlertCondition>> {
+    if snapshot.is_warming_up {
+        return None;
+    }
+    let to_unix_time = |since: Instant| unix_time.saturating_sub(now.saturating_duration_since(since));
+    let all_clusters = describe_clusters(&snapshot.plan.inventory);
+    let pools: Vec<_> =
+        PoolEvaluation::evaluate_all(snapshot).into_iter().filter(|pool| pool.is_used).collect();
+    let outages: BTreeMap<_, _> =
+        pools.iter().filter_map(|pool| Some((pool.key(), detect_cluster_outage(pool)?))).collect();
+    let (analyzer, mut conditions) = (ViewerImpactAnalyzer::new(snapshot), Vec::new());
+    conditions.extend(capacity_shortage_condition(snapshot, unix_time));
+    conditions.extend(isolation_condition(snapshot, now, unix_time));
+    let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down);
+    for (group, _) in groups.filter(|(_, down)| **down) {
+        let last = candidate_keys(snapshot, group).filter_map(|key| outages.get(&key)?.since).max();
+        conditions.push(all_down_condition(snapshot, group, last.map_or(unix_time, to_unix_time)));
+    }
+    for pool in &pools {
+        let affected = &all_clusters[usize::from(pool.id.0)];
+        let outage = outages.get(&pool.key());
+        if let Some(ClusterOutage { kind, summary, since }) = outage {
+            let labels = vec![
+                (AlertLabel::Cluster, Arc::clone(&affected.cluster)),
+                (AlertLabel::Family, family_label(pool.family).into()),
+                (AlertLabel::Check, Arc::clone(pool.check_key())),
+            ];
+            conditions.push(AlertCondition {
+                identity: AlertKey { kind: *kind, labels },
+                summary: sanitize_line(summary),
+                since: since.map_or(unix_time, to_unix_time),
+                place: Some(affected.clone()),
+                is_inhibited: is_inhibited_by_all_down(snapshot, pool),
+            });
+        }
+        for member in pool.members().filter(|member| !member.is_withdrawn()) {
+            let (kind, since) = match (pool.down_since(&member), pool.failing_since(&member)) {
+                (Some(since), _) => (AlertKind::NodeDown, since),
+                (None, Some(since)) => (AlertKind::NodePartlyFailing, since),
+                (None, None) => continue,
+            };
+            conditions.push(AlertCondition {
+                since: to_unix_time(since),
+                place: Some(affected.clone()),
+                is_inhibited: outage.is_some(),
+                ..node_condition(kind, pool, &member, &analyzer)
+            });
+        }
+    }
+    conditions.extend(names_down_conditions(snapshot, &analyzer, unix_time));
+    conditions.extend(incomplete_ipv6_conditions(snapshot, &analyzer, unix_time));
+    conditions.extend(pending_failback_conditions(snapshot, &all_clusters, to_unix_time));
+    conditions.extend(overload_conditions(snapshot, &all_clusters, unix_time));
+    conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
+    conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
+    retain_used_clusters(&mut conditions, snapshot);
+    conditions.sort_by_key(|condition| condition.identity.kind);
+    Some(conditions)
+}
+
+/// Returns a condition for each GeoIP database that is older than `max_age`.
+pub fn stale_database_conditions(
+    databases: &[DatabaseBuildDate],
+    max_age: Duration,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let stale = databases.iter().filter(|database| unix_time.saturating_sub(database.built_at) > max_age);
+    let condition = |database: &DatabaseBuildDate| AlertCondition {
+        identity: AlertKey {
+            kind: AlertKind::DatabaseTooOld,
+            labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
+        },
+        summary: sanitize_line(&format!(
+            "{} was built on {}, more than {} days ago",
+            database.name,
+            format_date(database.built_at),
+            max_age.as_secs() / 86_400
+        )),
+        since: database.built_at.saturating_add(max_age),
+        place: None,
+        is_inhibited: false,
+    };
+    stale.map(condition).collect()
+}
+
+/// Returns one condition for each RTT table whose newest measurement is older than `max_age`. Tables without
+/// a date are skipped.
+pub fn stale_measurement_conditions(
+    plan: &Plan,
+    max_age: Duration,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let tables = plan.policies.iter().filter_map(|policy| policy.rtt_date.as_deref());
+    let stale = tables.filter(|table| unix_time.saturating_sub(table.measured_until) > max_age);
+    let stale: BTreeMap<&Arc<str>, &RttTableDate> = stale.map(|table| (&table.file, table)).collect();
+    let condition = |(file, table): (&Arc<str>, &RttTableDate)| AlertCondition {
+        identity: AlertKey {
+            kind: AlertKind::MeasurementsTooOld,
+            labels: vec![(AlertLabel::File, Arc::clone(file))],
+        },
+        summary: sanitize_line(&format!(
+            "the newest measurement in {file} is {} old",
+            table.format_age(unix_time)
+        )),
+        since: table.measured_until.saturating_add(max_age),
+        place: None,
+        is_inhibited: false,
+    };
+    stale.into_iter().map(condition).collect()
+}
+
+/// Returns a condition if probes and verdicts are delayed by `lag`, or `None` while the delay is within the
+/// margin of the one-TTL detection bound.
+pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCondition> {
+    let summary = format!(
+        "probes and verdicts are {:.1} s late: dead nodes may stay in the answers for longer than one TTL",
+        lag.as_secs_f64()
+    );
+    let since = unix_time.saturating_sub(lag);
+    (lag >= LAG_ALERT_THRESHOLD)
+        .then(|| AlertCondition::server_wide(AlertKind::ProbesBehind, sanitize_line(&summary), since))
+}
+
+/// Builds the condition for a rejected reload.
+pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition {
+    config_error_condition(
+        AlertKind::ReloadRefused,
+        "the reload is refused, the last good files serve",
+        errors,
+    )
+}
+
+/// Builds the condition for expectations that the active configuration violates.
+pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertCondition {
+    config_error_condition(AlertKind::ExpectationBroken, "what serves breaks an expectation", errors)
+}
+
+/// Builds a server-wide condition whose summary is `prefix`, the first error, and the number of other errors.
+fn config_error_condition(
+    kind: AlertKind,
+    prefix: &str,
+    ConfigErrorSummary { since, first_error, other_error_count }: &ConfigErrorSummary,
+) -> AlertCondition {
+    let more =
+        if *other_error_count > 0 { format!(" (and {other_error_count} more)") } else { String::new() };
+    AlertCondition::server_wide(kind, sanitize_line(&format!("{prefix}: {first_error}{more}")), *since)
+}
+
+/// The maximum number of clusters that a summary names.
+const MAX_NAMED_CLUSTERS: usize = 5;
+
+/// Returns a condition if demand exceeds the available capacity.
+fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<AlertCondition> {
+    let reranking = &snapshot.rank_adjustments;
+    // Without any reported load, demand is only an estimate and does not justify an alert.
+    if reranking.shortage <= 0.0 || !reranking.cluster_balances.iter().any(|share| share.is_load_known) {
+        return None;
+    }
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
+    let full =
+        clusters.filter(|(_, share)| share.role == BalanceRole::Overloaded).map(|(cluster, _)| &*cluster.key);
+    let full: Vec<&str> = full.collect();
+    // If other clusters have spare capacity, these clients cannot use them, because of `only` or a different
+    // address family.
+    let up = reranking.cluster_balances.iter().filter(|share| share.role != BalanceRole::Down).count();
+    let full = match full.len() {
+        count if count == up => "all clusters that are up".into(),
+        count if count > MAX_NAMED_CLUSTERS => format!("the {count} clusters that these clients may use"),
+        _ => format!("{}, the only ones that these clients may use,", full.join(", ")),
+    };
+    let shortfall = reranking.shortage;
+    let summary =
+        format!("demand exceeds the capacity of {full} by {shortfall:.0}, according to reported load");
+    Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
+}
+
+/// A cluster that has no usable addresses, or fewer nodes than it needs.
+struct ClusterOutage {
+    kind: AlertKind,
+    summary: String,
+    /// When the outage started, if known.
+    since: Option<Instant>,
+}
+
+/// Returns the outage of a pool that is down or short of nodes, or `None` if there is nothing to report.
+fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
+    let (cluster, check) = (&pool.cluster.key, pool.check_key());
+    let family = pool.family.name();
+    match pool.status {
+        PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
+        // An operator drained the whole cluster on purpose.
+        PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => None,
+        PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {
+            kind: AlertKind::ClusterDown,
+            summary: format!(
+                "{cluster} has no {family} address up{} (check {check}){}",
+                if pool.status == PoolStatus::Drained { " but drained ones" } else { "" },
+                drill_suffix(pool.targets(), pool.family)
+            ),
+            since: pool.unavailable_nodes().last().and_then(|(since, _)| *since),
+        }),
+        PoolStatus::BelowMinNodes => {
+            let (unavailable, total, needed) =
+                (pool.unavailable_nodes(), pool.node_count(), usize::from(pool.cluster.min_nodes));
+            let names: Vec<&str> = unavailable.iter().map(|(_, node)| &*node.key).collect();
+            let up = total.saturating_sub(unavailable.len());
+            Some(ClusterOutage {
+                kind: AlertKind::ClusterShort,
+                summary: format!(
+                    "{cluster} is short of nodes: {up} of {needed} needed have an {family} address up (check \
+                     {check}); missing: {}{}",
+                    names.join(", "),
+                    drill_suffix(pool.targets(), pool.family)
+                ),
+                // Losing this node left too few.
+                since: unavailable.get(total.saturating_sub(needed)).and_then(|(since, _)| *since),
+            })
+        }
+    }
+}
+
+/// Returns the clusters that can serve a group, each with the check and family under which it is evaluated.
+fn candidate_keys<'s>(
+    snapshot: &'s Snapshot,
+    group: &'s ServiceGroup,
+) -> impl Iterator<Item = (ClusterId, CheckId, IpFamily)> + 's {
+    let kind = &snapshot.plan.pool_kinds[usize::from(group.kind)];
+    let inventory = &snapshot.plan.inventory;
+    group
+        .candidates
+        .iter()
+        .filter_map(|id| Some((*id, kind.effective_check(inventory.cluster(*id))?, kind.family)))
+}
+
+/// Returns whether an `AllDown` alert covers this pool, because it is a candidate of a service group that is
+/// entirely down.
+fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> bool {
+    let mut down = snapshot.plan.groups.iter().zip(&snapshot.all_down).filter(|(_, down)| **down);
+    down.any(|(group, _)| candidate_keys(snapshot, group).any(|key| key == pool.key()))
+}
+
+/// Builds the condition for a service group that has no healthy node in any cluster.
+fn all_down_condition(snapshot: &Snapshot, group: &ServiceGroup, since: Duration) -> AlertCondition {
+    let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
+    let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();
+    let others = match group.services.len() - 1 {
+        0 => String::new(),
+        1 => ", nor has 1 more service".into(),
+        others => format!(", nor have {others} more services"),
+    };
+    AlertCondition {
+        summary: sanitize_line(&format!(
+            "{service} has no {} node up in any cluster{others}{}",
+            family.name(),
+            group
+                .candidates
+                .iter()
+                .map(|id| drill_suffix(&snapshot.pools[usize::from(id.0)].targets, family))
+                .max()
+                .unwrap_or_default()
+        )),
+        identity: AlertKey {
+            kind: AlertKind::AllDown,
+            labels: vec![
+                (AlertLabel::Service, service.into()),
+                (AlertLabel::Family, family_label(family).into()),
+            ],
+        },
+        since,
+        place: None,
+        is_inhibited: false,
+    }
+}
+
+/// Builds the condition for an address that is down or partially failing under the check that services use.
+/// The caller fills in the affected cluster and the start time.
+fn node_condition(
+    kind: AlertKind,
+    pool: &PoolEvaluation<'_>,
+    member: &PoolMember<'_>,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> AlertCondition {
+    let (cluster, check) = (&pool.cluster.key, pool.check_key());
+    let format_layer = |state: &TargetState| {
+        let cause = state.local_verdict.current_cause().map(|cause| {
+            match state.local_verdict.is_partially_failing() {
+                true => format!(": {}", cause.message),
+                false => format!(": {cause}"),
+            }
+        });
+        let cause = cause.unwrap_or_default();
+        match pool.is_layered() {
+            true => {
+                format!("; {} ({}){cause}", state.target.spec.check.key, describe_probe(&state.target.spec))
+            }
+            false => cause,
+        }
+    };
+    let causes: String = pool.failing_layers(member).map(format_layer).collect();
+    let probe = pool.failing_layers(member).next().filter(|_| !pool.is_layered());
+    let probe = probe.map(|state| format!(", {}", describe_probe(&state.target.spec))).unwrap_or_default();
+    let status = match kind {
+        AlertKind::NodePartlyFailing => "fails partly",
+        _ if pool.failing_layers(member).all(|state| state.local_verdict.is_partially_failing()) => {
+            "fails partly, and is out of the answers"
+        }
+        _ => "is down",
+    };
+    let rotation_note = match kind {
+        _ if member.is_forced_up() => ", but still answered (override up)",
+        AlertKind::NodePartlyFailing => ", but is still answered, since too few others are up",
+        _ => "",
+    };
+    let names_note = match &analyzer.names_losing_cluster(pool.id, member.node)[..] {
+        [] => String::new(),
+        groups => {
+            let (names, verb) = format_names_subject(groups);
+            format!(", so {names} {verb} lost this cluster")
+        }
+    };
+    let target = pool.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
+    let (node, address) =
+        (&member.node.key, target.map_or_else(|| member.address.to_string(), ToString::to_string));
+    let labels = vec![
+        (AlertLabel::Cluster, Arc::clone(cluster)),
+        (AlertLabel::Node, Arc::clone(node)),
+        (AlertLabel::Address, address.as_str().into()),
+        (AlertLabel::Check, Arc::clone(check)),
+    ];
+    AlertCondition {
+        identity: AlertKey { kind, labels },
+        summary: sanitize_line(&format!(
+            "{node} ({address}) in {cluster} {status}{rotation_note}{names_note} (check {check}{probe}){causes}"
+        )),
+        since: Duration::ZERO,
+        place: None,
+        is_inhibited: false,
+    }
+}
+
+/// Describes a probe: its kind, plus its port, or its full address if that differs from the address in DNS
+/// responses.
+fn describe_probe(spec: &ProbeSpec) -> String {
+    let (kind, probe) = (spec.check.kind.as_str(), spec.probe_addr);
+    match (probe.ip() == spec.key.address || spec.named_host.is_some(), probe.port()) {
+        (true, 0) => kind.to_owned(),
+        (true, port) => format!("{kind} port {port}"),
+        (false, 0) => format!("{kind} {}", probe.ip()),
+        (false, _) => format!("{kind} {probe}"),
+    }
+}
+
+/// Returns the key, size and region of every cluster, in inventory order.
+pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
+    let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
+    for cluster in &inventory.clusters {
+        if let Some(region) = &cluster.region {
+            let (clusters, nodes) = regions.entry(region).or_default();
+            // A cluster that has not registered any dynamic address yet cannot fail.
+            *clusters += usize::from(!cluster.nodes.is_empty());
+            *nodes += cluster.nodes.len();
+        }
+    }
+    let region = |cluster: &Cluster| {
+        let key = cluster.region.clone()?;
+        let (clusters, nodes) = regions[&*key];
+        Some(AffectedRegion { key, clusters, nodes })
+    };
+    let describe = |cluster: &Cluster| AffectedCluster {
+        cluster: Arc::clone(&cluster.key),
+        nodes: cluster.nodes.len(),
+        region: region(cluster),
+    };
+    inventory.clusters.iter().map(describe).collect()
+}
+
+/// Returns a suffix for summaries if any target of `family` is down because of a drill, or else an empty
+/// string.
+fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
+    let in_drill = |state: &TargetState| {
+        state.target.family() == family
+            && state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
+    };
+    if targets.iter().any(in_drill) { ": this is a drill" } else { "" }
+}
+
+/// Returns the value of the `family` label: `ipv4` or `ipv6`.
+fn family_label(family: IpFamily) -> &'static str {
+    match family {
+        IpFamily::V4 => "ipv4",
+        IpFamily::V6 => "ipv6",
+    }
+}

@@ -1,0 +1,155 @@
+//! Alerts for expiring certificates and overrides. These conditions arise solely from the passage of time.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use super::evaluate::describe_clusters;
+use super::node_health::retain_used_clusters;
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::health::certificate::CertificateExpiry;
+use crate::health::overrides::{EXPIRED_RETENTION, EXPIRY_NOTICE, RuntimeOverride};
+use crate::topology::cluster::ClusterId;
+
+/// A certificate that expires within this time is worth paging someone.
+const CRITICAL_EXPIRY_WINDOW: Duration = Duration::from_secs(2 * 86_400);
+
+/// Returns the conditions for the expiring certificates and the expiring or expired overrides in a snapshot.
+/// `now` and `unix_time` must be the same moment.
+pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
+    let all_clusters = describe_clusters(&snapshot.plan.inventory);
+    let mut conditions = Vec::new();
+    for (id, pools) in (0..).map(ClusterId).zip(&snapshot.pools) {
+        let certificates = pools.targets.iter().filter_map(|state| Some((state, state.certificate?)));
+        for (state, certificate) in certificates.filter(|(_, certificate)| certificate.is_expiring_soon()) {
+            let place = Some(all_clusters[usize::from(id.0)].clone());
+            let target_conditions = certificate_conditions(state, certificate, now, unix_time);
+            conditions.extend(
+                target_conditions
+                    .into_iter()
+                    .map(|condition| AlertCondition { place: place.clone(), ..condition }),
+            );
+        }
+    }
+    retain_used_clusters(&mut conditions, snapshot);
+    // If a newer override has the same target, the expiry of the older one changes nothing.
+    let is_newest = |live: &&Arc<RuntimeOverride>| {
+        let newer = snapshot.overrides.iter().rev().take_while(|other| !Arc::ptr_eq(other, live));
+        newer.into_iter().all(|other| other.target != live.target)
+    };
+    let ending = snapshot.overrides.iter().filter(|live| live.is_expiring_soon(now)).filter(is_newest);
+    conditions.extend(ending.map(|live| {
+        let remaining = time_remaining(live, now);
+        let since = unix_time.saturating_sub(EXPIRY_NOTICE.saturating_sub(remaining));
+        override_condition(
+            live,
+            AlertKind::OverrideExpiring,
+            &format!("ends in {}", format_coarse_duration(remaining)),
+            since,
+        )
+    }));
+    for live in &snapshot.expired {
+        let Some(elapsed) = live.until.map(|until| now.saturating_duration_since(until)) else { continue };
+        if elapsed < EXPIRED_RETENTION {
+            let since = unix_time.saturating_sub(elapsed);
+            conditions.push(override_condition(live, AlertKind::OverrideExpired, "has ended", since));
+        }
+    }
+    conditions
+}
+
+/// Returns the conditions for a target's certificate that expires soon: a warning, plus a critical one in its
+/// last days.
+fn certificate_conditions(
+    state: &TargetState,
+    certificate: CertificateExpiry,
+    now: Instant,
+    unix_time: Duration,
+) -> impl Iterator<Item = AlertCondition> {
+    let spec = &state.target.spec;
+    let key = &spec.key;
+    let remaining = certificate.expires_at().saturating_duration_since(now);
+    let within = spec.check.kind.tls().map(|tls| tls.expires_within).unwrap_or_default();
+    let status = if remaining.is_zero() {
+        "has expired".into()
+    } else {
+        format!("expires in {}", format_coarse_duration(remaining))
+    };
+    let summary = sanitize_line(&format!(
+        "the certificate of {} ({}) in {} {status} (check {})",
+        key.node,
+        spec.format_address(),
+        key.cluster,
+        key.check
+    ));
+    let labels = vec![
+        (AlertLabel::Cluster, Arc::clone(&key.cluster)),
+        (AlertLabel::Node, Arc::clone(&key.node)),
+        (AlertLabel::Address, spec.format_address().into()),
+        (AlertLabel::Check, Arc::clone(&key.check)),
+    ];
+    let is_critical = remaining < CRITICAL_EXPIRY_WINDOW;
+    let condition = move |kind: AlertKind, within: Duration, is_inhibited: bool| AlertCondition {
+        identity: AlertKey { kind, labels: labels.clone() },
+        summary: summary.clone(),
+        since: unix_time.saturating_sub(within.saturating_sub(remaining)),
+        place: None,
+        is_inhibited,
+    };
+    let critical =
+        is_critical.then(|| condition(AlertKind::CertificateLastDays, CRITICAL_EXPIRY_WINDOW, false));
+    critical.into_iter().chain([condition(AlertKind::CertificateExpiring, within, is_critical)])
+}
+
+/// Builds the condition for an expiring or expired override. `status` is a phrase such as "has ended".
+fn override_condition(
+    live: &RuntimeOverride,
+    kind: AlertKind,
+    status: &str,
+    since: Duration,
+) -> AlertCondition {
+    let (target, verdict) = (live.target.to_string(), live.kind.keyword());
+    AlertCondition {
+        summary: sanitize_line(&format!(
+            "the override `{verdict}` of {target} {status} (given by {}: {})",
+            live.operator, live.reason
+        )),
+        identity: AlertKey {
+            kind,
+            labels: vec![(AlertLabel::Target, target.into()), (AlertLabel::Verdict, verdict.into())],
+        },
+        since,
+        place: None,
+        is_inhibited: false,
+    }
+}
+
+/// Returns the time until an override expires, or zero if it has no expiry.
+fn time_remaining(live: &RuntimeOverride, now: Instant) -> Duration {
+    live.until.map(|until| until.saturating_duration_since(now)).unwrap_or_default()
+}
+
+/// Formats a duration in whole days, hours or minutes. Minutes are rounded up.
+pub(super) fn format_coarse_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    match seconds {
+        172_800.. => format!("{} days", seconds / 86_400),
+        7200.. => format!("{} hours", seconds / 3600),
+        _ => format!("{} min", duration.as_millis().div_ceil(60_000)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_formatted_in_natural_units() {
+        let formatted = [1, 60, 61, 7199, 7200, 172_799, 172_800, 1_209_599]
+            .map(Duration::from_secs)
+            .map(format_coarse_duration);
+        let expected = ["1 min", "1 min", "2 min", "120 min", "2 hours", "47 hours", "2 days", "13 days"]
+            .map(String::from);
+        assert_eq!(formatted, expected);
+    }
+}

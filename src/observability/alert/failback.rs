@@ -1,0 +1,39 @@
+//! The alert for recovered clusters that are waiting for a manual failback (`failback = "manual"`).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
+use crate::steering::choose::PoolStatus;
+
+/// Returns a condition for each cluster that is waiting for a manual failback. `all_clusters` is in inventory
+/// order.
+pub(super) fn pending_failback_conditions(
+    snapshot: &Snapshot,
+    all_clusters: &[AffectedCluster],
+    to_unix_time: impl Fn(Instant) -> Duration,
+) -> Vec<AlertCondition> {
+    let clusters = snapshot.pools.iter().zip(all_clusters);
+    let condition = |(pools, affected): (&Arc<ClusterPools>, &AffectedCluster)| {
+        let since = pools.failback_pending_since()?;
+        // Another check may have kept passing, and some services may fail back automatically.
+        let is_serving =
+            |pool: &PoolSnapshot| pool.failback_pending.is_none() && pool.pool.status == PoolStatus::Up;
+        let qualifier = if pools.pools.iter().any(is_serving) { "some of its" } else { "its" };
+        let key = &affected.cluster;
+        Some(AlertCondition {
+            identity: AlertKey {
+                kind: AlertKind::ClusterHeldBack,
+                labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
+            },
+            summary: sanitize_line(&format!(
+                "{key} is up again, but {qualifier} clients stay elsewhere until an operator runs `steerdns clear {key}`"
+            )),
+            since: to_unix_time(since),
+            place: Some(affected.clone()),
+            is_inhibited: false,
+        })
+    };
+    clusters.filter_map(condition).collect()
+}

@@ -1,0 +1,107 @@
+//! Detects that this server's own network has failed, or may have failed.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::condition::{AlertCondition, AlertKind, sanitize_line};
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::health::isolation_detector::FAILURE_WINDOW;
+use crate::health::quorum::VoteStatus;
+use crate::health::verdict::Verdict;
+use crate::topology::cluster::IpFamily;
+
+/// Returns a condition if this server considers itself isolated, or cannot determine whether its own network
+/// or all nodes failed. `now` and `unix_time` must be the same moment.
+pub(super) fn isolation_condition(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Option<AlertCondition> {
+    let (summary, since) = match snapshot.isolated_since {
+        Some(since) => (describe_isolation(snapshot), since),
+        None => detect_ambiguous_outage(snapshot).or_else(|| detect_isolated_family(snapshot))?,
+    };
+    let since = unix_time.saturating_sub(now.saturating_duration_since(since));
+    Some(AlertCondition::server_wide(AlertKind::VantageInDoubt, sanitize_line(&summary), since))
+}
+
+/// Describes why this server considers itself isolated. Isolation freezes the verdicts.
+fn describe_isolation(snapshot: &Snapshot) -> String {
+    let effect = "answers keep using the verdicts from before";
+    if let Some(reason) = &snapshot.connectivity_loss {
+        return format!("{reason}; {effect}");
+    }
+    let (mut failing, mut total) = (0, 0);
+    for state in all_targets(snapshot) {
+        failing +=
+            usize::from(matches!(state.local_verdict.verdict, Verdict::Down | Verdict::Suspect { .. }));
+        total += usize::from(state.local_verdict.verdict != Verdict::Unknown);
+    }
+    format!(
+        "this server doubts its own network: {failing} of {total} targets fail from here, and so do most canaries; {effect}"
+    )
+}
+
+/// Returns a summary and start time if this server reaches no node, most nodes failed at once, and there are
+/// no canaries or other nameservers to show whether the nodes or the local network failed. Verdicts still
+/// apply in that case.
+fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
+    if !snapshot.plan.isolation.canaries.is_empty() || !snapshot.quorum.peers.is_empty() {
+        return None;
+    }
+    let known = || all_targets(snapshot).filter(|state| state.local_verdict.verdict != Verdict::Unknown);
+    let is_reachable = |state: &TargetState| match state.vote.status {
+        VoteStatus::Down => false,
+        VoteStatus::Up => state.local_verdict.verdict == Verdict::Up,
+        // The target passes its checks and is held down, or is in a drill.
+        VoteStatus::HeldDown | VoteStatus::Abstain => true,
+    };
+    if known().any(is_reachable) {
+        return None;
+    }
+    let down = || known().filter(|state| state.vote.status == VoteStatus::Down);
+    let last = down().map(|state| state.local_verdict.since).max()?;
+    let failed_together = |state: &&TargetState| {
+        let check = &state.target.spec.check;
+        last.saturating_duration_since(state.local_verdict.since)
+            <= FAILURE_WINDOW + check.interval * check.fall
+    };
+    let failed: Vec<&TargetState> = down().filter(failed_together).collect();
+    let clusters = failed.iter().map(|state| state.target.cluster).collect::<BTreeSet<_>>().len();
+    let total = known().map(|state| state.target.cluster).collect::<BTreeSet<_>>().len();
+    // The last targets are still suspect when most are down, and some clusters may have been down already.
+    if clusters < 2 || 2 * clusters <= total || 2 * failed.len() <= known().count() {
+        return None;
+    }
+    let first = failed.iter().map(|state| state.local_verdict.since).min()?;
+    let within_secs = last.saturating_duration_since(first).as_secs() + 1;
+    let summary = format!(
+        "this nameserver cannot reach anything, or something such as a release broke all nodes: those of {clusters} clusters \
+         failed within {within_secs} s, and there are no canaries to tell which"
+    );
+    Some((summary, last))
+}
+
+/// Returns a summary and start time if nothing responds over one address family and the fault may be local.
+fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
+    let family = IpFamily::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
+    let down = all_targets(snapshot)
+        .filter(|state| state.target.family() == family && state.effective_verdict == Verdict::Down);
+    let since = down.map(|state| state.local_verdict.since).max()?;
+    let name = family.name();
+    let has_canaries =
+        snapshot.plan.isolation.canaries.iter().any(|canary| IpFamily::from_address(canary.ip()) == family);
+    let evidence = if has_canaries {
+        "the canaries fail too".into()
+    } else {
+        format!("add an {name} canary to find out")
+    };
+    let summary = format!(
+        "no node responds over {name}: this nameserver may have lost its own {name} connectivity ({evidence})"
+    );
+    Some((summary, since))
+}
+
+fn all_targets(snapshot: &Snapshot) -> impl Iterator<Item = &TargetState> {
+    snapshot.pools.iter().flat_map(|pools| &pools.targets)
+}

@@ -1,0 +1,259 @@
+//! Evaluates the nodes of a cluster under the check that services use: which are down, since when, and in
+//! which layer.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::condition::AlertCondition;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::health::check::{CheckKind, leaf_checks};
+use crate::health::composite::combine_verdicts;
+use crate::health::overrides::EffectiveOverride;
+use crate::health::verdict::Verdict;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
+
+/// Drops the conditions of clusters that no service uses, because they affect no viewer.
+pub(super) fn retain_used_clusters(conditions: &mut Vec<AlertCondition>, snapshot: &Snapshot) {
+    let inventory = &snapshot.plan.inventory;
+    let used: HashSet<_> =
+        used_pool_keys(&snapshot.plan).into_iter().map(|(id, ..)| &inventory.cluster(id).key).collect();
+    conditions
+        .retain(|condition| condition.place.as_ref().is_none_or(|affected| used.contains(&affected.cluster)));
+}
+
+/// A cluster's addresses of one family, with their verdicts under a check that services use.
+pub(super) struct PoolEvaluation<'s> {
+    pub(super) id: ClusterId,
+    pub(super) cluster: &'s Cluster,
+    pub(super) check: CheckId,
+    pub(super) family: IpFamily,
+    pub(super) status: PoolStatus,
+    /// Whether any service selects this cluster by this check. If not, its state affects no viewer.
+    pub(super) is_used: bool,
+    plan: &'s Plan,
+    pools: &'s ClusterPools,
+    /// The cluster's targets of this family, by check and member.
+    target_states: HashMap<(CheckId, u8), &'s TargetState>,
+}
+
+/// One address of a node.
+#[derive(Clone, Copy)]
+pub(super) struct PoolMember<'s> {
+    pub(super) node: &'s Node,
+    /// The node's index in its cluster.
+    pub(super) node_index: usize,
+    pub(super) address: IpAddr,
+    /// The active override of the node.
+    pub(super) active_override: Option<&'s EffectiveOverride>,
+    index: u8,
+}
+
+impl PoolMember<'_> {
+    /// Returns whether an override keeps the node out of rotation.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.active_override
+            .is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
+    }
+
+    /// Returns whether an override keeps the node in rotation.
+    pub(super) fn is_forced_up(&self) -> bool {
+        self.active_override.is_some_and(|effective| effective.kind == OverrideKind::Up)
+    }
+}
+
+/// An unavailable node, and when it became unavailable, if known.
+pub(super) type UnavailableNode<'s> = (Option<Instant>, &'s Node);
+
+/// A cluster, with the check and the family under which it is evaluated.
+pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
+
+/// Returns the clusters that services choose among, including fallbacks, each with its check and family.
+/// Single-cluster names (`expose`) make no choice and are not included.
+fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
+    let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
+    let steering = plan.routes.iter().filter(|route| route.is_steering());
+    let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback_cluster()?, route.kind)));
+    let keys = groups.chain(fallbacks).filter_map(|(id, kind)| {
+        let kind = &plan.pool_kinds[usize::from(kind)];
+        Some((id, kind.effective_check(plan.inventory.cluster(id))?, kind.family))
+    });
+    keys.collect()
+}
+
+impl<'s> PoolEvaluation<'s> {
+    /// Returns one evaluation for each combination of cluster, check and family in a snapshot.
+    pub(super) fn evaluate_all(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
+        let plan = &*snapshot.plan;
+        let (used, mut evaluations) = (used_pool_keys(plan), Vec::new());
+        for (id, pools) in plan.inventory.ids().zip(&snapshot.pools) {
+            let cluster = plan.inventory.cluster(id);
+            let mut seen = BTreeSet::new();
+            for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
+                let Some(check) = kind.effective_check(cluster) else { continue };
+                // Kinds that differ only in the number of answers have the same members.
+                if !seen.insert((check, kind.family)) {
+                    continue;
+                }
+                let (family, status) = (kind.family, live.pool.status);
+                let target_states =
+                    pools.targets.iter().filter(|target_states| target_states.target.family() == family);
+                let target_states = target_states
+                    .map(|target_states| {
+                        ((target_states.target.check, target_states.target.member), target_states)
+                    })
+                    .collect();
+                let is_used = used.contains(&(id, check, family));
+                evaluations.push(PoolEvaluation {
+                    id,
+                    cluster,
+                    check,
+                    family,
+                    status,
+                    is_used,
+                    plan,
+                    pools,
+                    target_states,
+                });
+            }
+        }
+        evaluations
+    }
+
+    /// Returns the cluster, check and family.
+    pub(super) fn key(&self) -> EvaluationKey {
+        (self.id, self.check, self.family)
+    }
+
+    /// Returns the check's key.
+    pub(super) fn check_key(&self) -> &'s Arc<str> {
+        &self.plan.checks[usize::from(self.check.0)].key
+    }
+
+    /// Returns the cluster's addresses of this family, in configuration order.
+    pub(super) fn members(&self) -> impl Iterator<Item = PoolMember<'s>> {
+        let (family, pools) = (self.family, self.pools);
+        let nodes = self.cluster.nodes.iter().enumerate();
+        let addresses = nodes.flat_map(move |(node_index, node)| {
+            let in_family =
+                node.addresses.iter().filter(move |address| IpFamily::from_address(address.ip) == family);
+            in_family.map(move |address| (node, node_index, address.ip))
+        });
+        addresses.zip(0u8..).map(move |((node, node_index, address), index)| {
+            let active_override = pools.overrides.get(node_index).and_then(Option::as_ref);
+            PoolMember { node, node_index, address, active_override, index }
+        })
+    }
+
+    /// Returns when a member went down, ignoring overrides, or `None` if it is not down.
+    pub(super) fn down_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
+        self.matching_since(self.check, member.index, &|state| state.effective_verdict == Verdict::Down)
+    }
+
+    /// Returns when a member went down, or started to fail partially while staying in rotation. Returns
+    /// `None` if neither applies.
+    pub(super) fn failing_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
+        self.matching_since(self.check, member.index, &is_failing)
+    }
+
+    /// Returns the layers in which a member is down or partially failing, lowest first. A simple check is its
+    /// own only layer.
+    pub(super) fn failing_layers(&self, member: &PoolMember<'_>) -> impl Iterator<Item = &'s TargetState> {
+        let layers = leaf_checks(&self.plan.checks, self.check).into_iter();
+        let states = layers.filter_map(|layer| self.target_states.get(&(layer, member.index)).copied());
+        states.filter(|states| is_failing(states))
+    }
+
+    /// Returns the check's verdict for a member, or `None` if nothing probes it.
+    pub(super) fn verdict(&self, member: &PoolMember<'_>) -> Option<Verdict> {
+        self.combined_verdict(self.check, member.index)
+    }
+
+    /// Returns the verdict of `check` for the member with this index, recursively combining the layers of a
+    /// composite check.
+    fn combined_verdict(&self, check: CheckId, member: u8) -> Option<Verdict> {
+        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
+            return Some(self.target_states.get(&(check, member))?.effective_verdict);
+        };
+        let layers: Option<Vec<_>> =
+            several.components.iter().map(|layer| self.combined_verdict(*layer, member)).collect();
+        Some(combine_verdicts(several.min_up, layers?))
+    }
+
+    /// Returns the states of all targets of the cluster.
+    pub(super) fn targets(&self) -> &'s [TargetState] {
+        &self.pools.targets
+    }
+
+    /// Returns whether the check combines other checks.
+    pub(super) fn is_layered(&self) -> bool {
+        matches!(self.plan.checks[usize::from(self.check.0)].kind, CheckKind::Composite(_))
+    }
+
+    /// Returns the nodes that are down, unknown or removed by an override, in the order in which they became
+    /// unavailable.
+    pub(super) fn unavailable_nodes(&self) -> Vec<UnavailableNode<'s>> {
+        let members: Vec<PoolMember<'s>> = self.members().collect();
+        // The addresses of a node are adjacent.
+        let nodes = members.chunk_by(|a, b| std::ptr::eq(a.node, b.node));
+        let mut unavailable: Vec<UnavailableNode<'s>> =
+            nodes.filter_map(|members| self.check_unavailable(members)).collect();
+        unavailable.sort_by_key(|(since, _)| *since);
+        unavailable
+    }
+
+    /// Returns the number of nodes that have an address of this family.
+    pub(super) fn node_count(&self) -> usize {
+        let has_family = |node: &&Node| {
+            node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == self.family)
+        };
+        self.cluster.nodes.iter().filter(has_family).count()
+    }
+
+    /// Given all members of one node, returns that node if every member is down, unknown or removed by an
+    /// override.
+    fn check_unavailable(&self, members: &[PoolMember<'s>]) -> Option<UnavailableNode<'s>> {
+        let first = members.first()?;
+        if first.is_withdrawn() {
+            let live = first.active_override.and_then(|effective| effective.runtime.as_ref());
+            return Some((live.map(|live| live.start_time()), first.node));
+        }
+        if first.is_forced_up() {
+            return None;
+        }
+        let is_absent =
+            |state: &TargetState| matches!(state.effective_verdict, Verdict::Down | Verdict::Unknown);
+        let since = members.iter().map(|member| self.matching_since(self.check, member.index, &is_absent));
+        let since: Vec<Instant> = since.collect::<Option<_>>()?;
+        Some((since.into_iter().max(), first.node))
+    }
+
+    /// Returns when the verdict of `check` for a member started to satisfy `predicate`, or `None` if it does
+    /// not. For a composite check, this is when enough layers satisfied it to leave fewer than the required
+    /// number.
+    fn matching_since(
+        &self,
+        check: CheckId,
+        member: u8,
+        predicate: &impl Fn(&TargetState) -> bool,
+    ) -> Option<Instant> {
+        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
+            let state = self.target_states.get(&(check, member))?;
+            return predicate(state).then_some(state.local_verdict.since);
+        };
+        let layers =
+            several.components.iter().filter_map(|layer| self.matching_since(*layer, member, predicate));
+        let mut layers: Vec<_> = layers.collect();
+        layers.sort_unstable();
+        // Losing this layer left too few.
+        layers.get(several.components.len().saturating_sub(usize::from(several.min_up))).copied()
+    }
+}
+
+/// Returns whether a target is down, or is partially failing but stays in rotation.
+fn is_failing(state: &TargetState) -> bool {
+    state.effective_verdict == Verdict::Down || state.is_needed && state.local_verdict.is_partially_failing()
+}

@@ -1,0 +1,90 @@
+//! Detects services whose health checks have no effect because overrides cover every node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use crate::authority::plan::ServiceGroup;
+use crate::authority::snapshot::Snapshot;
+use crate::health::overrides::EffectiveOverride;
+use crate::steering::service::ServiceId;
+use crate::topology::cluster::OverrideKind;
+
+/// Returns the overrides of all nodes in a group's clusters, or `None` if any node has no override.
+fn overrides_covering_group<'s>(
+    snapshot: &'s Snapshot,
+    group: &ServiceGroup,
+) -> Option<Vec<&'s EffectiveOverride>> {
+    let pools = group.candidates.iter().map(|id| &snapshot.pools[usize::from(id.0)]);
+    pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect()
+}
+
+/// Returns the worst viewer impact among the services whose nodes are all overridden, at least one of them
+/// with `verdict` (`drain`, `down` or `up`).
+pub(super) fn override_impact(
+    analyzer: &ViewerImpactAnalyzer<'_>,
+    snapshot: &Snapshot,
+    verdict: &str,
+) -> ViewerImpact {
+    let groups = snapshot.plan.groups.iter().enumerate();
+    let group_impact = |(index, group): (usize, &ServiceGroup)| {
+        let has_verdict = overrides_covering_group(snapshot, group)?
+            .iter()
+            .any(|effective| effective.kind.keyword() == verdict);
+        has_verdict.then(|| analyzer.group_impact(index))
+    };
+    groups.filter_map(group_impact).max().unwrap_or_default()
+}
+
+/// Returns a condition for each set of overrides that covers every node of a service. A set that comes only
+/// from the configuration is not reported.
+pub(super) fn all_overridden_conditions(
+    snapshot: &Snapshot,
+    to_unix_time: impl Fn(Instant) -> Duration,
+) -> Vec<AlertCondition> {
+    let mut by_key: BTreeMap<AlertKey, (Instant, BTreeSet<ServiceId>)> = BTreeMap::new();
+    for group in &snapshot.plan.groups {
+        let Some(overrides) = overrides_covering_group(snapshot, group) else { continue };
+        let live = || overrides.iter().filter_map(|effective| effective.runtime.as_ref());
+        let Some(since) = live().map(|live| live.start_time()).max() else { continue };
+        let targets: BTreeSet<String> = live().map(|live| live.target.to_string()).collect();
+        // The most severe kind wins: out of rotation, then no new clients, then forced into rotation.
+        let by_severity = [OverrideKind::Down, OverrideKind::Drain, OverrideKind::Up];
+        let verdict =
+            by_severity.into_iter().find(|kind| overrides.iter().any(|effective| effective.kind == *kind));
+        let labels = vec![
+            (AlertLabel::Target, targets.into_iter().collect::<Vec<_>>().join(", ").into()),
+            (AlertLabel::Verdict, verdict.map_or("", OverrideKind::keyword).into()),
+        ];
+        let key = AlertKey { kind: AlertKind::AllOverridden, labels };
+        by_key.entry(key).or_insert((since, BTreeSet::new())).1.extend(&group.services);
+    }
+    let condition = |(key, (since, services)): (AlertKey, (Instant, BTreeSet<ServiceId>))| AlertCondition {
+        summary: format_summary(snapshot, &key, &services),
+        identity: key,
+        since: to_unix_time(since),
+        place: None,
+        is_inhibited: false,
+    };
+    by_key.into_iter().map(condition).collect()
+}
+
+/// Formats the summary line for the overrides identified by `key`, which cover all nodes of `services`.
+fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<ServiceId>) -> String {
+    let label = |label| key.label(label).map_or("", |value| value);
+    let (target, verdict) = (label(AlertLabel::Target), label(AlertLabel::Verdict));
+    let first = services.first().map(|id| snapshot.plan.services[id.0 as usize].owner.to_string());
+    let first = first.unwrap_or_default();
+    let more =
+        if services.len() > 1 { format!(" and of {} more", services.len() - 1) } else { String::new() };
+    let effect = match verdict {
+        "down" => "checks decide nothing",
+        "drain" => "they only answer because no others are left",
+        _ => "those that die stay in the answers",
+    };
+    let service = first.trim_end_matches('.');
+    sanitize_line(&format!(
+        "the override `{verdict}` of {target} holds for every node of {service}{more}: {effect}"
+    ))
+}

@@ -1,0 +1,387 @@
+//! Summarizes the current problems as an ordered list with their viewer impact, plus a headline. The
+//! dashboard, `status`, `top`, `/status` and the systemd status line all show this summary.
+
+use std::borrow::Cow;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSeverity};
+use super::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
+use super::dynamic_names::format_names_subject;
+use super::manager::AlertStage;
+use super::message::format_rfc3339;
+use super::notification::Alert;
+use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use crate::authority::snapshot::Snapshot;
+use crate::health::verdict::Verdict;
+use crate::topology::cluster::OverrideKind;
+
+/// One current problem. Conditions that differ only in address, family or check are merged into one problem.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ActiveProblem {
+    /// The alert name; see [`AlertKind::name`].
+    pub alert: Cow<'static, str>,
+    /// The severity of the alert.
+    pub severity: AlertSeverity,
+    /// The alert's labels by name, which identify what is affected.
+    pub labels: BTreeMap<Cow<'static, str>, Arc<str>>,
+    /// The region of the affected cluster, if it has one.
+    pub region: Option<Arc<str>>,
+    /// The summary of the first condition.
+    pub summary: String,
+    /// The impact on viewers.
+    pub viewers: ViewerImpact,
+    /// When the earliest condition started (RFC 3339).
+    pub since: String,
+    /// The stage of the alert. With several conditions, it is [`AlertStage::Firing`] if any of them was
+    /// reported.
+    pub stage: AlertStage,
+    /// The summaries of the other conditions.
+    pub more: Vec<String>,
+}
+
+impl ActiveProblem {
+    /// Creates a problem from a single alert.
+    pub fn from_alert(alert: &Alert, stage: AlertStage, viewers: ViewerImpact) -> ActiveProblem {
+        let Alert { identity: AlertKey { kind, labels }, summary, since, region, .. } = alert;
+        ActiveProblem {
+            alert: kind.name().into(),
+            severity: kind.severity(),
+            labels: labels.iter().map(|(label, value)| (label.name().into(), Arc::clone(value))).collect(),
+            region: region.clone(),
+            summary: summary.clone(),
+            viewers,
+            since: format_rfc3339(*since),
+            stage,
+            more: Vec::new(),
+        }
+    }
+
+    /// Returns the value of a label, or an empty string if the label is absent.
+    pub fn label(&self, label: AlertLabel) -> &str {
+        self.labels.get(label.name()).map_or("", |value| value)
+    }
+
+    /// Merges another condition of the same problem into this one.
+    fn merge(&mut self, other: ActiveProblem) {
+        self.viewers = self.viewers.max(other.viewers);
+        if other.since < self.since {
+            self.since = other.since;
+        }
+        if other.stage == AlertStage::Firing {
+            self.stage = AlertStage::Firing;
+        }
+        self.more.push(other.summary);
+    }
+}
+
+/// Returns the key shared by all conditions of one problem: `key` without the family, address and check
+/// labels.
+fn problem_key(key: &AlertKey) -> AlertKey {
+    let is_common = |label| !matches!(label, AlertLabel::Family | AlertLabel::Address | AlertLabel::Check);
+    let labels = key.labels.iter().filter(|(label, _)| is_common(*label)).cloned();
+    AlertKey { kind: key.kind, labels: labels.collect() }
+}
+
+/// A summary of all current problems.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProblemSummary {
+    /// A sentence, without the final period, that says whether viewers are served.
+    pub viewers: String,
+    /// A sentence, without the final period, that names the most severe problem and counts the others.
+    pub headline: String,
+    /// All problems, most severe first.
+    #[serde(rename = "wrong")]
+    pub problems: Vec<ActiveProblem>,
+}
+
+/// The message shown until the first probes have finished.
+const WARM_UP_MESSAGE: &str = "This server has just started: its probes do not know yet which nodes are up";
+
+impl ProblemSummary {
+    /// Summarizes `conditions`, which must be all active conditions. `stages` holds the stage and start time
+    /// of those that the alert manager tracks.
+    pub fn new(
+        snapshot: &Snapshot,
+        conditions: &[AlertCondition],
+        stages: &BTreeMap<AlertKey, (AlertStage, Duration)>,
+    ) -> ProblemSummary {
+        let (mut problems, mut index_by_key): (Vec<ActiveProblem>, HashMap<AlertKey, usize>) =
+            Default::default();
+        let analyzer = ViewerImpactAnalyzer::new(snapshot);
+        for condition in conditions.iter().filter(|condition| !condition.is_inhibited) {
+            let (stage, since) =
+                stages.get(&condition.identity).copied().unwrap_or((AlertStage::Pending, condition.since));
+            // After a restart, a restored alert is `Ending` until the alert manager receives its condition,
+            // even though the condition is active.
+            let stage = if stage == AlertStage::Ending { AlertStage::Firing } else { stage };
+            let alert = Alert { since, ..Alert::from_condition(condition) };
+            let problem =
+                ActiveProblem::from_alert(&alert, stage, analyzer.condition_impact(&condition.identity));
+            match index_by_key.entry(problem_key(&condition.identity)) {
+                Entry::Occupied(entry) => problems[*entry.get()].merge(problem),
+                Entry::Vacant(entry) => {
+                    entry.insert(problems.len());
+                    problems.push(problem);
+                }
+            }
+        }
+        problems.sort_by_key(|problem| std::cmp::Reverse((problem.severity, problem.viewers)));
+        let context = SummaryContext {
+            snapshot,
+            analyzer: &analyzer,
+            node_states: collect_node_states(snapshot),
+            problems: &problems,
+        };
+        let (viewers, headline) = (context.format_viewer_status(), context.format_headline());
+        ProblemSummary { viewers, headline, problems }
+    }
+
+    /// Joins the viewer status and the headline into one line.
+    pub fn one_line_summary(&self) -> String {
+        let sentences = [&*self.viewers, &*self.headline];
+        sentences.into_iter().filter(|sentence| !sentence.is_empty()).collect::<Vec<_>>().join(". ")
+    }
+
+    /// Returns whether all viewers get answers that point to healthy nodes.
+    pub fn are_viewers_served(&self) -> bool {
+        self.problems.iter().all(|problem| problem.viewers.are_viewers_served())
+    }
+
+    /// Returns the number of problems, excluding informational ones.
+    pub fn problem_count(&self) -> usize {
+        warnings_and_above(&self.problems).count()
+    }
+}
+
+/// Returns whether the problem is a `down` override that removes all nodes of a service.
+fn is_all_forced_down(problem: &ActiveProblem) -> bool {
+    problem.alert == AlertKind::AllOverridden.name()
+        && problem.label(AlertLabel::Verdict) == OverrideKind::Down.keyword()
+}
+
+/// Converts the first letter of a sentence to uppercase.
+fn capitalize(sentence: &str) -> String {
+    let mut letters = sentence.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+}
+
+/// Returns the problems that are more severe than informational.
+fn warnings_and_above(problems: &[ActiveProblem]) -> impl Iterator<Item = &ActiveProblem> {
+    problems.iter().filter(|problem| problem.severity != AlertSeverity::Info)
+}
+
+/// The inputs from which the sentences of a summary are built.
+struct SummaryContext<'s> {
+    snapshot: &'s Snapshot,
+    analyzer: &'s ViewerImpactAnalyzer<'s>,
+    node_states: Vec<ClusterNodeStates>,
+    problems: &'s [ActiveProblem],
+}
+
+impl SummaryContext<'_> {
+    /// Returns a sentence that says that viewers are served, or which of them are not.
+    fn format_viewer_status(&self) -> String {
+        if self.snapshot.is_warming_up {
+            return WARM_UP_MESSAGE.into();
+        }
+        let unserved = || self.problems.iter().filter(|problem| !problem.viewers.are_viewers_served());
+        let Some(worst) = unserved().map(|problem| problem.viewers).max() else {
+            return "Viewers are served".into();
+        };
+        let mut names: BTreeSet<String> = BTreeSet::new();
+        for problem in unserved().filter(|problem| problem.viewers == worst) {
+            if problem.alert == AlertKind::AllDown.name() {
+                names.extend(self.down_services(|group| self.analyzer.group_impact(group) == worst));
+            } else if problem.alert == AlertKind::NamesDown.name() {
+                let down = self.analyzer.names_down().filter(|(group, viewers)| {
+                    let origin = &self.snapshot.plan.served_zones[group.route.zone as usize].origin;
+                    *viewers == worst && origin.to_string() == problem.label(AlertLabel::Zone)
+                });
+                let groups: Vec<_> = down.map(|(group, _)| group).collect();
+                // Names that are down in both families must count once.
+                let family = groups
+                    .iter()
+                    .map(|group| group.route.family)
+                    .min()
+                    .filter(|_| !worst.is_caused_by_rule());
+                let format_names = |family| {
+                    format_names_subject(groups.iter().copied().filter(|group| group.route.family == family))
+                        .0
+                };
+                names.extend(family.map(format_names));
+            } else {
+                names.extend(
+                    problem
+                        .labels
+                        .get(AlertLabel::Zone.name())
+                        .map(|zone| strip_trailing_dot(zone).to_owned()),
+                );
+            }
+        }
+        let qualifier = match names.len() {
+            0 => String::new(),
+            // The sentence names the family that works.
+            1 if matches!(worst, ViewerImpact::Ipv4Only | ViewerImpact::Ipv6Only) => {
+                format!(
+                    " of {}",
+                    names.first().and_then(|name| name.split(" over ").next()).unwrap_or_default()
+                )
+            }
+            1 => format!(" of {}", names.into_iter().next().unwrap_or_default()),
+            count if worst == ViewerImpact::DnssecBogus => format!(" of {count} zones"),
+            count => format!(" of {count} services"),
+        };
+        format!("Viewers{qualifier} {}", worst.description())
+    }
+
+    /// Returns the names of the services with no healthy node, among the groups whose index `include_group`
+    /// accepts. A name gets a suffix such as " over IPv4" if only one family is down.
+    fn down_services(&self, include_group: impl Fn(usize) -> bool) -> BTreeSet<String> {
+        let plan = &self.snapshot.plan;
+        let mut families: BTreeMap<u32, [Option<bool>; 2]> = BTreeMap::new();
+        for (index, group) in plan.groups.iter().enumerate() {
+            let family = plan.pool_kinds[usize::from(group.kind)].family;
+            let is_down = self.snapshot.all_down[index] && include_group(index);
+            for id in &group.services {
+                families.entry(id.0).or_default()[family as usize] = Some(is_down);
+            }
+        }
+        let format_name = |(id, families): (u32, [Option<bool>; 2])| {
+            let owner = plan.services[id as usize].owner.to_string();
+            let suffix = match families {
+                [Some(true), Some(false)] => " over IPv4",
+                [Some(false), Some(true)] => " over IPv6",
+                _ if families.contains(&Some(true)) => "",
+                _ => return None,
+            };
+            Some(format!("{}{suffix}", strip_trailing_dot(&owner)))
+        };
+        families.into_iter().filter_map(format_name).collect()
+    }
+
+    /// Returns a sentence that names the most severe problem and counts the others.
+    fn format_headline(&self) -> String {
+        let Some(first) = warnings_and_above(self.problems).next() else {
+            return match self.problems {
+                [] if self.snapshot.is_warming_up => String::new(),
+                [] => self.format_all_healthy(),
+                [note, ..] => format!("Nothing is wrong, but note: {}", note.summary),
+            };
+        };
+        let total = warnings_and_above(self.problems).count();
+        let first_is = |kind: AlertKind| first.alert == kind.name();
+        let explains_all_down = |problem: &ActiveProblem| {
+            is_all_forced_down(problem) || problem.alert == AlertKind::VantageInDoubt.name()
+        };
+        let is_similar = |problem: &ActiveProblem| {
+            problem.alert == first.alert || first_is(AlertKind::AllDown) && explains_all_down(problem)
+        };
+        let similar = warnings_and_above(self.problems).filter(|problem| is_similar(problem)).count();
+        let headline = match similar {
+            _ if first_is(AlertKind::AllDown) => Some(self.format_all_down()),
+            1 if first_is(AlertKind::ClusterDown) => self.format_cluster_down(first),
+            1 if first_is(AlertKind::NodeDown) => Some(self.format_node_down(first)),
+            count if first_is(AlertKind::ClusterDown) => {
+                Some(format!("{count} clusters are down or partly down"))
+            }
+            count if first_is(AlertKind::NodeDown) => Some(format!("{count} nodes are down or partly down")),
+            _ => None,
+        };
+        match (headline, total - similar) {
+            (Some(headline), 0) => headline,
+            (Some(headline), 1) => format!("{headline}, and 1 more thing is wrong"),
+            (Some(headline), others) => format!("{headline}, and {others} more things are wrong"),
+            (None, _) if total == 1 => format!("1 thing is wrong: {}", first.summary),
+            (None, _) => format!("{total} things are wrong, first of all: {}", first.summary),
+        }
+    }
+
+    /// Returns the headline for services that have no healthy node. It names the cause if an override removed
+    /// all nodes, or if this server may be isolated.
+    fn format_all_down(&self) -> String {
+        let down = self.down_services(|_| true);
+        let services = match down.first() {
+            Some(name) if down.len() == 1 => name.clone(),
+            _ => format!("{} services", down.len()),
+        };
+        match self.problems.iter().find(|name| is_all_forced_down(name)) {
+            Some(forced) => {
+                format!(
+                    "The override `down` of {} takes out every node of {services}",
+                    forced.label(AlertLabel::Target)
+                )
+            }
+            None => match self.problems.iter().find(|name| name.alert == AlertKind::VantageInDoubt.name()) {
+                Some(isolation) => capitalize(&isolation.summary),
+                None => format!("No node of {services} is up"),
+            },
+        }
+    }
+
+    /// Returns the headline for when there are no problems: the number of nodes, and how many of them are
+    /// removed by overrides.
+    fn format_all_healthy(&self) -> String {
+        let nodes = || self.node_states.iter().filter(|nodes| nodes.is_used).flat_map(|nodes| &nodes.states);
+        let out =
+            nodes().filter(|state| matches!(state, DisplayState::Drained | DisplayState::TakenOut)).count();
+        let out = if out > 0 { format!(", {out} out by override") } else { String::new() };
+        match nodes().count() {
+            // The operator may intend to serve only zone files, or may have removed the nodes by mistake.
+            // `0 nodes` would not show which.
+            0 => "All is well, but no service uses a node: answers are the zone files' records alone".into(),
+            1 => format!("All is well: 1 node, none of them down{out}"),
+            count => format!("All is well: {count} nodes, none of them down{out}"),
+        }
+    }
+
+    /// Returns the headline for a cluster with no healthy node, including the failure cause from its checks.
+    /// Returns `None` if the cluster is down only for one family or some services.
+    fn format_cluster_down(&self, problem: &ActiveProblem) -> Option<String> {
+        let key = problem.label(AlertLabel::Cluster);
+        let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
+        let index = clusters.position(|(cluster, _)| *cluster.key == *key);
+        let nodes = index.map_or(&[][..], |index| &self.node_states[index].states);
+        if DisplayState::from_node_states(nodes) != DisplayState::Down {
+            return None;
+        }
+        let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
+        let causes: BTreeSet<String> =
+            targets.filter_map(|state| Some(state.local_verdict.current_cause()?.to_string())).collect();
+        let others = if causes.len() > 1 { " and others" } else { "" };
+        let cause = causes.first().map_or_else(String::new, |first| format!(", {first}{others}"));
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        Some(format!("{key} is down: 0 of {} {noun}{cause}", nodes.len()))
+    }
+
+    /// Returns the headline for a single failing node.
+    fn format_node_down(&self, problem: &ActiveProblem) -> String {
+        let [cluster, node] = [AlertLabel::Cluster, AlertLabel::Node].map(|label| problem.label(label));
+        let targets = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);
+        let mut down = targets.filter(|target_state| {
+            let key = &target_state.target.spec.key;
+            (&*key.cluster, &*key.node) == (cluster, node) && target_state.effective_verdict == Verdict::Down
+        });
+        if down.clone().next().is_some()
+            && down.all(|target_state| target_state.local_verdict.is_partially_failing())
+        {
+            return format!("{cluster}/{node} fails partly, and is out of the answers");
+        }
+        let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
+        let state =
+            clusters.find(|(candidate, _)| *candidate.key == *cluster).and_then(|(candidate, nodes)| {
+                Some(nodes.states[candidate.nodes.iter().position(|candidate| *candidate.key == *node)?])
+            });
+        format!("{cluster}/{node} is {}", state.unwrap_or(DisplayState::Down).display_name())
+    }
+}
+
+fn strip_trailing_dot(name: &str) -> &str {
+    name.strip_suffix('.').unwrap_or(name)
+}

@@ -1,0 +1,77 @@
+//! Detects health checks with targets that this server cannot probe.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::health::verdict::Verdict;
+
+/// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
+const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
+
+/// Returns a condition for each check with targets that are still unknown after there was enough time to
+/// probe them. A target that is delegated to other fleet members counts only if they have no result either.
+pub(super) fn unprobeable_check_conditions(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut checks: BTreeMap<&Arc<str>, UnknownTargets<'_>> = BTreeMap::new();
+    for state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
+        let key = &state.target.spec.key;
+        let counts = checks.entry(&key.check).or_insert(UnknownTargets {
+            unknown: 0,
+            total: 0,
+            since: unix_time,
+            first: None,
+        });
+        counts.total += 1;
+        let age = now.saturating_duration_since(state.local_verdict.since);
+        let is_unknown = match state.is_probed_by_peers {
+            true => state.effective_verdict == Verdict::Unknown,
+            false => state.local_verdict.verdict == Verdict::Unknown,
+        };
+        if is_unknown && age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD {
+            counts.unknown += 1;
+            counts.since = counts.since.min(unix_time.saturating_sub(age));
+            counts.first = counts.first.or(Some(state));
+        }
+    }
+    let condition = |(check, counts): (&Arc<str>, UnknownTargets<'_>)| {
+        let first = counts.first?;
+        let key = &first.target.spec.key;
+        let (unknown, total) = (counts.unknown, counts.total);
+        let summary = format!(
+            "check {check}: this server cannot probe {unknown} of {total} targets; the first is {}/{} at {}{}",
+            key.cluster,
+            key.node,
+            first.target.spec.format_address(),
+            first
+                .local_verdict
+                .current_cause()
+                .map(|cause| format!(": {}", cause.message))
+                .unwrap_or_default()
+        );
+        Some(AlertCondition {
+            identity: AlertKey {
+                kind: AlertKind::CheckBlind,
+                labels: vec![(AlertLabel::Check, Arc::clone(check))],
+            },
+            summary: sanitize_line(&summary),
+            since: counts.since,
+            place: None,
+            is_inhibited: false,
+        })
+    };
+    checks.into_iter().filter_map(condition).collect()
+}
+
+/// The targets of one check whose verdict is unknown.
+struct UnknownTargets<'s> {
+    unknown: usize,
+    total: usize,
+    since: Duration,
+    first: Option<&'s TargetState>,
+}

@@ -1,0 +1,427 @@
+//! Determines how an alert condition affects viewers.
+
+use std::cell::OnceCell;
+use std::collections::{HashMap, HashSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::condition::{AlertKey, AlertKind, AlertLabel};
+use super::overridden;
+use crate::authority::dynamic::nodes::NodeEndpoint;
+use crate::authority::plan::{ChoiceKey, ClientMapping, ServiceGroup, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::name_groups::{NameGroup, collect_name_groups, name_groups_using_node};
+use crate::authority::snapshot::view::ServiceView;
+use crate::health::verdict::Verdict;
+use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
+use crate::steering::client_classes::RankedList;
+use crate::steering::rules::RuleOrder;
+use crate::topology::cluster::{ClusterId, IpFamily, Node, OverrideKind};
+
+/// The impact of a problem on viewers, ordered from least to most severe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "&'static str")]
+pub enum ViewerImpact {
+    /// Viewers are not affected yet.
+    #[default]
+    Unaffected,
+    /// Viewers are not affected until a certificate expires.
+    CertificateExpiring,
+    /// Viewers get different answers from different nameservers.
+    InconsistentAnswers,
+    /// Failed nodes would be removed from rotation late, so viewers would get them for longer.
+    SlowFailover,
+    /// Viewers may get nodes that are not the nearest.
+    MaybeRerouted,
+    /// Viewers get nodes that are not the nearest.
+    Rerouted,
+    /// Viewers are moved back and forth between clusters.
+    Flapping,
+    /// Viewers may get nodes that operators had removed from rotation.
+    MaybeWithdrawnNodes,
+    /// Viewers get overloaded nodes.
+    OverloadedNodes,
+    /// Some viewers may get nodes that are down.
+    MaybeDownNodes,
+    /// Some viewers may get errors from a node that fails intermittently.
+    MaybeErrors,
+    /// Some viewers may get no answer.
+    MaybeUnanswered,
+    /// IPv6 is down: viewers without IPv4 cannot connect.
+    Ipv4Only,
+    /// Some viewers get nodes that are down, because rules allow them no others.
+    SomeDownNodes,
+    /// Some viewers get no answer, because rules allow them no other nodes.
+    SomeUnanswered,
+    /// IPv4 is down: viewers without IPv6 cannot connect.
+    Ipv6Only,
+    /// Viewers behind a validating resolver get no answer.
+    DnssecBogus,
+    /// Viewers get nodes that are down.
+    DownNodes,
+    /// Viewers get no answer.
+    Unanswered,
+}
+
+impl ViewerImpact {
+    const ALL: [(ViewerImpact, &str); 19] = [
+        (ViewerImpact::Unaffected, "notice nothing"),
+        (ViewerImpact::CertificateExpiring, "cannot connect once it has expired"),
+        (ViewerImpact::InconsistentAnswers, "get other answers from other nameservers"),
+        (ViewerImpact::SlowFailover, "would get dead addresses for longer"),
+        (ViewerImpact::MaybeRerouted, "may be sent farther"),
+        (ViewerImpact::Rerouted, "are sent farther"),
+        (ViewerImpact::Flapping, "are sent to and fro"),
+        (ViewerImpact::MaybeWithdrawnNodes, "may get nodes that operators had taken out"),
+        (ViewerImpact::OverloadedNodes, "may see streams stall"),
+        (ViewerImpact::MaybeDownNodes, "may get dead addresses"),
+        (ViewerImpact::MaybeErrors, "may get errors"),
+        (ViewerImpact::MaybeUnanswered, "may get no answer"),
+        (ViewerImpact::Ipv4Only, "can connect only over IPv4"),
+        (ViewerImpact::SomeDownNodes, "of some networks get dead addresses"),
+        (ViewerImpact::SomeUnanswered, "of some networks get no answer"),
+        (ViewerImpact::Ipv6Only, "can connect only over IPv6"),
+        (ViewerImpact::DnssecBogus, "get no answer if their resolvers validate"),
+        (ViewerImpact::DownNodes, "get dead addresses"),
+        (ViewerImpact::Unanswered, "get no answer"),
+    ];
+
+    /// Returns a phrase that describes the impact, to follow the word "viewers".
+    pub fn description(self) -> &'static str {
+        ViewerImpact::ALL[self as usize].1
+    }
+
+    /// Returns the impact when `family` is down and the other address family works.
+    fn for_family_outage(family: IpFamily) -> ViewerImpact {
+        match family {
+            IpFamily::V4 => ViewerImpact::Ipv6Only,
+            IpFamily::V6 => ViewerImpact::Ipv4Only,
+        }
+    }
+
+    /// Returns whether only those viewers are affected that a rule keeps away from the healthy clusters.
+    pub(super) fn is_caused_by_rule(self) -> bool {
+        matches!(self, ViewerImpact::SomeDownNodes | ViewerImpact::SomeUnanswered)
+    }
+
+    /// Returns whether all viewers get answers that point to healthy nodes.
+    pub fn are_viewers_served(self) -> bool {
+        self < ViewerImpact::MaybeDownNodes
+    }
+}
+
+impl From<ViewerImpact> for &'static str {
+    fn from(impact: ViewerImpact) -> &'static str {
+        impact.description()
+    }
+}
+
+impl From<String> for ViewerImpact {
+    fn from(description: String) -> ViewerImpact {
+        ViewerImpact::ALL
+            .into_iter()
+            .find(|(_, entry)| *entry == description)
+            .map_or(ViewerImpact::Unaffected, |(entry, _)| entry)
+    }
+}
+
+/// Computes the impact of conditions on viewers, for one snapshot.
+#[derive(Debug)]
+pub struct ViewerImpactAnalyzer<'s> {
+    snapshot: &'s Snapshot,
+    /// The impact on the viewers of each service group; computed on first use.
+    group_impacts: OnceCell<Vec<ViewerImpact>>,
+    /// The nodes that an override forces up, as (cluster key, node key).
+    forced_up: HashSet<(&'s str, &'s str)>,
+    /// All dynamic names.
+    dynamic_names: Vec<NameGroup>,
+    /// The dynamic names that leave some viewers without a healthy address, each with its impact.
+    names_down: Vec<(NameGroup, ViewerImpact)>,
+}
+
+impl<'s> ViewerImpactAnalyzer<'s> {
+    /// Creates an analyzer for a snapshot, and evaluates its dynamic names.
+    pub fn new(snapshot: &'s Snapshot) -> ViewerImpactAnalyzer<'s> {
+        let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+        let nodes = clusters.flat_map(|(cluster, pools)| {
+            let nodes = cluster.nodes.iter().zip(&pools.overrides);
+            let forced = nodes.filter(|(_, effective)| {
+                effective.as_ref().is_some_and(|effective| effective.kind == OverrideKind::Up)
+            });
+            forced.map(|(node, _)| (&*cluster.key, &*node.key))
+        });
+        let (forced_up, dynamic_names) = (nodes.collect(), collect_name_groups(&[snapshot]));
+        let down =
+            |group: &NameGroup| dynamic_names_impact(snapshot, group).map(|impact| (group.clone(), impact));
+        let names_down = dynamic_names.iter().filter_map(down).collect();
+        ViewerImpactAnalyzer {
+            snapshot,
+            group_impacts: OnceCell::new(),
+            forced_up,
+            dynamic_names,
+            names_down,
+        }
+    }
+
+    /// Returns the impact on the viewers of each service group, computing it on first use.
+    fn group_impacts(&self) -> &[ViewerImpact] {
+        let indices = 0..self.snapshot.plan.groups.len();
+        self.group_impacts.get_or_init(|| {
+            indices.map(|group_index| compute_group_impact(self.snapshot, group_index)).collect()
+        })
+    }
+
+    /// Returns the impact on the viewers of one service group.
+    pub(super) fn group_impact(&self, group_index: usize) -> ViewerImpact {
+        self.group_impacts()[group_index]
+    }
+
+    /// Returns all dynamic names.
+    pub(super) fn dynamic_names(&self) -> &[NameGroup] {
+        &self.dynamic_names
+    }
+
+    /// Returns the dynamic names that leave some viewers without a healthy address, each with its impact.
+    pub(super) fn names_down(&self) -> impl Iterator<Item = &(NameGroup, ViewerImpact)> {
+        self.names_down.iter()
+    }
+
+    /// Returns the dynamic names that use `node` and that its cluster `id` can no longer serve.
+    pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Vec<NameGroup> {
+        let snapshot = self.snapshot;
+        let endpoint =
+            snapshot.plan.inventory.cluster(id).writer.as_ref().and_then(|_| NodeEndpoint::from_node(node));
+        let mut groups =
+            endpoint.map(|endpoint| name_groups_using_node(snapshot, id, &endpoint)).unwrap_or_default();
+        groups.retain(|group| {
+            let state = group.service_view(snapshot).cluster_state(&snapshot.pools, id);
+            state.pool.status != PoolStatus::Up || state.is_mostly_failing
+        });
+        groups
+    }
+
+    /// Returns whether an `AllDown` or `ClusterDown` alert already reports this impact for all names of the
+    /// service that `names` belongs to.
+    pub(super) fn is_covered_by_broader_alert(&self, names: &NameGroup, impact: ViewerImpact) -> bool {
+        let group_index = usize::from(names.route.group);
+        let Some(group) = self.snapshot.plan.groups.get(group_index) else { return false };
+        let is_down = |id: &ClusterId| self.snapshot.pool(*id, &names.route).pool.status == PoolStatus::Down;
+        self.snapshot.all_down[group_index]
+            || self.group_impacts()[group_index] == impact && group.candidates.iter().any(is_down)
+    }
+
+    /// Returns the impact of a cluster being down. Viewers are rerouted, unless a service that uses the
+    /// cluster has no healthy node for some of them; then the worst such impact applies.
+    fn cluster_down_impact(&self, cluster_key: &str) -> ViewerImpact {
+        let inventory = &self.snapshot.plan.inventory;
+        let groups = self.snapshot.plan.groups.iter().zip(self.group_impacts());
+        let unserved = groups.filter(|(group, impact)| {
+            !impact.are_viewers_served()
+                && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *cluster_key)
+        });
+        let id = inventory.find_id(cluster_key);
+        let names =
+            self.names_down().filter(|(group, _)| id.is_some_and(|id| self.has_nodes_in_cluster(group, id)));
+        let impacts = unserved.map(|(_, impact)| *impact).chain(names.map(|(_, impact)| *impact));
+        impacts.max().unwrap_or(ViewerImpact::Rerouted)
+    }
+
+    /// Returns whether a group of dynamic names has nodes in cluster `id`.
+    fn has_nodes_in_cluster(&self, group: &NameGroup, id: ClusterId) -> bool {
+        self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
+            && group.service_view(self.snapshot).has_nodes(id)
+    }
+
+    /// Returns the impact of a node being down on the viewers of dynamic names. There is none if the names
+    /// have other nodes in the same cluster.
+    fn node_down_impact(&self, cluster: &str, node: &str) -> ViewerImpact {
+        let inventory = &self.snapshot.plan.inventory;
+        let Some(id) = inventory.find_id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
+            return ViewerImpact::Unaffected;
+        };
+        let node = inventory.cluster(id).nodes.iter().filter(|candidate| *candidate.key == *node);
+        let groups = node.flat_map(|node| self.names_losing_cluster(id, node));
+        groups
+            .map(|group| dynamic_names_impact(self.snapshot, &group).unwrap_or(ViewerImpact::Rerouted))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Returns whether a cluster's viewers are sent to other clusters because all of its nodes fail most
+    /// requests.
+    fn is_traffic_diverted(&self, cluster_key: &str) -> bool {
+        let clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.snapshot.pools);
+        let pools =
+            clusters.filter(|(cluster, _)| *cluster.key == *cluster_key).flat_map(|(_, pools)| &pools.pools);
+        pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0)
+    }
+
+    /// Returns the impact on viewers of the condition identified by `key`.
+    pub fn condition_impact(&self, key: &AlertKey) -> ViewerImpact {
+        let label = |label| key.label(label).map_or("", |value| value);
+        match key.kind {
+            AlertKind::AllDown => self.service_impact(label(AlertLabel::Service), label(AlertLabel::Family)),
+            AlertKind::NamesDown => {
+                let down = self.names_down().filter(|(NameGroup { route, .. }, _)| {
+                    route.family.label() == label(AlertLabel::Family)
+                        && self.snapshot.plan.served_zones[route.zone as usize].origin.to_string()
+                            == label(AlertLabel::Zone)
+                });
+                down.map(|(_, impact)| *impact).max().unwrap_or(ViewerImpact::DownNodes)
+            }
+            AlertKind::AllOverridden => {
+                overridden::override_impact(self, self.snapshot, label(AlertLabel::Verdict))
+            }
+            AlertKind::NodeDown
+                if self.forced_up.contains(&(label(AlertLabel::Cluster), label(AlertLabel::Node))) =>
+            {
+                ViewerImpact::MaybeDownNodes
+            }
+            AlertKind::NodeDown if self.is_traffic_diverted(label(AlertLabel::Cluster)) => {
+                ViewerImpact::Rerouted
+            }
+            AlertKind::ClusterDown | AlertKind::ClusterShort => {
+                self.cluster_down_impact(label(AlertLabel::Cluster))
+            }
+            AlertKind::NodePartlyFailing => ViewerImpact::MaybeErrors,
+            AlertKind::ClusterHeldBack => ViewerImpact::Rerouted,
+            AlertKind::ClusterFlapping => ViewerImpact::Flapping,
+            AlertKind::CapacityShort | AlertKind::ClusterOverloaded => ViewerImpact::OverloadedNodes,
+            AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,
+            AlertKind::ProbesBehind | AlertKind::CheckBlind => ViewerImpact::SlowFailover,
+            AlertKind::ZoneUntrusted => ViewerImpact::DnssecBogus,
+            AlertKind::QuestionsRefused | AlertKind::ListenerClosed | AlertKind::AnswersRemoved => {
+                ViewerImpact::MaybeUnanswered
+            }
+            AlertKind::CertificateLastDays
+            | AlertKind::CertificateExpiring
+            | AlertKind::ListenerCertificate => ViewerImpact::CertificateExpiring,
+            AlertKind::StateLost
+                if matches!(label(AlertLabel::File), "overrides.json" | "failbacks.json") =>
+            {
+                ViewerImpact::MaybeWithdrawnNodes
+            }
+            AlertKind::ClientsUnlocated
+            | AlertKind::DatabaseTooOld
+            | AlertKind::MeasurementsTooOld
+            | AlertKind::SourceUnusable
+            | AlertKind::ExpectationBroken => ViewerImpact::MaybeRerouted,
+            AlertKind::FleetDiffers => ViewerImpact::InconsistentAnswers,
+            AlertKind::UpdatesRejected | AlertKind::WildcardMasked => ViewerImpact::MaybeUnanswered,
+            AlertKind::NodeDown => self.node_down_impact(label(AlertLabel::Cluster), label(AlertLabel::Node)),
+            AlertKind::Ipv6Incomplete => ViewerImpact::MaybeRerouted,
+            AlertKind::OverrideExpiring
+            | AlertKind::OverrideExpired
+            | AlertKind::ReloadRefused
+            | AlertKind::ReloadHeld
+            | AlertKind::CommitRefused
+            | AlertKind::CommitPinned
+            | AlertKind::RepositoryUnreached
+            | AlertKind::StateUnwritten
+            | AlertKind::StateLost
+            | AlertKind::KeysUnusable
+            | AlertKind::NameserverAlone
+            | AlertKind::NameserverSilent
+            | AlertKind::FleetCertificate
+            | AlertKind::ClockOff
+            | AlertKind::SecondaryBehind
+            | AlertKind::SecondaryOldTls
+            | AlertKind::Test => ViewerImpact::Unaffected,
+        }
+    }
+
+    /// Returns the impact on the viewers of a service in one address family. Both arguments are label values.
+    fn service_impact(&self, service: &str, family: &str) -> ViewerImpact {
+        let plan = &self.snapshot.plan;
+        let groups = plan.groups.iter().zip(self.group_impacts()).filter(|(group, _)| {
+            plan.pool_kinds[usize::from(group.kind)].family.label() == family
+                && plan.services[group.services[0].0 as usize].owner.to_string() == service
+        });
+        groups.map(|(_, impact)| *impact).max().unwrap_or(ViewerImpact::DownNodes)
+    }
+}
+
+/// Computes the impact on the viewers of a service group.
+fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact {
+    let plan = &snapshot.plan;
+    let group = &plan.groups[group_index];
+    let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+    if group.candidates.iter().all(|id| pool(*id).status == PoolStatus::Up) {
+        return forced_up_impact(snapshot, group);
+    }
+    let routes = plan.routes.iter().filter(|route| usize::from(route.group) == group_index);
+    let routes: HashMap<ChoiceKey, &ServiceRoute> =
+        routes.map(|route| (plan.choice_key(route), route)).collect();
+    let services: Vec<_> = routes.values().map(|route| snapshot.service_view(route)).collect();
+    outage_impact(&services).unwrap_or_else(|| forced_up_impact(snapshot, group))
+}
+
+/// Computes [`outage_impact`] for a group of dynamic names.
+fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
+    let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
+    let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
+    // Healthy names leave viewers without an address only if the policy excludes their clusters.
+    let is_served = !group.is_impaired
+        && policy.rules.iter().all(|rule| matches!(rule.order, RuleOrder::Prefer(_)))
+        && policy.clusters.iter().any(|id| service.has_nodes(*id));
+    if is_served { None } else { outage_impact(&[service]) }
+}
+
+/// Returns the impact on viewers that have no usable cluster, or `None` if there are no such viewers. All
+/// `services` must have the same ranked lists and pools.
+fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
+    let first = services.first()?;
+    let snapshot = first.snapshot;
+    let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
+    let lists = &snapshot.plan.maps[usize::from(first.route.map)].policy_map.lists;
+    let list_impact = |(list, group_index): (&RankedList, u32)| {
+        let placement = ClientMapping { list, list_index: group_index, slot: 0, scope_len: 0, prefix_len: 0 };
+        let impacts = services.iter().filter_map(|service| {
+            Some(match service.choose_cluster_in_pools(&snapshot.pools, &placement) {
+                // These viewers never had this family.
+                Err(NoClusterReason::FamilyDown)
+                    if !list.clusters.iter().any(|id| service.has_nodes(*id)) =>
+                {
+                    return None;
+                }
+                Err(NoClusterReason::AllDown) => ViewerImpact::Unanswered,
+                Ok(choice) if choice.reason == ChoiceReason::Fallback => ViewerImpact::Rerouted,
+                Ok(choice) if choice.reason == ChoiceReason::ServeAll => ViewerImpact::DownNodes,
+                // The only other case is a CNAME, which points to a cluster where the other family works.
+                Ok(_) | Err(NoClusterReason::FamilyDown) => {
+                    ViewerImpact::for_family_outage(service.route.family)
+                }
+            })
+        });
+        impacts.max()
+    };
+    let unserved =
+        || lists.iter().zip(0..).filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none());
+    Some(match unserved().filter_map(list_impact).max()? {
+        // Other clusters are up, but rules keep these viewers away from them.
+        ViewerImpact::DownNodes if unserved().count() < lists.len() => ViewerImpact::SomeDownNodes,
+        ViewerImpact::Unanswered if unserved().count() < lists.len() => ViewerImpact::SomeUnanswered,
+        impact => impact,
+    })
+}
+
+/// Returns the impact on a group's viewers of nodes that are down but forced up by an override.
+fn forced_up_impact(snapshot: &Snapshot, group: &ServiceGroup) -> ViewerImpact {
+    let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
+    let (mut has_failed, mut has_usable) = (false, false);
+    for pools in group.candidates.iter().map(|id| &snapshot.pools[usize::from(id.0)]) {
+        for state in pools.targets.iter().filter(|state| state.target.family() == family) {
+            let effective = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
+            match (state.effective_verdict, effective.map(|effective| effective.kind)) {
+                (Verdict::Down, Some(OverrideKind::Up)) => has_failed = true,
+                (Verdict::Down, _) | (_, Some(OverrideKind::Drain | OverrideKind::Down)) => {}
+                _ => has_usable = true,
+            }
+        }
+    }
+    match (has_failed, has_usable) {
+        (true, false) => ViewerImpact::DownNodes,
+        (true, true) => ViewerImpact::MaybeDownNodes,
+        (false, _) => ViewerImpact::Unaffected,
+    }
+}

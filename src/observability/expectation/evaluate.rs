@@ -1,0 +1,354 @@
+//! Evaluates expectations by computing the answers with the given nodes down, using the same code as real
+//! queries.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::client_set::{ClientPartition, ClientSet, ecs_prefix_len};
+use super::spec::{Expectation, ExpectationClients, ExpectedAnswer};
+use crate::authority::impact::client_weights::SlotSource;
+use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use crate::authority::publisher::Publisher;
+use crate::authority::snapshot::Snapshot;
+use crate::dns::wire::edns::ClientSubnet;
+use crate::health::overrides::NodeSelector;
+use crate::observability::explain::{
+    AnswerExplanation, ExplainContext, explain_route, parse_packed_addresses,
+};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
+use crate::steering::client::AddressSource;
+use crate::steering::rules::ClientMatch;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::location::Prefix;
+use crate::topology::geo::location_table::LocationTable;
+use crate::topology::geo::subnet_locations::SubnetLocations;
+
+/// The tolerance for rounding errors in sums of many shares.
+const SHARE_EPSILON: f64 = 1e-9;
+
+/// The result of evaluating an expectation.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ExpectationResult {
+    /// The expectation is met.
+    Passed,
+    /// The expectation is not met.
+    Failed {
+        /// A sentence that says what clients get instead.
+        message: String,
+        /// Why one of the affected clients gets its answer, as formatted by
+        /// [`AnswerExplanation::to_short_lines`].
+        explanation: Vec<String>,
+    },
+    /// The expectation cannot be evaluated. Contains the reason.
+    Inconclusive(String),
+}
+
+/// Evaluates all expectations, and returns their results in order. `locations` is required only if one of
+/// them [depends on geolocation](Expectation::needs_geolocation).
+pub fn evaluate_expectations(
+    plan: &Arc<Plan>,
+    expectations: &[&Expectation],
+    locations: Option<&LocationTable>,
+    now: Instant,
+) -> Vec<ExpectationResult> {
+    let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
+    publisher.publish(now);
+    let no_locations = LocationTable::new_empty();
+    let evaluator = ExpectationEvaluator { plan, publisher, locations, now };
+    let matchers: Vec<ClientMatch> =
+        expectations.iter().map(|expectation| to_client_match(&expectation.clients)).collect();
+    let client_sets =
+        ClientSet::from_matchers(&matchers.iter().collect::<Vec<_>>(), locations.unwrap_or(&no_locations));
+    let mut snapshots: HashMap<String, Snapshot> = HashMap::new();
+    let mut evaluate = |(expectation, client_set): (&&Expectation, &ClientSet)| {
+        let down = format_selectors(&expectation.down);
+        let snapshot = snapshots.entry(down).or_insert_with(|| evaluator.simulate_outage(&expectation.down));
+        evaluator.evaluate(expectation, client_set, snapshot)
+    };
+    expectations.iter().zip(&client_sets).map(&mut evaluate).collect()
+}
+
+/// Converts the clients of an expectation to the matcher that a rule would use.
+fn to_client_match(clients: &ExpectationClients) -> ClientMatch {
+    match clients {
+        ExpectationClients::Network(network) => {
+            ClientMatch { prefixes: vec![*network], ..ClientMatch::default() }
+        }
+        ExpectationClients::Matching(matcher) => matcher.clone(),
+    }
+}
+
+struct ExpectationEvaluator<'p> {
+    plan: &'p Arc<Plan>,
+    publisher: Publisher,
+    locations: Option<&'p LocationTable>,
+    now: Instant,
+}
+
+/// The answer that a subset of the expectation's clients gets.
+struct ClientOutcome {
+    /// These clients' share of all clients of the expectation.
+    share: f64,
+    /// The address of one of these clients.
+    example: IpAddr,
+    choice: Result<ClusterChoice, NoClusterReason>,
+    /// The slots of these clients.
+    slots: std::ops::Range<u8>,
+}
+
+impl ExpectationEvaluator<'_> {
+    /// Returns a snapshot in which the nodes matched by `down` have failed.
+    fn simulate_outage(&self, down: &[NodeSelector]) -> Snapshot {
+        let inventory = &self.plan.inventory;
+        self.publisher.simulate_failure(
+            |target| down.iter().any(|selector| selector.matches_target(inventory, target)),
+            self.now,
+        )
+    }
+
+    /// Evaluates one expectation for its clients, against a snapshot in which its nodes are down.
+    fn evaluate(
+        &self,
+        expectation: &Expectation,
+        client_set: &ClientSet,
+        snapshot: &Snapshot,
+    ) -> ExpectationResult {
+        let route = match self.plan.find_route(&expectation.name, expectation.family) {
+            Ok(route) => route,
+            Err(message) => return ExpectationResult::Failed { message, explanation: Vec::new() },
+        };
+        if client_set.is_empty() {
+            return ExpectationResult::Inconclusive(
+                "no source places any client there, so that their answer is unknown".into(),
+            );
+        }
+        let outcomes = match single_client_subnet(&expectation.clients) {
+            Some(client) => vec![self.outcome_for_client(expectation, route, snapshot, client)],
+            None => self.outcomes_for_client_set(route, snapshot, client_set),
+        };
+        let mismatch = match &expectation.expected {
+            ExpectedAnswer::Clusters(clusters) => {
+                self.find_cluster_mismatch(expectation, clusters, &outcomes)
+            }
+            ExpectedAnswer::Addresses(expected) => {
+                find_address_mismatch(route, snapshot, expected, &outcomes)
+            }
+        };
+        let Some((message, example)) = mismatch else { return ExpectationResult::Passed };
+        let (name, rtype) = (&expectation.name, expectation.family.rtype());
+        let down = match &expectation.down[..] {
+            [] => String::new(),
+            down => format!(" with {} down", format_selectors(down)),
+        };
+        let message = format!("`{name}` {rtype}{down}: {message}");
+        ExpectationResult::Failed {
+            message,
+            explanation: self.explain_answer(expectation, route, snapshot, example).to_short_lines(),
+        }
+    }
+
+    /// Computes the answer for a single client subnet.
+    fn outcome_for_client(
+        &self,
+        expectation: &Expectation,
+        route: &ServiceRoute,
+        snapshot: &Snapshot,
+        client: Prefix,
+    ) -> ClientOutcome {
+        let (subnet, resolver) = simulate_query_source(expectation.known_by, client.address());
+        let client = self.plan.identify_client(route, subnet.as_ref(), resolver);
+        let placement = self.plan.map_client(route, &client);
+        let has_fixed_slot = route.sticky || matches!(client.source, AddressSource::Subnet { .. });
+        let slots = if has_fixed_slot { placement.slot..placement.slot + 1 } else { 0..SLOTS };
+        ClientOutcome {
+            share: 1.0,
+            example: resolver,
+            choice: snapshot.choose_cluster(route, &placement),
+            slots,
+        }
+    }
+
+    /// Computes the answer for each ranked list in a client set. Load is ignored, so all slots of a list get
+    /// the same choice.
+    fn outcomes_for_client_set(
+        &self,
+        route: &ServiceRoute,
+        snapshot: &Snapshot,
+        client_set: &ClientSet,
+    ) -> Vec<ClientOutcome> {
+        let map = &self.plan.maps[usize::from(route.map)].policy_map;
+        let to_outcome = |ClientPartition { list: number, share, example }| {
+            let list = &map.lists[number as usize];
+            let placement = ClientMapping { list, list_index: number, slot: 0, scope_len: 0, prefix_len: 0 };
+            ClientOutcome {
+                share,
+                example,
+                choice: snapshot.choose_cluster(route, &placement),
+                slots: 0..SLOTS,
+            }
+        };
+        client_set.partition_by_list(map).into_iter().map(to_outcome).collect()
+    }
+
+    /// Checks that enough clients get healthy nodes in the `expected` clusters. If not, returns a sentence
+    /// that says what the largest remaining subset gets, and the address of one client in it.
+    fn find_cluster_mismatch(
+        &self,
+        expectation: &Expectation,
+        expected: &[NodeSelector],
+        outcomes: &[ClientOutcome],
+    ) -> Option<(String, IpAddr)> {
+        let cluster = |choice: ClusterChoice| self.plan.inventory.cluster(choice.cluster);
+        let is_expected = |outcome: &&ClientOutcome| {
+            let healthy = outcome.choice.ok().filter(|choice| choice.reason != ChoiceReason::ServeAll);
+            healthy.is_some_and(|choice| {
+                expected.iter().any(|selector| selector.matches_cluster(cluster(choice)))
+            })
+        };
+        let (matching, mismatched): (Vec<_>, Vec<_>) = outcomes.iter().partition(is_expected);
+        let share: f64 = matching.iter().map(|outcome| outcome.share).sum();
+        let largest = mismatched.into_iter().max_by(|a, b| a.share.total_cmp(&b.share))?;
+        if share + SHARE_EPSILON >= expectation.min_share {
+            return None;
+        }
+        let actual = match largest.choice {
+            Err(cause) => cause.name().to_uppercase(),
+            Ok(choice) if choice.reason == ChoiceReason::ServeAll => {
+                format!("dead nodes of `{}`", cluster(choice).key)
+            }
+            Ok(choice) => format!("`{}`", cluster(choice).key),
+        };
+        let (client, expected) = (client_subnet_for(largest.example), format_selectors(expected));
+        let message = match (outcomes.len(), expectation.min_share) {
+            (1, _) => format!("{client} gets {actual}, not {expected}"),
+            (_, 1.0) => {
+                format!(
+                    "{} of these clients get {expected}, not all: {client} gets {actual}",
+                    FlooredPercent(share)
+                )
+            }
+            (_, min_share) => format!(
+                "{} of these clients get {expected}, not {}: {client} gets {actual}",
+                FlooredPercent(share),
+                FlooredPercent(min_share)
+            ),
+        };
+        Some((message, largest.example))
+    }
+
+    /// Explains why one client gets its answer.
+    fn explain_answer(
+        &self,
+        expectation: &Expectation,
+        route: &ServiceRoute,
+        snapshot: &Snapshot,
+        client: IpAddr,
+    ) -> AnswerExplanation {
+        let (subnet, resolver) = simulate_query_source(expectation.known_by, client);
+        let address = self.plan.located_address(route, subnet.as_ref(), resolver);
+        let vicinity =
+            self.locations.map(|locations| SubnetLocations::new(address, locations, |_| Vec::new()));
+        explain_route(
+            snapshot,
+            route,
+            subnet.as_ref(),
+            resolver,
+            self.now,
+            &ExplainContext { vicinity: vicinity.as_ref(), ..ExplainContext::default() },
+        )
+    }
+}
+
+/// Checks that clients get exactly the `expected` addresses. If they get others, or none, returns a sentence
+/// that describes the difference, and the address of an affected client.
+fn find_address_mismatch(
+    route: &ServiceRoute,
+    snapshot: &Snapshot,
+    expected: &BTreeSet<IpAddr>,
+    outcomes: &[ClientOutcome],
+) -> Option<(String, IpAddr)> {
+    let (mut actual, mut unexpected_example) = (BTreeSet::new(), None);
+    for outcome in outcomes {
+        let Ok(choice) = outcome.choice else { continue };
+        for slot in outcome.slots.clone() {
+            let origin = AddressSource::Subnet { scope_offset: 0, min_scope_len: 0 };
+            let set = parse_packed_addresses(
+                snapshot.addresses_for_slot(route, &choice, slot, origin, 0).as_bytes(),
+                route.family,
+            );
+            if set.iter().any(|address| !expected.contains(address)) {
+                unexpected_example.get_or_insert(outcome.example);
+            }
+            actual.extend(set);
+        }
+    }
+    if actual == *expected {
+        let (cause, example) =
+            outcomes.iter().find_map(|outcome| Some((outcome.choice.err()?, outcome.example)))?;
+        return Some((
+            format!("{} gets {}", client_subnet_for(example), cause.name().to_uppercase()),
+            example,
+        ));
+    }
+    let example = unexpected_example.or(outcomes.first().map(|outcome| outcome.example))?;
+    let format_list =
+        |ips: Vec<&IpAddr>| ips.into_iter().map(|ip| format!("`{ip}`")).collect::<Vec<_>>().join(", ");
+    let (extra, missing) = (
+        format_list(actual.difference(expected).collect()),
+        format_list(expected.difference(&actual).collect()),
+    );
+    let message = match (&*extra, &*missing) {
+        (extra, "") => format!("{extra} is answered too"),
+        ("", missing) => format!("{missing} is not answered"),
+        (extra, missing) => format!("{extra} is answered, {missing} is not"),
+    };
+    Some((format!("{message}: {}", client_subnet_for(example)), example))
+}
+
+/// Returns the clients' network if it is no larger than one client subnet, or `None` if there are many
+/// clients.
+fn single_client_subnet(clients: &ExpectationClients) -> Option<Prefix> {
+    match clients {
+        ExpectationClients::Network(network)
+            if network.prefix_len() >= client_subnet_for(network.address()).prefix_len() =>
+        {
+            Some(*network)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the client subnet that resolvers send for a client.
+fn client_subnet_for(client: IpAddr) -> Prefix {
+    Prefix::new_masked(client, ecs_prefix_len(IpFamily::from_address(client)))
+}
+
+/// Returns the client subnet and the resolver address of a simulated query. The resolver has the client's
+/// address, for policies that ignore client subnets.
+fn simulate_query_source(known_by: SlotSource, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
+    match known_by {
+        SlotSource::ClientSubnet => {
+            (ClientSubnet::new(client, client_subnet_for(client).prefix_len()), client)
+        }
+        SlotSource::ResolverAddress => (None, client),
+    }
+}
+
+/// Formats selectors as a list: `` `sin`, `region:europe` ``.
+fn format_selectors(selectors: &[NodeSelector]) -> String {
+    selectors.iter().map(|selector| format!("`{selector}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// Displays a share as a percentage, rounded down so that "nearly all" never reads as 100%.
+struct FlooredPercent(f64);
+
+impl fmt::Display for FlooredPercent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let tenths = (self.0 * 1000.0 + SHARE_EPSILON).floor() / 10.0;
+        write!(f, "{tenths} %")
+    }
+}

@@ -1,0 +1,61 @@
+//! The definition of an expectation, as an operator configures it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::authority::impact::client_weights::SlotSource;
+use crate::dns::wire::name::Name;
+use crate::health::overrides::NodeSelector;
+use crate::steering::rules::ClientMatch;
+use crate::topology::cluster::IpFamily;
+use crate::topology::geo::location::Prefix;
+
+/// Declares which answer certain clients must get for a service while certain nodes are down.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Expectation {
+    /// The queried name: a service, or an alias of one.
+    pub name: Name,
+    /// Whether A or AAAA is queried.
+    pub family: IpFamily,
+    /// Whether queries carry a client subnet, or come from resolvers at the clients' own addresses.
+    pub known_by: SlotSource,
+    /// The clients.
+    pub clients: ExpectationClients,
+    /// The nodes that are down. All others are up, unless the configuration excludes them.
+    pub down: Vec<NodeSelector>,
+    /// The answer that the clients must get.
+    pub expected: ExpectedAnswer,
+    /// The minimum share of the clients that must get that answer: above 0, at most 1.
+    pub min_share: f64,
+}
+
+/// The clients of an expectation.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ExpectationClients {
+    /// A single network.
+    Network(Prefix),
+    /// All clients that a rule's `from` would match.
+    Matching(ClientMatch),
+}
+
+/// The answer that clients must get.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ExpectedAnswer {
+    /// Healthy nodes of these clusters.
+    Clusters(Vec<NodeSelector>),
+    /// Exactly these addresses: each is returned to some clients, and no other address to any.
+    Addresses(BTreeSet<IpAddr>),
+}
+
+impl Expectation {
+    /// Returns whether evaluating the expectation requires the locations of addresses.
+    pub fn needs_geolocation(&self) -> bool {
+        matches!(&self.clients, ExpectationClients::Matching(matcher) if has_geo_criteria(matcher))
+    }
+}
+
+/// Returns whether a `from` clause has any criteria other than prefixes.
+pub(super) fn has_geo_criteria(matcher: &ClientMatch) -> bool {
+    let ClientMatch { continents, countries, subdivisions, asns, prefixes: _ } = matcher;
+    !(continents.is_empty() && countries.is_empty() && subdivisions.is_empty() && asns.is_empty())
+}

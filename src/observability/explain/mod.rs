@@ -1,0 +1,526 @@
+//! Explains a [`ClusterChoice`] by running the code that answers queries and reporting the reason for each
+//! step.
+
+mod dominant_prefix;
+mod ranking;
+
+use std::fmt::{self, Write as _};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use self::dominant_prefix::find_dominant_part;
+use self::ranking::{ExplainedCluster, ExplainedPath, explain_ranked_list};
+use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::view::ServiceView;
+use crate::dns::wire::edns::ClientSubnet;
+use crate::dns::wire::name::Name;
+use crate::health::quality::PathQualityByFamily;
+use crate::steering::choose::{ClusterChoice, NoClusterReason};
+use crate::steering::client::{AddressSource, SteeringClient};
+use crate::steering::rank::{ClientRanking, rank_clusters};
+use crate::steering::ranker::CostBasis;
+use crate::steering::rules::{Policy, RttSource, RuleOrder};
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location::{GeoLocation, GeoPoint};
+use crate::topology::geo::sources::SourceLookup;
+use crate::topology::geo::subnet_locations::{SubnetLocations, SubnetSegment};
+
+/// Everything that led to an answer.
+#[derive(Clone, Debug, Serialize)]
+pub struct AnswerExplanation {
+    /// The service.
+    pub service: String,
+    /// `A` or `AAAA`; `CNAME` for a service that may point to an external target.
+    pub family: &'static str,
+    /// The policy.
+    pub policy: String,
+    /// The address for which the answer was chosen, and whether it is the client's or the resolver's.
+    pub client: String,
+    /// The addresses that the source data, location and rule refer to, if the addresses in the client's /24
+    /// or /56 differ; otherwise empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub follows: String,
+    /// What each geolocation source has for the address that determines the answer.
+    #[serde(rename = "known")]
+    pub source_data: Vec<String>,
+    /// The merged location; empty if the geolocation sources were not read.
+    pub place: String,
+    /// Why the geolocation sources were not read; empty if they were.
+    #[serde(rename = "unknown")]
+    pub location_error: String,
+    /// The rule that applies.
+    pub rule: String,
+    /// What the costs are based on; empty if the geolocation sources were not read.
+    pub basis: String,
+    /// The ranked list, best first.
+    pub list: Vec<ExplainedCluster>,
+    /// The client's slot, 0..64.
+    pub slot: u8,
+    /// The zero-based rank at which load balancing starts this slot.
+    #[serde(rename = "begins")]
+    pub start_rank: u8,
+    /// The ECS SCOPE PREFIX-LENGTH.
+    pub scope: u8,
+    /// The reason for that scope.
+    pub scope_why: String,
+    /// The chosen cluster, or `None` for SERVFAIL or NODATA, as `reason` says.
+    pub cluster: Option<String>,
+    /// The reason for that cluster: `first`, `next`, …
+    pub reason: &'static str,
+    /// The traffic-split bucket that a `share` assigns to this client; empty if no share applies.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub share: String,
+    /// The CNAME target, if the service answers with a CNAME.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// The addresses in the answer; empty if the CNAME points to an external target.
+    pub answer: Vec<IpAddr>,
+    /// The TTL of the answer, in seconds.
+    pub ttl_s: u32,
+    /// The reason for that TTL.
+    pub ttl_why: String,
+}
+
+/// Extra data for explanations that the snapshot lacks, because answering does not need it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExplainContext<'b> {
+    /// The locations around the client's address, or `None` if the geolocation sources were not read.
+    pub vicinity: Option<&'b SubnetLocations>,
+    /// The path measurements of each cluster, if any.
+    pub paths: &'b [PathQualityByFamily],
+    /// The current Unix time, used to show the age of measurements. If `None`, the age is omitted.
+    pub unix_time: Option<Duration>,
+}
+
+/// Explains the answer on `route` for a query from `peer` with the given client subnet.
+pub fn explain_route(
+    snapshot: &Snapshot,
+    route: &ServiceRoute,
+    subnet: Option<&ClientSubnet>,
+    peer: IpAddr,
+    now: Instant,
+    context: &ExplainContext<'_>,
+) -> AnswerExplanation {
+    let owner = &snapshot.plan.services[route.service.0 as usize].owner;
+    explain_name(snapshot.service_view(route), owner, subnet, peer, now, context)
+}
+
+/// Explains the answer for `name`, which belongs to the service in `view`, for a query from `peer` with the
+/// given client subnet.
+pub fn explain_name(
+    view: ServiceView<'_>,
+    name: &Name,
+    subnet: Option<&ClientSubnet>,
+    peer: IpAddr,
+    now: Instant,
+    context: &ExplainContext<'_>,
+) -> AnswerExplanation {
+    let ServiceView { snapshot, route, nodes } = view;
+    let plan = &*snapshot.plan;
+    let service = &plan.services[route.service.0 as usize];
+    let policy = &plan.policies[usize::from(service.policy.0)];
+    let client = plan.identify_client(route, subnet, peer);
+    let placement = plan.map_client(route, &client);
+    let locating_resolver = plan.resolver_fallback_client(route, &client);
+    let result = view.choose_cluster(&placement);
+    let choice = result.ok();
+    let (pools, buffer) = (snapshot.pools_for_client(route, &placement), &mut None);
+    let set = choice
+        .map(|choice| view.select_addresses(pools, &choice, (placement.slot, client.source, 0), buffer));
+    let dominant = context.vicinity.map(|vicinity| {
+        let has_family = |id: &ClusterId| plan.inventory.cluster(*id).has_family(route.family);
+        let candidates: Vec<_> = policy.clusters.iter().copied().filter(has_family).collect();
+        let rank = |patch: &SubnetSegment, address| {
+            rank_clusters(policy, &candidates, &plan.inventory, &patch.location, address)
+        };
+        find_dominant_part(
+            vicinity,
+            &locating_resolver.unwrap_or(client),
+            policy,
+            &plan.maps[usize::from(route.map)].policy_map,
+            rank,
+        )
+    });
+    let (patch, ranking) = dominant.as_ref().map(|dominant| (dominant.patch, &dominant.ranking)).unzip();
+    let path_for = |id: ClusterId| {
+        let path = context.paths.get(usize::from(id.0)).and_then(|paths| paths[route.family as usize]);
+        policy.quality.zip(path).map(|(quality, measure)| ExplainedPath { quality, measure })
+    };
+    let ttl_secs = match result {
+        Err(NoClusterReason::FamilyDown) => plan.family_down_ttl_secs(route),
+        _ => set.map_or(0, |set| set.effective_ttl_secs(route.ttl_secs, now)),
+    };
+    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.slot));
+    let share = plan.find_share_group(route, &client).map(|(part, group)| {
+        let (first, last) = (group.buckets.start, group.buckets.end - 1);
+        format!("part {part} of 1000: {first} to {last} get `{}` first", group.name)
+    });
+    AnswerExplanation {
+        service: if nodes.is_some() { name } else { &service.owner }.to_string(),
+        family: view.rtype_name(),
+        share: share.unwrap_or_default(),
+        target: target.map(ToString::to_string),
+        policy: policy.key.to_string(),
+        client: match locating_resolver {
+            Some(resolver) => {
+                format!("{}, the resolver's: the client subnet has no known location", resolver.address)
+            }
+            None => describe_client(&client, subnet, policy, plan.is_ecs_ignored_from(peer)),
+        },
+        follows: dominant.as_ref().map(|dominant| dominant.description.clone()).unwrap_or_default(),
+        source_data: patch
+            .map(|patch| patch.sources.iter().map(format_source_data).collect())
+            .unwrap_or_default(),
+        place: patch.map(|patch| format_location(&patch.location)).unwrap_or_default(),
+        rule: ranking.map(|ranking| describe_rule(plan, policy, ranking)).unwrap_or_default(),
+        basis: ranking
+            .map(|ranking| describe_cost_basis(policy, ranking, context.unix_time))
+            .unwrap_or_default(),
+        location_error: String::new(),
+        list: explain_ranked_list(view, &placement, ranking, path_for, now),
+        slot: placement.slot,
+        start_rank: snapshot.current_ranking(route, &placement).1,
+        scope: if subnet.is_some() { placement.scope_len } else { 0 },
+        scope_why: describe_scope(&client, subnet, &placement),
+        cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
+        reason: result.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
+        answer: set.map(|set| parse_packed_addresses(set.as_bytes(), route.family)).unwrap_or_default(),
+        ttl_s: ttl_secs,
+        ttl_why: describe_ttl(route, ttl_secs, result),
+    }
+}
+
+/// Describes the address that was used for steering, and why it is the client subnet's or the resolver's.
+/// `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
+fn describe_client(
+    client: &SteeringClient,
+    subnet: Option<&ClientSubnet>,
+    policy: &Policy,
+    is_distrusted: bool,
+) -> String {
+    let address = client.address;
+    match (client.source, subnet) {
+        (AddressSource::Subnet { scope_offset: 0, .. }, Some(subnet)) => {
+            format!("{address}/{}, the client subnet", subnet.source_len())
+        }
+        (AddressSource::Subnet { .. }, _) => format!("{address}, within the 6to4 client subnet"),
+        (AddressSource::Unroutable(_), _) => {
+            format!("{address}, the resolver's: the client subnet is not on the public internet")
+        }
+        (AddressSource::Resolver, Some(_)) if !policy.ecs => {
+            format!("{address}, the resolver's: the policy does not use client subnets")
+        }
+        (AddressSource::Resolver, Some(_)) if is_distrusted => {
+            format!("{address}, the resolver's: `[ecs] distrust` has it, so its client subnets are ignored")
+        }
+        (AddressSource::Resolver, Some(_)) => {
+            format!("{address}, the resolver's: the client subnet has length 0")
+        }
+        (AddressSource::Resolver, None) => {
+            format!("{address}, the resolver's: the query has no client subnet")
+        }
+    }
+}
+
+/// Formats what one geolocation source has for an address.
+fn format_source_data(source: &SourceLookup) -> String {
+    match &source.result {
+        Some((location, network)) => format!("{}: {network} is {}", source.source, format_location(location)),
+        None => format!("{}: nothing", source.source),
+    }
+}
+
+/// Formats the known parts of a location as a comma-separated list, or returns "unknown".
+fn format_location(location: &GeoLocation) -> String {
+    let part = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
+    let parts = [
+        part("continent", location.continent.map(|continent| continent.code().to_owned())),
+        part("country", location.country.map(|country| country.to_string())),
+        part("subdivision", location.subdivision.map(|subdivision| subdivision.to_string())),
+        part("at", location.point.map(|point| point.to_string())),
+        part("AS", location.asn.map(|asn| asn.to_string())),
+    ];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    if parts.is_empty() { "unknown".into() } else { parts.join(", ") }
+}
+
+/// Describes what the costs in a ranking are based on: distance, configuration order, or measured RTTs.
+/// `unix_time` is used to show the age of measurements.
+fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Option<Duration>) -> String {
+    let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
+    match (ranking.basis, first) {
+        (CostBasis::Estimate, _) => "great-circle distance".into(),
+        (CostBasis::FileOrder, _) => "the order of the file: no coordinates are known".into(),
+        (CostBasis::Measured, Some(row)) if row.networks > 0 => {
+            let format_point = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
+            let from = match row.source {
+                RttSource::Point(point) => format!("point {}", format_point(point)),
+                RttSource::Carrier(asn, point) => format!("AS{asn} near {}", format_point(point)),
+                other => other.to_string(),
+            };
+            let networks =
+                if row.networks == 1 { "1 network".into() } else { format!("{} networks", row.networks) };
+            let age = policy
+                .rtt_date
+                .as_ref()
+                .zip(unix_time)
+                .map(|(table, unix_time)| format!(", {} old", table.format_age(unix_time)));
+            format!("measured: {from}, {networks}{}", age.unwrap_or_default())
+        }
+        (CostBasis::Measured, _) => "measured round-trip times".into(),
+    }
+}
+
+/// Describes the policy rule that produced a ranking, or says that none matched.
+fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
+    let Some(index) = ranking.rule else { return "none: by nearness".into() };
+    let (keyword, clusters) = match &policy.rules[index].order {
+        RuleOrder::Prefer(clusters) => ("prefer", clusters),
+        RuleOrder::Only(clusters) => ("only", clusters),
+    };
+    let mut keys: Vec<String> =
+        clusters.iter().map(|id| plan.inventory.cluster(*id).key.to_string()).collect();
+    for run in &policy.rules[index].distance_groups {
+        keys[run.start].insert_str(0, "the nearest of (");
+        keys[run.end - 1].push(')');
+    }
+    format!("rule {} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
+}
+
+/// Describes why the answer has its ECS scope prefix length.
+fn describe_scope(
+    client: &SteeringClient,
+    subnet: Option<&ClientSubnet>,
+    placement: &ClientMapping<'_>,
+) -> String {
+    let scope = placement.scope_len;
+    match (client.source, subnet) {
+        (_, None) => "no client subnet in the query".into(),
+        (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
+        (AddressSource::Unroutable(_), _) => {
+            format!("the special-purpose block, clear of operators' prefixes, is a /{scope}")
+        }
+        (AddressSource::Subnet { scope_offset: before, .. }, _) if placement.prefix_len + before == scope => {
+            format!("all clients of this /{scope} share the ranked list")
+        }
+        (AddressSource::Subnet { .. }, _) => {
+            format!("the tile is a /{}, spread over slots by /{scope}", placement.prefix_len)
+        }
+    }
+}
+
+/// Describes why the answer has the TTL `ttl_secs`.
+fn describe_ttl(
+    route: &ServiceRoute,
+    ttl_secs: u32,
+    result: Result<ClusterChoice, NoClusterReason>,
+) -> String {
+    match result {
+        Err(NoClusterReason::AllDown) => "nothing to keep".into(),
+        Err(NoClusterReason::FamilyDown) => "short, so that clients notice a recovery soon".into(),
+        Ok(_) if ttl_secs < route.ttl_secs => {
+            format!("in doubt: decided within {ttl_secs} s (else {} s)", route.ttl_secs)
+        }
+        Ok(_) => "the service's".into(),
+    }
+}
+
+/// Splits concatenated address bytes into addresses of the given family.
+pub fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
+    match family {
+        IpFamily::V4 => {
+            bytes.chunks_exact(4).filter_map(|v4| Some(IpAddr::from(*v4.first_chunk::<4>()?))).collect()
+        }
+        IpFamily::V6 => {
+            bytes.chunks_exact(16).filter_map(|v6| Some(IpAddr::from(*v6.first_chunk::<16>()?))).collect()
+        }
+    }
+}
+
+/// The maximum number of clusters in a short explanation.
+const MAX_SHORT_CLUSTERS: usize = 4;
+/// The maximum number of failing nodes in a short explanation.
+const MAX_SHORT_FAILING_NODES: usize = 8;
+/// The maximum length of a string in a TXT record, in bytes (RFC 1035 §3.3).
+const MAX_TXT_STRING_LEN: usize = 255;
+
+/// Returns ", and N more" followed by `suffix` if a list of `total` items is cut off at `limit`, or else an
+/// empty string.
+fn format_omitted_count(total: usize, limit: usize, suffix: &str) -> String {
+    if total > limit { format!(", and {} more{suffix}", total - limit) } else { String::new() }
+}
+
+/// Truncates `text` to at most `max_bytes` bytes, ending it with `…` if anything was removed.
+fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
+    if text.len() > max_bytes {
+        while text.len() + '…'.len_utf8() > max_bytes {
+            text.pop();
+        }
+        text.push('…');
+    }
+}
+
+impl AnswerExplanation {
+    /// Formats a cluster's cost in ms, or `-` if no costs are known.
+    fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
+        let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
+        if has_costs { format!("{:.decimals$}ms", entry.display_cost_ms()) } else { "-".into() }
+    }
+
+    /// Formats the explanation as a few lines of at most 255 bytes each, for `_why` TXT records.
+    pub fn to_short_lines(&self) -> Vec<String> {
+        let list = self.list.iter().take(MAX_SHORT_CLUSTERS).map(|entry| {
+            let up = entry.nodes.iter().filter(|node| matches!(node.verdict, "up" | "suspect")).count();
+            let (cost, nodes) = (self.format_cost(entry, 0), entry.nodes.len());
+            let penalty = match entry.penalty_ms {
+                0.0 => String::new(),
+                ms => format!("+{ms:.0}ms"),
+            };
+            let held_back = if entry.held_back_s.is_some() { " (held back)" } else { "" };
+            format!("{} {cost}{penalty} {}{held_back} {up}/{nodes}", entry.cluster, entry.pool_status)
+        });
+        let list = list.collect::<Vec<_>>().join(", ")
+            + &format_omitted_count(self.list.len(), MAX_SHORT_CLUSTERS, "");
+        let addresses = self.answer.iter().map(IpAddr::to_string);
+        let answer: Vec<_> = self.target.iter().cloned().chain(addresses).collect();
+        let cluster = self.cluster.as_deref().unwrap_or(self.reason);
+        let mut lines = vec![format!("client {}", self.client)];
+        if !self.follows.is_empty() {
+            lines.push(format!("follows {}", self.follows));
+        }
+        if !self.place.is_empty() {
+            lines.push(format!("place {}", self.place));
+            lines.push(format!("rule {}", self.rule));
+        } else if !self.location_error.is_empty() {
+            lines.push(format!("place not known: {}; costs are the mean of its list", self.location_error));
+        }
+        lines.extend([
+            format!("policy {}: {list}", self.policy),
+            match self.start_rank {
+                0 => format!("slot {} scope {}: {}", self.slot, self.scope, self.scope_why),
+                rank => format!(
+                    "slot {} begins at {}: load; scope {}: {}",
+                    self.slot,
+                    rank + 1,
+                    self.scope,
+                    self.scope_why
+                ),
+            },
+            format!("answer {cluster} ({}) ttl {}: {}", self.reason, self.ttl_s, answer.join(" ")),
+        ]);
+        let penalized = self.list.iter().take(MAX_SHORT_CLUSTERS).filter(|entry| entry.penalty_ms > 0.0);
+        lines.extend(penalized.filter_map(|entry| Some(format!("{} {}", entry.cluster, entry.path?))));
+        let nodes = self.list.iter().flat_map(|entry| &entry.nodes);
+        let failing: Vec<_> = nodes.filter(|node| !node.cause.is_empty() || node.has_split_vote()).collect();
+        lines.extend(failing.iter().take(MAX_SHORT_FAILING_NODES).map(|node| {
+            let reason = if node.has_split_vote() { node.format_votes() } else { node.cause.clone() };
+            format!("{} {} {} {} s: {reason}", node.node, node.address, node.verdict, node.age_s)
+        }));
+        if let Some(last) = lines.last_mut().filter(|_| failing.len() > MAX_SHORT_FAILING_NODES) {
+            truncate_with_ellipsis(last, MAX_TXT_STRING_LEN - 40);
+            *last += &format_omitted_count(failing.len(), MAX_SHORT_FAILING_NODES, " nodes");
+        }
+        lines.iter_mut().for_each(|line| truncate_with_ellipsis(line, MAX_TXT_STRING_LEN));
+        lines
+    }
+}
+
+impl fmt::Display for AnswerExplanation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{} {}, policy `{}`", self.service, self.family, self.policy)?;
+        writeln!(f, "client   {}", self.client)?;
+        if !self.follows.is_empty() {
+            writeln!(f, "follows  {}", self.follows)?;
+        }
+        for source in &self.source_data {
+            writeln!(f, "         {source}")?;
+        }
+        if !self.location_error.is_empty() {
+            writeln!(f, "place    not known: {}", self.location_error)?;
+        }
+        if !self.place.is_empty() {
+            writeln!(f, "place    {}", self.place)?;
+            writeln!(f, "rule     {}", self.rule)?;
+            writeln!(f, "costs    {}", self.basis)?;
+        }
+        for (rank, entry) in self.list.iter().enumerate() {
+            let mark = if self.cluster.as_deref() == Some(&*entry.cluster) { "*" } else { " " };
+            let mut line = format!(
+                "{:>7} {mark} {:<10} {:>9}  {}",
+                rank + 1,
+                entry.cluster,
+                self.format_cost(entry, 1),
+                entry.pool_status
+            );
+            if !entry.why.is_empty() {
+                write!(line, "  ({})", entry.why)?;
+            }
+            if entry.penalty_ms > 0.0 {
+                let verb = match entry.path {
+                    Some(path) if path.target_penalty_ms() == 0.0 => "was recently",
+                    _ => "is",
+                };
+                write!(line, ", {:.0} ms penalty: its path {verb} worse than usual", entry.penalty_ms)?;
+            }
+            if entry.held_back_s.is_some() {
+                write!(line, ", failed, and held back until `steerdns clear {}`", entry.cluster)?;
+            }
+            writeln!(f, "{line}")?;
+            if let Some(path) = &entry.path {
+                writeln!(f, "            {path}")?;
+            }
+            for node in &entry.nodes {
+                let mut line = format!(
+                    "            {:<12} {:<24} {} for {} s",
+                    node.node, node.address, node.verdict, node.age_s
+                );
+                if !node.check.is_empty() {
+                    write!(line, " by {}", node.check)?;
+                }
+                if !node.cause.is_empty() {
+                    write!(line, ", {}", node.cause)?;
+                }
+                if let Some(seconds) = node.held_down_s {
+                    let note =
+                        if node.verdict == "down" { "" } else { "; answered, since too few others are up" };
+                    write!(line, ", held down for {seconds} s more: it keeps falling{note}")?;
+                }
+                if node.drains {
+                    line += ", reports that it is draining";
+                }
+                if !node.pinned.is_empty() {
+                    write!(line, ", override {}", node.pinned)?;
+                }
+                if node.has_split_vote() {
+                    write!(line, "; nameservers disagree: {}", node.format_votes())?;
+                }
+                writeln!(f, "{line}")?;
+            }
+        }
+        match self.start_rank {
+            0 => writeln!(f, "slot     {}", self.slot)?,
+            rank => writeln!(f, "slot     {}, which begins at {} because of load", self.slot, rank + 1)?,
+        }
+        if !self.share.is_empty() {
+            writeln!(f, "share    {}", self.share)?;
+        }
+        writeln!(f, "scope    {} ({})", self.scope, self.scope_why)?;
+        match &self.cluster {
+            Some(cluster) => writeln!(f, "answer   {cluster} ({})", self.reason)?,
+            None if self.reason == NoClusterReason::FamilyDown.name() => {
+                writeln!(f, "answer   NODATA: this address family is down, so clients use the other one")?;
+            }
+            None => writeln!(f, "answer   SERVFAIL: all down")?,
+        }
+        if let Some(target) = &self.target {
+            writeln!(f, "         CNAME {target}")?;
+        }
+        for address in &self.answer {
+            writeln!(f, "         {address}")?;
+        }
+        write!(f, "ttl      {} ({})", self.ttl_s, self.ttl_why)
+    }
+}

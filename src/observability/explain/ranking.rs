@@ -1,0 +1,243 @@
+//! Builds the ranked list of an explanation: its clusters, their network paths and their nodes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde::Serialize;
+
+use crate::authority::plan::ClientMapping;
+use crate::authority::snapshot::TargetState;
+use crate::authority::snapshot::view::ServiceView;
+use crate::health::check::leaf_checks;
+use crate::health::overrides::EffectiveOverride;
+use crate::health::quality::PathQuality;
+use crate::steering::choose::PoolStatus;
+use crate::steering::rank::ClientRanking;
+use crate::steering::ranker::RankReason;
+use crate::steering::rerank::undamped_penalty_ms;
+use crate::steering::rules::QualityWeight;
+use crate::topology::cluster::ClusterId;
+
+/// A cluster in the ranked list of an explanation.
+#[derive(Clone, Debug, Serialize)]
+pub struct ExplainedCluster {
+    /// The cluster's key.
+    pub cluster: String,
+    /// The mean cost for all clients of the ranked list, in ms, without the penalty.
+    pub cost_ms: f32,
+    /// The cost for this particular client, in ms; `None` if the geolocation sources were not read.
+    pub client_ms: Option<f32>,
+    /// The penalty for a path that is worse than usual, in ms.
+    pub penalty_ms: f32,
+    /// The current measurement of the path to the cluster; `None` if the policy ignores it, or there is too
+    /// little data.
+    #[serde(rename = "way")]
+    pub path: Option<ExplainedPath>,
+    /// Why the cluster has this rank; empty if the geolocation sources were not read.
+    pub why: String,
+    /// The status of the cluster's pool: `up`, `short` (of nodes), `unknown`, `drained`, `dead` or
+    /// `withdrawn`; `absent` if the cluster has not registered the dynamic name.
+    #[serde(rename = "standing")]
+    pub pool_status: &'static str,
+    /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback
+    /// (`failback`).
+    pub held_back_s: Option<u64>,
+    /// The addresses of the cluster's nodes.
+    pub nodes: Vec<ExplainedNode>,
+}
+
+impl ExplainedCluster {
+    /// Returns the cost to display: this client's if known, because it matches the displayed distance,
+    /// otherwise the list's.
+    pub(super) fn display_cost_ms(&self) -> f32 {
+        self.client_ms.unwrap_or(self.cost_ms)
+    }
+}
+
+/// The current measurement of the path to a cluster, term by term. See "Quality" in docs/steering.md.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct ExplainedPath {
+    /// The measured values.
+    #[serde(flatten)]
+    pub measure: PathQuality,
+    /// How the policy weighs the measured values.
+    #[serde(flatten)]
+    pub quality: QualityWeight,
+}
+
+impl ExplainedPath {
+    /// Returns the penalty that the current measurement calls for, in ms. The actual penalty follows it with
+    /// damping.
+    pub(super) fn target_penalty_ms(&self) -> f32 {
+        undamped_penalty_ms(self.measure.rise_ms, self.quality)
+    }
+}
+
+impl fmt::Display for ExplainedPath {
+    /// Formats the penalty formula with its values.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PathQuality {
+            time_ms, usual_ms, loss, usual_loss, common_loss, loss_ms, common_ms, rise_ms, ..
+        } = self.measure;
+        let QualityWeight { weight, tolerate_ms } = self.quality;
+        // Avoids `-0`.
+        let rise_ms = rise_ms.round() + 0.0;
+        let [loss, usual, common] = [loss, usual_loss, common_loss].map(|share| 100.0 * share);
+        write!(f, "way {time_ms:.0} ms - usual {usual_ms:.0}")?;
+        write!(f, " + loss {loss_ms:.0} ({loss:.1} %, usual {usual:.1}, common {common:.1})")?;
+        write!(f, " - common {common_ms:.0} = rise {rise_ms:.0};")?;
+        write!(f, " {weight} * (rise - {tolerate_ms}) = {:.0} ms", self.target_penalty_ms())
+    }
+}
+
+/// One address of a cluster in an explanation.
+#[derive(Clone, Debug, Serialize)]
+pub struct ExplainedNode {
+    /// The node's key.
+    pub node: String,
+    /// The address, or the name by which clients reach the cluster.
+    pub address: String,
+    /// The verdict that answers are based on: `up`, `suspect`, `down`, `unknown`.
+    pub verdict: &'static str,
+    /// The age of this nameserver's own verdict, in seconds. In a fleet, answers may be based on a different
+    /// verdict.
+    pub age_s: u64,
+    /// The cause of the current failure; empty if there is none.
+    pub cause: String,
+    /// The check that produced the verdict, if several are combined; otherwise empty.
+    pub check: String,
+    /// The remaining hold-down after repeated failures, in seconds.
+    pub held_down_s: Option<u64>,
+    /// Whether the node has requested no new clients.
+    pub drains: bool,
+    /// The node's override; empty if there is none.
+    pub pinned: String,
+    /// In a fleet, the vote of each nameserver that probes the address, by nameserver name.
+    pub votes: BTreeMap<Arc<str>, &'static str>,
+}
+
+impl ExplainedNode {
+    /// Returns whether nameservers disagree about the address.
+    pub(super) fn has_split_vote(&self) -> bool {
+        let mut votes = self.votes.values();
+        let first = votes.next();
+        votes.any(|vote| Some(vote) != first)
+    }
+
+    /// Formats the votes: `ns1 up, ns2 down`.
+    pub(super) fn format_votes(&self) -> String {
+        let votes = self.votes.iter().map(|(name, vote)| format!("{name} {vote}"));
+        votes.collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Describes each cluster in the client's ranked list, best first. `ranking` is the client's own ranking if
+/// its location is known, and `path_for` looks up a cluster's path measurement.
+pub(super) fn explain_ranked_list(
+    service: ServiceView<'_>,
+    placement: &ClientMapping<'_>,
+    ranking: Option<&ClientRanking>,
+    path_for: impl Fn(ClusterId) -> Option<ExplainedPath>,
+    now: Instant,
+) -> Vec<ExplainedCluster> {
+    let ServiceView { snapshot, route, .. } = service;
+    let (clusters, _) = snapshot.current_ranking(route, placement);
+    let vantage =
+        snapshot.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(placement.list_index);
+    let pools = snapshot.pools_for_client(route, placement);
+    let cost = |id: &ClusterId| {
+        let rank = placement.list.clusters.iter().position(|candidate| candidate == id);
+        rank.map_or(0.0, |rank| placement.list.costs_ms[rank])
+    };
+    let explain_cluster = |id: &ClusterId| {
+        let cluster = snapshot.plan.inventory.cluster(*id);
+        let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
+        let why = ranked.map(|ranked| {
+            let basis = match ranked.reason {
+                RankReason::Rule => "the rule",
+                RankReason::Cost => "cost",
+                RankReason::Proximity => "nearness to the best",
+                RankReason::FileOrder => "order of the file",
+            };
+            match ranked.distance_km {
+                Some(km) => format!("{basis}, {km:.0} km"),
+                None => basis.into(),
+            }
+        });
+        let pool = service.cluster_state(pools, *id);
+        ExplainedCluster {
+            cluster: cluster.key.to_string(),
+            cost_ms: cost(id),
+            client_ms: ranked.map(|ranked| ranked.cost_ms as f32),
+            penalty_ms: snapshot.rank_adjustments.penalty_for(vantage, route.group, *id),
+            path: path_for(*id),
+            why: why.unwrap_or_default(),
+            held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
+            pool_status: match pool.pool.status {
+                _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
+                PoolStatus::Up => "up",
+                PoolStatus::BelowMinNodes => "short",
+                PoolStatus::Unknown => "unknown",
+                PoolStatus::Drained => "drained",
+                PoolStatus::Down => "dead",
+                PoolStatus::Withdrawn => "withdrawn",
+            },
+            nodes: explain_nodes(service, *id, now),
+        }
+    };
+    clusters.iter().map(explain_cluster).collect()
+}
+
+/// Describes each address that `service` uses in cluster `id`, with one entry per layer of its check.
+fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ExplainedNode> {
+    let (ServiceView { snapshot, route, .. }, members) = (service, service.member_mask(id));
+    let plan = &*snapshot.plan;
+    let cluster = plan.inventory.cluster(id);
+    let check = plan.pool_kind(route).effective_check(cluster);
+    let checks = check.map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
+    let pools = &snapshot.pools[usize::from(id.0)];
+    let is_relevant = |state: &&TargetState| {
+        checks.contains(&state.target.check)
+            && state.target.family() == route.family
+            && members >> state.target.member & 1 == 1
+    };
+    // Groups the layers of an address.
+    let mut targets: Vec<_> =
+        pools.targets.iter().enumerate().filter(|(_, state)| is_relevant(state)).collect();
+    targets.sort_by_key(|(_, state)| {
+        (state.target.member, checks.iter().position(|id| *id == state.target.check))
+    });
+    let is_layered = checks.len() > 1;
+    let targets = targets.into_iter();
+    let nodes = targets.map(|(index, state)| {
+        let node = &cluster.nodes[usize::from(state.target.node)];
+        let cause = state.local_verdict.current_cause();
+        ExplainedNode {
+            node: node.key.to_string(),
+            address: state.target.spec.format_address(),
+            verdict: state.effective_verdict.as_str(),
+            age_s: now.saturating_duration_since(state.local_verdict.since).as_secs(),
+            cause: cause.map(|cause| cause.to_string()).unwrap_or_default(),
+            check: if is_layered { state.target.spec.check.key.to_string() } else { String::new() },
+            pinned: pools
+                .overrides
+                .get(usize::from(state.target.node))
+                .and_then(Option::as_ref)
+                .map_or_else(String::new, format_override),
+            drains: state.self_report.drain,
+            votes: snapshot.quorum.votes_by_nameserver(&cluster.key, index, pools.targets.len(), state.vote),
+            held_down_s: state.hold_down_until.map(|until| until.saturating_duration_since(now).as_secs()),
+        }
+    });
+    nodes.collect()
+}
+
+/// Formats an override's kind, its operator if it was set at runtime, and its reason.
+fn format_override(effective: &EffectiveOverride) -> String {
+    match &effective.runtime {
+        Some(live) => format!("{} by {}: {}", effective.kind.keyword(), live.operator, effective.reason),
+        None => format!("{}: {}", effective.kind.keyword(), effective.reason),
+    }
+}

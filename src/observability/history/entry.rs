@@ -1,0 +1,287 @@
+//! The entries of the history log, one JSON object per line. Times are Unix milliseconds, by the clock of the
+//! server that wrote them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::authority::impact::displaced::DisplacementReason;
+use crate::observability::alert::condition::sanitize_line;
+use crate::observability::alert::notification::AlertEvent;
+
+/// How often a running server writes [`HistoryEvent::Alive`]. This is how precisely the log shows when a
+/// server was killed.
+pub const HISTORY_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// The maximum time between two [`HistoryEvent::Checkpoint`] entries, so a reader never needs to look further
+/// back than this.
+pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// One line of the history.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HistoryEntry {
+    /// When the entry was written.
+    pub ms: u64,
+    /// The content of the entry.
+    #[serde(flatten)]
+    pub what: HistoryEvent,
+}
+
+impl HistoryEntry {
+    /// Serializes the entry as one line of JSON, including the newline.
+    pub fn to_json_line(&self) -> Vec<u8> {
+        let mut line = serde_json::to_vec(self).unwrap_or_default();
+        line.push(b'\n');
+        line
+    }
+}
+
+/// The content of a history entry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub enum HistoryEvent {
+    /// The first line of each file.
+    Server {
+        /// The server whose entries follow.
+        name: String,
+    },
+    /// The server started answering queries.
+    Start,
+    /// A heartbeat: the server is running.
+    Alive,
+    /// The server shut down cleanly.
+    Stop,
+    /// All ongoing outages and traffic shifts follow this entry. Any other has ended.
+    #[serde(rename = "restating")]
+    Checkpoint,
+    /// Entries were dropped until now, because too many were waiting to be written.
+    Dropped {
+        /// When the first entry was dropped.
+        since_ms: u64,
+        /// How many entries were dropped.
+        count: u64,
+    },
+    /// Snapshots were skipped until now, because too many were queued. Outages and traffic shifts in that
+    /// time are recorded late or are missing.
+    Skipped {
+        /// When the first snapshot was skipped.
+        since_ms: u64,
+    },
+    /// A placeholder for a line that the reader could not parse.
+    Damaged,
+    /// The state of a target's outage.
+    Outage(Box<TargetOutage>),
+    /// The state of a traffic shift.
+    Move(Box<TrafficShiftState>),
+    /// The countries of the clients in a traffic shift.
+    Countries(Box<TrafficShiftCountries>),
+    /// An entry of the audit log.
+    Change(Box<AuditSummary>),
+    /// An event other than an operator's change.
+    Event {
+        /// The event's kind, as `steerdns events` names it.
+        #[serde(rename = "of")]
+        event_kind: String,
+        /// The event's message.
+        what: String,
+    },
+    /// An alert fired, is still firing, or resolved.
+    Alert(Box<AlertRecord>),
+    /// The outcome of a notification to a receiver.
+    Notification(Box<DeliveryRecord>),
+    /// An entry written by a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The outage of a target, from its first failed probe until it is up again.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TargetOutage {
+    /// The cluster's key when the outage started.
+    pub cluster: String,
+    /// The node's key when the outage started.
+    pub node: String,
+    /// The address in DNS responses, or the name by which clients reach the node.
+    pub address: String,
+    /// The check's key when the outage started.
+    pub check: String,
+    /// Why the target is down.
+    pub cause: String,
+    /// When the last successful probe finished, if this server ran it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alive_ms: Option<u64>,
+    /// When the first late or failed probe started. For a target that other servers probe, when it became
+    /// suspect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_ms: Option<u64>,
+    /// When the verdict changed to down. Together with the names, this identifies the outage.
+    pub down_ms: u64,
+    /// When the address was removed from the DNS responses that depend on the check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_ms: Option<u64>,
+    /// When the target recovered, or was removed from the configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub up_ms: Option<u64>,
+    /// The detection bound: how soon after its failure the address must be out of rotation. See
+    /// [`Plan::detection_deadlines`](crate::authority::plan::Plan::detection_deadlines).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promise_ms: Option<u64>,
+    /// Whether the address was already out of rotation: drained, never up, or down since before the server
+    /// started.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_out: bool,
+    /// Phrases that explain the times, such as why the address stayed in rotation or returned late.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// Identifies a traffic shift: whose clients move from which cluster to which, and why.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TrafficShiftKey {
+    /// The first few of the services, which all have the same answers.
+    pub services: Vec<String>,
+    /// The number of additional services.
+    pub other_services: usize,
+    /// `A`, `AAAA` or `CNAME`.
+    #[serde(rename = "type")]
+    pub rtype: String,
+    /// The cluster that the clients prefer.
+    pub from: String,
+    /// Why `from` does not get the clients.
+    pub why: DisplacementReason,
+    /// The cluster that the clients get, or `None` if they get no address.
+    pub to: Option<String>,
+    /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or
+    /// `servfail`.
+    pub gets: String,
+    /// A cluster that the clients prefer over `to` and that could serve them.
+    pub idle: Option<IdleCluster>,
+}
+
+/// A cluster with healthy nodes that does not get the clients who prefer it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct IdleCluster {
+    /// The cluster's key.
+    pub cluster: String,
+    /// Why the cluster does not get the clients.
+    pub why: DisplacementReason,
+}
+
+/// The state of a traffic shift at one instant.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TrafficShiftState {
+    /// Identifies the shift.
+    #[serde(flatten)]
+    pub key: TrafficShiftKey,
+    /// When the shift started.
+    pub since_ms: u64,
+    /// When `share` took effect.
+    pub at_ms: u64,
+    /// The share of the services' clients that are moved; 0 ends the shift.
+    pub share: f64,
+    /// The mean increase in the clients' costs, in ms.
+    pub added_ms: Option<f64>,
+}
+
+/// The countries of the clients in a traffic shift. Computing them may take seconds, so this is a separate
+/// entry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TrafficShiftCountries {
+    /// Identifies the shift.
+    #[serde(flatten)]
+    pub key: TrafficShiftKey,
+    /// When the shift started.
+    pub since_ms: u64,
+    /// The countries with the most clients, each with its share of them.
+    pub countries: Vec<(String, f64)>,
+}
+
+/// A summary of an audit log entry.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AuditSummary {
+    /// The operator named in the request, or the name of the token.
+    pub who: String,
+    /// The origin of the request.
+    pub from: String,
+    /// The kind of change.
+    pub what: String,
+    /// The parameters of the request.
+    #[serde(rename = "asked")]
+    pub parameters: String,
+    /// Whether the change was applied.
+    pub done: bool,
+    /// The first line of the outcome.
+    pub outcome: String,
+}
+
+impl AuditSummary {
+    /// Summarizes an audit log entry. Returns `None` for an invalid-token entry, which changes nothing and
+    /// which anyone can cause.
+    pub fn from_audit_entry(entry: &Value) -> Option<AuditSummary> {
+        let text = |key: &str| {
+            sanitize_line(entry[key].as_str().unwrap_or_default().lines().next().unwrap_or_default())
+        };
+        (entry["what"] != "token").then(|| AuditSummary {
+            who: text("who"),
+            from: text("from"),
+            what: text("what"),
+            parameters: sanitize_line(&format_request_parameters(entry)),
+            done: entry["done"] == true,
+            outcome: text("outcome"),
+        })
+    }
+}
+
+/// Formats the request parameters of an audit log entry: `target=sin verdict=drain`.
+pub fn format_request_parameters(entry: &Value) -> String {
+    let params = entry["asked"].as_object().into_iter().flatten();
+    let params =
+        params.filter(|(key, value)| *key != "who" && !value.is_null() && **value != "" && **value != false);
+    let params = params.map(|(key, value)| match value {
+        Value::String(value) => format!("{key}={value}"),
+        other => format!("{key}={other}"),
+    });
+    params.collect::<Vec<_>>().join(" ")
+}
+
+/// Alerts that fired, are still firing, or resolved together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlertRecord {
+    /// The name of the alerts.
+    pub alert: String,
+    /// What happened to the alerts.
+    pub event: AlertEvent,
+    /// A one-line description for operators.
+    pub summary: String,
+}
+
+/// The outcome of a notification to a receiver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryRecord {
+    /// The receiver's name; for email, with its mailbox.
+    pub receiver: String,
+    /// The content of the notification.
+    #[serde(flatten)]
+    pub about: AlertRecord,
+    /// When the condition behind the alerts started.
+    pub since_ms: u64,
+    /// The outcome of the delivery.
+    pub outcome: DeliveryOutcome,
+    /// Why the notification was not delivered.
+    pub why: Option<String>,
+}
+
+/// The outcome of delivering a notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DeliveryOutcome {
+    /// The receiver accepted the notification.
+    Delivered,
+    /// The first attempt failed, and it will be retried.
+    Failed,
+    /// The receiver rejected the notification permanently.
+    Refused,
+    /// Too many notifications were queued for the receiver.
+    Dropped,
+}

@@ -1,0 +1,261 @@
+//! Tracks targets across snapshots, and reports each change to an [`TargetOutage`].
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::entry::TargetOutage;
+use super::period::{ClockReading, saturating_millis};
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::health::check::leaf_checks;
+use crate::health::target::{ProbeSpec, TargetKey, carry_over_state};
+use crate::health::verdict::{FailureTimeline, Verdict};
+use crate::observability::alert::condition::sanitize_line;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{ClusterId, OverrideKind};
+
+/// How long a failure report is kept for the snapshot that shows it. A verdict that changes no answer is
+/// published up to a second later.
+const FAILURE_RETENTION: Duration = Duration::from_secs(10);
+
+/// The pools whose nodes are served although they are down, by cluster and pool kind.
+pub type FailOpenPools = BTreeSet<(ClusterId, u16)>;
+
+/// Tracks the outages of all targets.
+#[derive(Debug, Default)]
+pub struct OutageTracker {
+    last: Option<Arc<Snapshot>>,
+    fail_open_pools: FailOpenPools,
+    /// For each cluster, one tracker per target.
+    clusters: Vec<Vec<TargetOutageTracker>>,
+    detection_bounds: HashMap<Arc<str>, Duration>,
+    failures: HashMap<TargetKey, FailureTimeline>,
+}
+
+/// What the previous snapshots showed about one target.
+#[derive(Debug, Default)]
+struct TargetOutageTracker {
+    /// Whether clients could get the target's address.
+    was_in_rotation: bool,
+    /// When this server's own verdict last changed.
+    local_verdict_since: Option<Instant>,
+    /// When the target became suspect.
+    suspect_since_ms: Option<u64>,
+    outage: Option<TargetOutage>,
+}
+
+impl OutageTracker {
+    /// Records how target failures were detected, for use with the snapshots that show them.
+    pub fn record_failures(&mut self, failures: Vec<(Arc<ProbeSpec>, FailureTimeline)>, now: Instant) {
+        self.failures
+            .retain(|_, failure| now.saturating_duration_since(failure.detected_at) < FAILURE_RETENTION);
+        self.failures.extend(failures.into_iter().map(|(spec, failure)| (spec.key.clone(), failure)));
+    }
+
+    /// Returns the outages that started, changed or ended with `snapshot`, which became active at `time`.
+    /// Examines only the clusters that changed.
+    pub fn observe_snapshot(
+        &mut self,
+        snapshot: &Arc<Snapshot>,
+        fail_open_pools: &FailOpenPools,
+        time: ClockReading,
+    ) -> Vec<TargetOutage> {
+        let last = self.last.replace(Arc::clone(snapshot));
+        let is_same_plan = last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
+        let mut changed =
+            if is_same_plan { Vec::new() } else { self.remap_targets(last.as_deref(), snapshot, time) };
+        let last = last.filter(|_| is_same_plan && self.fail_open_pools == *fail_open_pools);
+        self.fail_open_pools.clone_from(fail_open_pools);
+        for (index, (pools, trackers)) in snapshot.pools.iter().zip(&mut self.clusters).enumerate() {
+            if last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.pools[index], pools)) {
+                continue;
+            }
+            for (state, tracker) in pools.targets.iter().zip(trackers) {
+                let observation = TargetObservation { snapshot, pools, state, fail_open_pools, time };
+                changed.extend(tracker.update(&observation, &mut self.failures, &self.detection_bounds));
+            }
+        }
+        changed
+    }
+
+    /// Returns the ongoing outages.
+    pub fn ongoing_outages(&self) -> impl Iterator<Item = &TargetOutage> {
+        self.clusters.iter().flatten().filter_map(|tracker| tracker.outage.as_ref())
+    }
+
+    /// Carries the trackers over to the targets of a new plan, including renamed targets. Returns the outages
+    /// of removed targets, marked as ended.
+    fn remap_targets(
+        &mut self,
+        last: Option<&Snapshot>,
+        snapshot: &Snapshot,
+        time: ClockReading,
+    ) -> Vec<TargetOutage> {
+        fn probe_specs(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<ProbeSpec>> + Clone {
+            snapshot.pools.iter().flat_map(|pools| &pools.targets).map(|state| &state.target.spec)
+        }
+        let mut old: Vec<TargetOutageTracker> = self.clusters.drain(..).flatten().collect();
+        let numbered = last.into_iter().flat_map(probe_specs).cloned().zip(0_usize..);
+        let mut old_indices = carry_over_state(numbered, probe_specs(snapshot)).into_iter();
+        for pools in &snapshot.pools {
+            let old_indices = old_indices.by_ref().take(pools.targets.len());
+            let trackers = old_indices
+                .map(|old_index| old_index.map(|index| std::mem::take(&mut old[index])).unwrap_or_default());
+            self.clusters.push(trackers.collect());
+        }
+        self.detection_bounds = snapshot.plan.detection_deadlines();
+        let removed = old.into_iter().filter_map(|tracker| tracker.outage).map(|mut outage| {
+            outage.notes.push("ended by a reload that removed the node or changed its check".into());
+            TargetOutage { up_ms: Some(time.unix_ms), ..outage }
+        });
+        removed.collect()
+    }
+}
+
+impl TargetOutageTracker {
+    /// Updates the tracker from the target's latest state. Returns the target's outage if it started, changed
+    /// or ended.
+    fn update(
+        &mut self,
+        observation: &TargetObservation<'_>,
+        failures: &mut HashMap<TargetKey, FailureTimeline>,
+        detection_bounds: &HashMap<Arc<str>, Duration>,
+    ) -> Option<TargetOutage> {
+        let TargetObservation { state, time, .. } = *observation;
+        let is_same_verdict =
+            self.local_verdict_since.replace(state.local_verdict.since) == Some(state.local_verdict.since);
+        if state.effective_verdict != Verdict::Down
+            && (state.local_verdict.verdict != Verdict::Down || state.is_needed)
+        {
+            self.was_in_rotation =
+                state.effective_verdict != Verdict::Unknown && !observation.is_withdrawn_by_override();
+            self.suspect_since_ms = match (state.local_verdict.verdict, state.effective_verdict) {
+                (Verdict::Suspect { .. }, _) => Some(time.unix_ms_at(state.local_verdict.since)),
+                (_, Verdict::Suspect { .. }) => self.suspect_since_ms.or(Some(time.unix_ms)),
+                _ => None,
+            };
+            return self.outage.take().map(|outage| TargetOutage { up_ms: Some(time.unix_ms), ..outage });
+        }
+        let before = self.outage.clone();
+        let mut outage =
+            self.outage.take().unwrap_or_else(|| self.start_outage(observation, is_same_verdict));
+        let key = &state.target.spec.key;
+        outage.promise_ms =
+            outage.promise_ms.or(detection_bounds.get(&key.check).copied().map(saturating_millis));
+        if let Some(failure) = failures.remove(key).filter(|_| outage.out_ms.is_none()) {
+            outage.alive_ms = failure.last_success.map(|alive| time.unix_ms_at(alive));
+            outage.failed_ms = Some(time.unix_ms_at(failure.first_failure));
+        }
+        let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
+        let note = match observation.still_served_reason() {
+            Some(reason) if !is_out_of_rotation => Some(format!("stayed in the answers{reason}")),
+            // Otherwise, the fleet found the target up a moment before this server did.
+            Some(reason) if state.effective_verdict == Verdict::Down => {
+                Some(format!("was answered again{reason}"))
+            }
+            Some(_) => None,
+            None => {
+                outage.out_ms = outage.out_ms.or((!is_out_of_rotation).then_some(time.unix_ms));
+                None
+            }
+        };
+        outage.notes.extend(note.filter(|note| !outage.notes.contains(note)));
+        self.outage = Some(outage);
+        self.outage.clone().filter(|_| self.outage != before)
+    }
+
+    /// Creates the outage of a target that is now down. `is_same_verdict` says whether this server's own
+    /// verdict is unchanged since the last snapshot.
+    fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
+        let TargetObservation { state, time, .. } = *observation;
+        let (spec, local) = (&state.target.spec, &state.local_verdict);
+        let cause = local.current_cause().map(|cause| sanitize_line(&cause.to_string()));
+        let is_down_locally = local.verdict == Verdict::Down;
+        // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
+        let is_released = is_down_locally && is_same_verdict;
+        let note = match (is_released, state.hold_down_until) {
+            (true, _) => Some("left the answers again once its cluster no longer needed it"),
+            (false, Some(_)) => Some("held down after a relapse"),
+            (false, None) => None,
+        };
+        TargetOutage {
+            cluster: spec.key.cluster.to_string(),
+            node: spec.key.node.to_string(),
+            address: spec.format_address(),
+            check: spec.key.check.to_string(),
+            cause: cause.unwrap_or_else(|| "down by the votes of the fleet".into()),
+            failed_ms: self.suspect_since_ms.take().filter(|_| !local.is_partially_failing() && !is_released),
+            // A verdict from before a restart keeps its age.
+            down_ms: if is_down_locally && !self.was_in_rotation && !is_released {
+                time.unix_ms_at(local.since)
+            } else {
+                time.unix_ms
+            },
+            was_out: !self.was_in_rotation,
+            notes: note.into_iter().map(String::from).collect(),
+            ..TargetOutage::default()
+        }
+    }
+}
+
+/// A target as seen in one snapshot.
+#[derive(Clone, Copy)]
+struct TargetObservation<'s> {
+    snapshot: &'s Snapshot,
+    pools: &'s ClusterPools,
+    state: &'s TargetState,
+    fail_open_pools: &'s FailOpenPools,
+    time: ClockReading,
+}
+
+impl TargetObservation<'_> {
+    /// Returns the kind of the active override on the target's node, if any.
+    fn override_kind(&self) -> Option<OverrideKind> {
+        self.pools
+            .overrides
+            .get(usize::from(self.state.target.node))?
+            .as_ref()
+            .map(|effective| effective.kind)
+    }
+
+    /// Returns whether a `drain` or `down` override applies to the target's node.
+    fn is_withdrawn_by_override(&self) -> bool {
+        matches!(self.override_kind(), Some(OverrideKind::Drain | OverrideKind::Down))
+    }
+
+    /// Returns why the target's address is still in DNS responses that depend on its check although it is
+    /// down, phrased as the end of a sentence. Returns `None` if no such response contains it.
+    fn still_served_reason(&self) -> Option<&'static str> {
+        let (plan, target) = (&self.snapshot.plan, &self.state.target);
+        let cluster = plan.inventory.cluster(target.cluster);
+        let kinds = plan.pool_kinds.iter().zip(&self.pools.pools).zip(0..).filter(|((kind, _), _)| {
+            let depends_on_check = |check| leaf_checks(&plan.checks, check).contains(&target.check);
+            kind.family == target.family() && kind.effective_check(cluster).is_some_and(depends_on_check)
+        });
+        let (mut is_chosen, mut is_last_resort) = (false, false);
+        for ((_, live), kind) in kinds {
+            is_chosen |= !matches!(live.pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
+                && match &live.health {
+                    // Several nodes may have this address, one for each dynamic name.
+                    Some(health) => {
+                        (health.state_for_all_members().working
+                            | health.overrides.drained & health.check_results.up)
+                            >> target.member
+                            & 1
+                            == 1
+                    }
+                    None => target.spec.named_host.is_some() || live.sets.contains(target.spec.key.address),
+                };
+            is_last_resort |=
+                self.fail_open_pools.contains(&(target.cluster, kind)) && !self.is_withdrawn_by_override();
+        }
+        Some(match (is_chosen, is_last_resort) {
+            (false, false) => return None,
+            (false, true) => ", since its clients had no other cluster",
+            _ if self.override_kind() == Some(OverrideKind::Up) => ", since an override held it up",
+            _ if self.state.effective_verdict == Verdict::Down => ", since other checks decided",
+            _ if self.snapshot.isolated_since.is_some() => " while the server doubted its own network",
+            _ => " while the fleet did not agree",
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! The time period of a report, and the time types that the history uses.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::entry::CHECKPOINT_INTERVAL;
+use crate::observability::alert::message::format_rfc3339;
+
+/// How far beyond a period entries are read, in ms. Some entries are written shortly after the event that
+/// they record, and the next entry shows that the server was still running.
+const READ_MARGIN_MS: u64 = 120_000;
+
+/// An inclusive time range, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportPeriod {
+    /// The first millisecond.
+    pub since_ms: u64,
+    /// The last millisecond.
+    pub until_ms: u64,
+}
+
+impl ReportPeriod {
+    /// Returns whether a time is in the period.
+    pub fn contains(self, ms: u64) -> bool {
+        (self.since_ms..=self.until_ms).contains(&ms)
+    }
+
+    /// Returns whether any time from `since_ms` to `until_ms` is in the period.
+    pub fn overlaps(self, since_ms: u64, until_ms: u64) -> bool {
+        since_ms <= self.until_ms && until_ms >= self.since_ms
+    }
+
+    /// Returns whether a report for this period needs a history entry with this `kind` tag, written at `ms`.
+    pub fn needs_entry(self, kind: &str, ms: u64) -> bool {
+        let lookback_ms = match kind {
+            "server" | "start" | "stop" | "dropped" => return true,
+            "outage" | "move" | "countries" | "restating" => {
+                saturating_millis(CHECKPOINT_INTERVAL) + READ_MARGIN_MS
+            }
+            _ => READ_MARGIN_MS,
+        };
+        self.overlaps(ms.saturating_sub(READ_MARGIN_MS), ms.saturating_add(lookback_ms))
+    }
+}
+
+/// One moment on both the monotonic clock and the wall clock.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    /// The monotonic time.
+    pub instant: Instant,
+    /// The wall-clock time, in Unix milliseconds.
+    pub unix_ms: u64,
+}
+
+impl ClockReading {
+    /// Converts an earlier instant to Unix milliseconds.
+    pub fn unix_ms_at(self, earlier: Instant) -> u64 {
+        self.unix_ms.saturating_sub(saturating_millis(self.instant.saturating_duration_since(earlier)))
+    }
+}
+
+/// A time in Unix milliseconds that is serialized as RFC 3339.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WallTime(pub u64);
+
+impl Serialize for WallTime {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&format_rfc3339(Duration::from_millis(self.0)))
+    }
+}
+
+/// Converts a duration to whole milliseconds, saturating at `u64::MAX`.
+pub fn saturating_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

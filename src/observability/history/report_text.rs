@@ -1,0 +1,526 @@
+//! Turns a [`IncidentReport`] into the findings and tables of a postmortem document.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::document::{ReportDocument, ReportRow, ReportSection};
+use super::entry::{DeliveryOutcome, TrafficShiftKey};
+use super::period::WallTime;
+use super::report::{IncidentReport, NodeFailure, TrafficShift};
+use crate::authority::impact::displaced::DisplacementReason;
+use crate::authority::impact::text::format_percent;
+use crate::observability::alert::message::format_rfc3339;
+use crate::observability::alert::notification::AlertEvent;
+
+/// The maximum number of rows in a table. Nobody reads more in a meeting, and the JSON output has them all.
+const MAX_TABLE_ROWS: usize = 200;
+/// How many names a cell lists. The rest are only counted.
+const MAX_NAMES_PER_CELL: usize = 4;
+/// Failures in a cluster share a row if they start and end within this many ms of each other.
+const FAILURE_MERGE_WINDOW_MS: u64 = 5000;
+/// Traffic shifts of several services share a row if they start and end within this many ms of each other.
+const SHIFT_MERGE_WINDOW_MS: u64 = 2000;
+
+/// Builds the human-readable document for a report. Times are shown `utc_offset_secs` ahead of UTC.
+pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> ReportDocument {
+    let builder = ReportSectionBuilder { report, utc_offset_secs };
+    let zone = match utc_offset_secs {
+        0 => "UTC".to_owned(),
+        _ => format!(
+            "UTC{}{:02}:{:02}",
+            if utc_offset_secs < 0 { '-' } else { '+' },
+            utc_offset_secs.abs() / 3600,
+            utc_offset_secs.abs() / 60 % 60
+        ),
+    };
+    let shifts = group_similar(&report.moves, SHIFT_MERGE_WINDOW_MS, |shift| {
+        let TrafficShiftKey { from, why: reason, to, gets, idle, .. } = &shift.key;
+        ((from, reason, to, gets, idle), shift.since, shift.until)
+    });
+    let mut sections = vec![
+        builder.failures_section(),
+        builder.traffic_shifts_section(&shifts),
+        builder.avoidable_shifts_section(&shifts),
+    ];
+    sections.extend([
+        builder.changes_section(),
+        builder.alerts_section(),
+        builder.notifications_section(),
+        builder.events_section(),
+        builder.gaps_section(),
+    ]);
+    ReportDocument {
+        title: format!(
+            "Report of {} to {} {zone}",
+            builder.format_date_time(report.since),
+            builder.format_time(report.until)
+        ),
+        findings: summarize_findings(report),
+        sections,
+    }
+}
+
+/// Returns the key findings, which appear at the top of the report.
+fn summarize_findings(report: &IncidentReport) -> Vec<String> {
+    let mut findings = Vec::new();
+    let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
+        let failures = report.failures.iter().filter(|failure| predicate(failure));
+        failures.map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
+    };
+    let clusters: BTreeSet<_> = report.failures.iter().map(|failure| &failure.cluster).collect();
+    findings.push(match count_nodes(|_| true) {
+        0 => "No node was down.".into(),
+        count => format!("Down: {} in {}.", pluralize(count, "node"), pluralize(clusters.len(), "cluster")),
+    });
+    if let Some(slowest) =
+        report.failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp)
+    {
+        let deadline_note = match count_nodes(|failure| failure.late) {
+            0 => "None left later than promised".into(),
+            count => format!("LATER THAN PROMISED: {}", pluralize(count, "node")),
+        };
+        findings.push(format!(
+            "The slowest left the answers {slowest:.1} s after its first failed probe. {deadline_note}."
+        ));
+    }
+    let stayed = count_nodes(|failure| failure.stayed);
+    findings.extend(
+        (stayed > 0).then(|| format!("{} stayed in the answers while down.", pluralize(stayed, "node"))),
+    );
+    let describe_shifts = |predicate: fn(&TrafficShiftKey) -> bool, effect: &str| {
+        let shifts: Vec<&TrafficShift> = report.moves.iter().filter(|shift| predicate(&shift.key)).collect();
+        let from = format_name_list(shifts.iter().map(|shift| shift.key.from.clone()).collect());
+        (!shifts.is_empty()).then(|| {
+            format!(
+                "Viewers of {from} {effect}, for {} in all.",
+                format_duration_ms(total_shift_duration_ms(&shifts, report))
+            )
+        })
+    };
+    findings.extend(describe_shifts(
+        |key| !matches!(&*key.gets, "answered" | "nodata"),
+        "got DEAD NODES OR NO ANSWER",
+    ));
+    findings.extend(describe_shifts(|key| key.gets == "nodata", "could use only one address family"));
+    findings.extend(describe_shifts(|key| key.gets == "answered", "were sent to other clusters"));
+    findings
+        .extend(describe_shifts(|key| key.idle.is_some(), "were far away although a nearer cluster worked"));
+    findings.extend(report.moves.is_empty().then(|| "No viewer was sent to another cluster.".into()));
+    let count =
+        |outcome| report.notifications.iter().filter(|entry| entry.content.outcome == outcome).count();
+    let fired = report.alerts.iter().filter(|alert| alert.content.event == AlertEvent::Fired).count();
+    let (delivered, failed) =
+        (count(DeliveryOutcome::Delivered), report.notifications.len() - count(DeliveryOutcome::Delivered));
+    let failed = if failed > 0 {
+        format!(", {failed} FAILED at the first attempt or for good")
+    } else {
+        String::new()
+    };
+    findings.push(format!(
+        "{} fired; {} delivered{failed}.",
+        pluralize(fired, "alert"),
+        pluralize(delivered, "notification")
+    ));
+    let servers = format_name_list(report.servers.iter().cloned().collect());
+    match report.gaps.len() {
+        0 => findings.push(format!("The history of {servers} has no gap.")),
+        // This stands first, since all other findings hold only outside the gaps.
+        count => findings.insert(
+            0,
+            format!(
+                "INCOMPLETE: this is the history of {servers}, with {} (see the last section).",
+                pluralize(count, "gap")
+            ),
+        ),
+    }
+    findings
+}
+
+/// Returns how many ms of the report's period at least one of `shifts` was ongoing. `shifts` must be sorted
+/// by start time.
+fn total_shift_duration_ms(shifts: &[&TrafficShift], report: &IncidentReport) -> u64 {
+    let (mut total_ms, mut covered_until) = (0, report.since.0);
+    for shift in shifts {
+        total_ms += shift.until.0.saturating_sub(shift.since.0.max(covered_until));
+        covered_until = covered_until.max(shift.until.0);
+    }
+    total_ms
+}
+
+/// Groups items that have the same key, and that start and end within `within_ms` of the first item in the
+/// group. `items` must be sorted by start time, and `key_and_span` returns an item's key, start and end.
+fn group_similar<'s, T, Key: Ord>(
+    items: &'s [T],
+    within_ms: u64,
+    key_and_span: impl Fn(&'s T) -> (Key, WallTime, WallTime),
+) -> Vec<Vec<&'s T>> {
+    let (mut groups, mut recent): (Vec<Vec<&T>>, BTreeMap<Key, Vec<usize>>) = Default::default();
+    for item in items {
+        let (key, since, until) = key_and_span(item);
+        let recent = recent.entry(key).or_default();
+        recent.retain(|index| key_and_span(groups[*index][0]).1.0.abs_diff(since.0) <= within_ms);
+        match recent.iter().find(|index| key_and_span(groups[**index][0]).2.0.abs_diff(until.0) <= within_ms)
+        {
+            Some(index) => groups[*index].push(item),
+            None => {
+                recent.push(groups.len());
+                groups.push(vec![item]);
+            }
+        }
+    }
+    groups
+}
+
+/// Builds the sections of a report document.
+struct ReportSectionBuilder<'s> {
+    report: &'s IncidentReport,
+    utc_offset_secs: i64,
+}
+
+impl ReportSectionBuilder<'_> {
+    /// Builds the table of node failures. Similar failures in a cluster share a row.
+    fn failures_section(&self) -> ReportSection {
+        let groups = group_similar(&self.report.failures, FAILURE_MERGE_WINDOW_MS, |failure| {
+            ((&failure.cluster, failure.stayed, failure.ended), failure.since, failure.until)
+        });
+        let rows = groups.iter().map(|group| {
+            let (first, failures) = (group[0], || group.iter().copied());
+            let until = failures().map(|failure| failure.until).max().unwrap_or(first.until);
+            let max_by_field =
+                |field: fn(&NodeFailure) -> Option<f64>| failures().filter_map(field).max_by(f64::total_cmp);
+            let bound = failures().filter_map(|failure| failure.promise_s).min_by(f64::total_cmp);
+            let is_late = failures().any(|failure| failure.late);
+            let removal_time =
+                match (max_by_field(|failure| failure.removal_s), max_by_field(|failure| failure.unseen_s)) {
+                    _ if first.stayed => "NEVER".into(),
+                    (Some(removal), Some(undetected)) => format!("{removal:.1} s ({undetected:.1} s)"),
+                    (Some(removal), None) => format!("{removal:.1} s"),
+                    (None, _) if failures().any(|failure| failure.out.is_some()) => "with the verdict".into(),
+                    (None, _) => "was in none".into(),
+                };
+            let notes: BTreeSet<&str> =
+                failures().flat_map(|failure| &failure.notes).map(String::as_str).collect();
+            let cause = format!(
+                "{}: {}",
+                format_name_list(failures().map(|failure| failure.check.clone()).collect()),
+                first.cause
+            );
+            let cells = vec![
+                first.cluster.clone(),
+                format_name_list(failures().map(|failure| failure.node.clone()).collect()),
+                [cause.as_str()].into_iter().chain(notes).collect::<Vec<_>>().join("; "),
+                removal_time,
+                bound.map_or("-".into(), |bound| {
+                    format!("{bound} s{}", if is_late { ": BROKEN" } else { "" })
+                }),
+                format_interval_length(first.since, until, first.ended),
+            ];
+            self.build_row(
+                (first.since, until),
+                cells,
+                failures().flat_map(|failure| &failure.servers),
+                is_late || first.stayed,
+            )
+        });
+        let columns = ["cluster", "nodes", "cause", "left the answers after", "promise", "down for"];
+        let mut section = self.build_section("What failed", &columns, rows.collect(), "No node was down.");
+        let note = "The time to leave the answers counts from the first failed probe; in brackets, from the last good one.";
+        section.remarks.extend((!groups.is_empty()).then(|| note.into()));
+        section
+    }
+
+    /// Builds the table of traffic shifts, with one row per group of similar shifts.
+    fn traffic_shifts_section(&self, groups: &[Vec<&TrafficShift>]) -> ReportSection {
+        let rows = groups.iter().map(|group| {
+            self.traffic_shift_row(
+                group,
+                format!("{} {}", group[0].key.from, describe_skip_reason(group[0].key.why)),
+            )
+        });
+        let mut section = self.build_section(
+            "Which viewers were moved",
+            &SHIFT_COLUMNS,
+            rows.collect(),
+            "No viewer was sent to another cluster.",
+        );
+        let note = "Viewers are counted by address space, as a share of all clients of the service. They follow a new answer within its TTL.";
+        section.remarks.extend((!groups.is_empty()).then(|| note.into()));
+        section
+    }
+
+    /// Builds the table of traffic shifts in which clients bypassed a nearer cluster that could have served
+    /// them.
+    fn avoidable_shifts_section(&self, groups: &[Vec<&TrafficShift>]) -> ReportSection {
+        let rows = groups.iter().filter_map(|group| {
+            let idle = group[0].key.idle.as_ref()?;
+            Some(self.traffic_shift_row(
+                group,
+                format!("{} worked, but {}", idle.cluster, describe_skip_reason(idle.why)),
+            ))
+        });
+        self.build_section(
+            "What was far away without need",
+            &SHIFT_COLUMNS,
+            rows.collect(),
+            "No viewer was sent past a cluster that could have served.",
+        )
+    }
+
+    /// Builds the row for a non-empty group of similar traffic shifts. `reason` fills the "why" column.
+    fn traffic_shift_row(&self, group: &[&TrafficShift], reason: String) -> ReportRow {
+        let (first, shifts) = (group[0], || group.iter().copied());
+        let largest = shifts().max_by(|a, b| a.share.total_cmp(&b.share)).unwrap_or(first);
+        let until = shifts().map(|shift| shift.until).max().unwrap_or(first.until);
+        let countries = shifts()
+            .chain([largest])
+            .map(|item| &item.countries)
+            .rfind(|item| !item.is_empty())
+            .into_iter()
+            .flatten();
+        let countries: Vec<String> =
+            countries.map(|(country, share)| format!("{country} {:.0} %", share * 100.0)).collect();
+        let services = format_name_list(
+            shifts()
+                .flat_map(|shift| &shift.key.services)
+                .map(|name| name.trim_end_matches('.').into())
+                .collect(),
+        );
+        let types = format_name_list(shifts().map(|shift| shift.key.rtype.clone()).collect());
+        let others = if shifts().any(|shift| shift.key.other_services > 0) { " and others" } else { "" };
+        let to = match (&first.key.to, &*first.key.gets) {
+            (Some(to), "answered") => to.clone(),
+            (Some(to), _) => format!("DEAD NODES of {to}"),
+            (None, "nodata") => "the other address family (NODATA)".into(),
+            (None, _) => "NO ANSWER".into(),
+        };
+        let cells = vec![
+            format_interval_length(first.since, until, shifts().all(|shift| shift.ended)),
+            first.key.from.clone(),
+            to,
+            format_percent(largest.share),
+            countries.join(", "),
+            largest.added_ms.map_or("-".into(), |ms| format!("{ms:+.0} ms")),
+            reason,
+            format!("{services}{others} ({types})"),
+        ];
+        self.build_row(
+            (first.since, until),
+            cells,
+            shifts().flat_map(|shift| &shift.servers),
+            first.key.gets != "answered",
+        )
+    }
+
+    /// Builds the table of changes from the audit log.
+    fn changes_section(&self) -> ReportSection {
+        let rows = self.report.changes.iter().map(|entry| {
+            let change = &entry.content;
+            let outcome =
+                if change.done { change.outcome.clone() } else { format!("refused: {}", change.outcome) };
+            let cells = vec![
+                format!("{} from {}", change.who, change.from),
+                change.what.clone(),
+                change.parameters.clone(),
+                outcome,
+            ];
+            self.build_row((entry.at, entry.at), cells, &entry.servers, false)
+        });
+        self.build_section(
+            "Who did what",
+            &["who", "what", "with", "outcome"],
+            rows.collect(),
+            "Nobody changed anything.",
+        )
+    }
+
+    /// Builds the table of alerts that fired or resolved.
+    fn alerts_section(&self) -> ReportSection {
+        let rows = self.report.alerts.iter().map(|entry| {
+            self.build_row(
+                (entry.at, entry.at),
+                vec![entry.content.alert.clone(), entry.content.summary.clone()],
+                &entry.servers,
+                false,
+            )
+        });
+        self.build_section(
+            "Which alerts fired",
+            &["alert", "summary"],
+            rows.collect(),
+            "No alert fired or ended.",
+        )
+    }
+
+    /// Builds the table of notifications and their delivery outcomes.
+    fn notifications_section(&self) -> ReportSection {
+        let rows = self.report.notifications.iter().map(|entry| {
+            let (notification, reason) = (&entry.content, entry.content.why.as_deref().unwrap_or_default());
+            let outcome = match (notification.outcome, notification.about.event) {
+                (DeliveryOutcome::Delivered, AlertEvent::Fired) => {
+                    format!(
+                        "delivered {} after it began",
+                        format_duration_ms(entry.at.0.saturating_sub(notification.began.0))
+                    )
+                }
+                (DeliveryOutcome::Delivered, _) => "delivered".into(),
+                (DeliveryOutcome::Failed, _) => format!("FAILED, to be tried again: {reason}"),
+                (DeliveryOutcome::Refused, _) => format!("REFUSED: {reason}"),
+                (DeliveryOutcome::Dropped, _) => "DROPPED: too many waited".into(),
+            };
+            let cells = vec![notification.receiver.clone(), outcome, notification.about.summary.clone()];
+            self.build_row(
+                (entry.at, entry.at),
+                cells,
+                &entry.servers,
+                notification.outcome != DeliveryOutcome::Delivered,
+            )
+        });
+        self.build_section(
+            "Who was told",
+            &["receiver", "outcome", "summary"],
+            rows.collect(),
+            "No notification was sent.",
+        )
+    }
+
+    /// Builds the table of all other events.
+    fn events_section(&self) -> ReportSection {
+        let rows = self.report.events.iter().map(|entry| {
+            self.build_row(
+                (entry.at, entry.at),
+                vec![entry.content.kind.clone(), entry.content.what.clone()],
+                &entry.servers,
+                false,
+            )
+        });
+        self.build_section("What else happened", &["kind", "event"], rows.collect(), "Nothing.")
+    }
+
+    /// Builds the table of times for which the history is missing or incomplete.
+    fn gaps_section(&self) -> ReportSection {
+        let rows = self.report.gaps.iter().map(|gap| {
+            let cells = vec![format_duration_ms(gap.until.0 - gap.since.0), gap.why.clone()];
+            self.build_row((gap.since, gap.until), cells, [&gap.server], true)
+        });
+        self.build_section("Gaps in the history", &["for", "why"], rows.collect(), "None.")
+    }
+
+    /// Returns whether the report involves several servers, in which case each row must name the servers that
+    /// logged it.
+    fn has_multiple_servers(&self) -> bool {
+        let servers = &self.report.servers;
+        servers.len() > 1 || self.report.gaps.iter().any(|gap| !servers.contains(&gap.server))
+    }
+
+    /// Builds a row: the start time, then `cells`, then `servers` if the report involves several.
+    fn build_row<'n>(
+        &self,
+        (since, until): (WallTime, WallTime),
+        mut cells: Vec<String>,
+        servers: impl IntoIterator<Item = &'n String>,
+        is_severe: bool,
+    ) -> ReportRow {
+        cells.insert(0, self.format_time(since));
+        cells.extend(
+            self.has_multiple_servers().then(|| format_name_list(servers.into_iter().cloned().collect())),
+        );
+        ReportRow { cells, span: Some((since.0.max(self.report.since.0), until.0)), is_severe }
+    }
+
+    /// Builds a section with at most [`MAX_TABLE_ROWS`] rows, keeping severe rows in preference to others.
+    /// `empty_text` replaces an empty table.
+    fn build_section(
+        &self,
+        title: &str,
+        columns: &[&'static str],
+        mut rows: Vec<ReportRow>,
+        empty_text: &str,
+    ) -> ReportSection {
+        let (count, severe) = (rows.len(), rows.iter().filter(|row| row.is_severe).count());
+        let mut quota = [MAX_TABLE_ROWS.saturating_sub(severe), MAX_TABLE_ROWS];
+        rows.retain(|row| {
+            quota[usize::from(row.is_severe)]
+                .checked_sub(1)
+                .map(|remaining| quota[usize::from(row.is_severe)] = remaining)
+                .is_some()
+        });
+        let remark = match count - rows.len() {
+            0 => rows.is_empty().then(|| empty_text.to_owned()),
+            more => Some(format!(
+                "{} left out: choose a shorter period, or --format json.",
+                pluralize(more, "more row")
+            )),
+        };
+        let servers = self.has_multiple_servers().then_some("servers");
+        let columns = ["time"].into_iter().chain(columns.iter().copied()).chain(servers).collect();
+        ReportSection { title: title.into(), columns, rows, remarks: remark.into_iter().collect() }
+    }
+
+    /// Formats a time in the report's time zone: `2027-01-10 03:00:07`.
+    fn format_date_time(&self, time: WallTime) -> String {
+        let shifted =
+            format_rfc3339(Duration::from_millis(time.0.saturating_add_signed(self.utc_offset_secs * 1000)));
+        shifted.split('.').next().unwrap_or_default().replacen('T', " ", 1)
+    }
+
+    /// Formats a time as `03:00:07`, and includes the date unless the whole period falls on that date.
+    fn format_time(&self, timestamp: WallTime) -> String {
+        let [full, since, until] = [timestamp, self.report.since, self.report.until]
+            .map(|wall_time| self.format_date_time(wall_time));
+        match full.split_once(' ') {
+            Some((date, time)) if since.starts_with(date) && until.starts_with(date) => time.into(),
+            _ => full,
+        }
+    }
+}
+
+/// The columns of the traffic shift tables.
+const SHIFT_COLUMNS: [&str; 8] =
+    ["for", "from", "to", "viewers", "most of them in", "added", "why", "services"];
+
+/// Returns why a cluster did not get its clients, as a phrase to follow the cluster's name.
+fn describe_skip_reason(reason: DisplacementReason) -> &'static str {
+    match reason {
+        DisplacementReason::Down => "was down",
+        DisplacementReason::Drill => "was down in a drill",
+        DisplacementReason::Short => "had fewer nodes than it needs",
+        DisplacementReason::Unprobed => "was not probed yet",
+        DisplacementReason::Failing => "failed most probes",
+        DisplacementReason::Override => "was drained or held down",
+        DisplacementReason::HeldBack => "waited for an operator (manual failback)",
+        DisplacementReason::SlowStart => "was in its slow start",
+        DisplacementReason::Waiting => "waited for other clusters to return",
+        DisplacementReason::Load => "shed load",
+        DisplacementReason::Quality => "had a slow or lossy path",
+    }
+}
+
+/// Formats the time from `since` to `until`, adding "or more" if the interval has not ended.
+fn format_interval_length(since: WallTime, until: WallTime, has_ended: bool) -> String {
+    format!(
+        "{}{}",
+        format_duration_ms(until.0.saturating_sub(since.0)),
+        if has_ended { "" } else { " or more" }
+    )
+}
+
+/// Formats a duration for display: `2.5 s`, `3 min 20 s`, `26 h 5 min`.
+fn format_duration_ms(ms: u64) -> String {
+    match ms / 1000 {
+        0..60 => format!("{:.1} s", ms as f64 / 1000.0),
+        seconds @ 60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        seconds => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+    }
+}
+
+/// Formats a count with its noun: `1 node`, `2 nodes`.
+fn pluralize(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Lists the first few names and counts the rest: `a, b, c, d and 36 more`.
+fn format_name_list(names: BTreeSet<String>) -> String {
+    let more = names.len().saturating_sub(MAX_NAMES_PER_CELL);
+    let first = names.into_iter().take(MAX_NAMES_PER_CELL).collect::<Vec<_>>().join(", ");
+    if more > 0 { format!("{first} and {more} more") } else { first }
+}

@@ -1,0 +1,224 @@
+//! Tracks traffic shifts across snapshots, and reports each change. A traffic shift is a set of clients that
+//! do not get their preferred cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::entry::{IdleCluster, TrafficShiftKey, TrafficShiftState};
+use super::outages::FailOpenPools;
+use super::period::ClockReading;
+use crate::authority::impact::displaced::{
+    ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
+};
+use crate::authority::plan::{Plan, RoutingMap};
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::steering::choose::{PoolAvailability, PoolStatus};
+use crate::steering::pool::PoolHealth;
+use crate::topology::cluster::ClusterId;
+
+/// How often shifts caused by load and path quality are scanned. They may change every second, and would
+/// crowd outages out of the log.
+const RERANK_SCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// How often changes to dynamic records are scanned. There may be hundreds per second.
+const DYNAMIC_SCAN_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay before the next scan, per entry written. When hundreds of clusters fail in sequence, each
+/// failure moves the clients of all earlier ones.
+const PAUSE_PER_ENTRY: Duration = Duration::from_millis(5);
+/// A shift is logged again once its share has changed by this fraction.
+const SHARE_CHANGE_THRESHOLD: f64 = 0.1;
+/// Shifts caused by load or path quality are ignored if they affect a smaller share of a service's clients
+/// than this.
+const MIN_RERANKED_SHARE: f64 = 0.001;
+
+/// Tracks the ongoing traffic shifts of all clients.
+#[derive(Debug, Default)]
+pub struct TrafficShiftTracker {
+    /// The last snapshot, and when it became active.
+    last: Option<(Arc<Snapshot>, ClockReading)>,
+    /// The audiences of configured services, followed by those of dynamic names.
+    audiences: Vec<ClientGroup>,
+    /// How many audiences belong to configured services.
+    configured_audience_count: usize,
+    /// The pools of the last snapshot.
+    pools: Vec<PoolSummary>,
+    fail_open_pools: FailOpenPools,
+    /// When cluster choices last changed, if there has been no scan since.
+    changed_ms: Option<u64>,
+    /// Whether the order of ranked lists has changed since the last scan.
+    is_reranked: bool,
+    /// Whether dynamic records have changed since the audiences were built.
+    are_names_stale: bool,
+    /// When the last scan ran, and the delay after it.
+    last_scan: Option<(Instant, Duration)>,
+    /// The ongoing shifts, as last reported.
+    ongoing: BTreeMap<TrafficShiftKey, TrafficShiftState>,
+}
+
+/// Everything about a pool that traffic shifts depend on.
+#[derive(Debug, PartialEq)]
+struct PoolSummary {
+    pool: PoolAvailability,
+    is_held_back: bool,
+    /// Whether an override keeps healthy nodes out of rotation.
+    is_idle: bool,
+    health: Option<Arc<PoolHealth>>,
+}
+
+impl PoolSummary {
+    /// Returns a summary of each pool of a cluster.
+    fn for_cluster<'p>(plan: &'p Plan, cluster: &'p ClusterPools) -> impl Iterator<Item = PoolSummary> {
+        let is_overridden = cluster.overrides.iter().any(Option::is_some);
+        plan.pool_kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
+            pool: live.pool,
+            is_held_back: live.failback_pending.is_some(),
+            is_idle: is_overridden
+                && matches!(live.pool.status, PoolStatus::Drained | PoolStatus::Withdrawn)
+                && cluster.member_mask_where(kind.family, TargetState::is_up) != 0,
+            health: live.health.clone(),
+        })
+    }
+}
+
+/// A traffic shift that started, changed or ended.
+#[derive(Debug)]
+pub struct TrafficShiftChange {
+    /// The new state of the shift.
+    pub state: TrafficShiftState,
+    /// The affected clients, if the shift has just started.
+    pub clients: Option<ShiftedClients>,
+}
+
+/// The clients in a traffic shift.
+#[derive(Debug)]
+pub struct ShiftedClients {
+    /// The policy map of their services.
+    pub map: Arc<RoutingMap>,
+    /// The clients' ranked lists: see [`DisplacedClients::lists`].
+    pub lists: Vec<(u32, f64)>,
+}
+
+impl TrafficShiftTracker {
+    /// Records a snapshot that became active at `time`. [`TrafficShiftTracker::poll_changes`] returns the
+    /// resulting changes.
+    pub fn observe_snapshot(&mut self, snapshot: &Arc<Snapshot>, time: ClockReading) {
+        let last = self.last.replace((Arc::clone(snapshot), time)).map(|(last, _)| last);
+        let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
+        if last.is_none() {
+            self.audiences = ClientGroup::collect_static(&snapshot.plan);
+            self.configured_audience_count = self.audiences.len();
+        }
+        let clusters = snapshot.pools.iter().chain(snapshot.regional_pools.iter().flatten());
+        let pools: Vec<_> =
+            clusters.flat_map(|pools| PoolSummary::for_cluster(&snapshot.plan, pools)).collect();
+        self.is_reranked |= last
+            .as_ref()
+            .is_some_and(|last| !Arc::ptr_eq(&last.rank_adjustments, &snapshot.rank_adjustments));
+        self.are_names_stale |=
+            last.as_ref().is_some_and(|last| !Arc::ptr_eq(&last.dynamic, &snapshot.dynamic));
+        let is_unchanged = |last: Arc<Snapshot>| {
+            last.recovering == snapshot.recovering && last.is_warming_up == snapshot.is_warming_up
+        };
+        if last.is_some_and(is_unchanged) && pools == self.pools {
+            return;
+        }
+        (self.pools, self.changed_ms) = (pools, Some(time.unix_ms));
+        self.rebuild_audiences(snapshot);
+    }
+
+    /// Regroups the dynamic names, and finds the pools that are failing open.
+    fn rebuild_audiences(&mut self, snapshot: &Snapshot) {
+        self.audiences.truncate(self.configured_audience_count);
+        self.audiences.extend(ClientGroup::collect_dynamic(&[snapshot]));
+        self.are_names_stale = false;
+        let fail_open = self.audiences.iter().flat_map(|audience| {
+            audience.fail_open_clusters(snapshot).into_iter().map(|cluster| (cluster, audience.route.kind))
+        });
+        self.fail_open_pools = fail_open.collect();
+    }
+
+    /// Returns the pools of the last snapshot whose nodes are served although they are down.
+    pub fn fail_open_pools(&self) -> &FailOpenPools {
+        &self.fail_open_pools
+    }
+
+    /// Returns when [`TrafficShiftTracker::poll_changes`] next has work to do, or `None` if it has none
+    /// before the next snapshot.
+    pub fn next_scan_at(&self) -> Option<Instant> {
+        // Steered queries wait for the first probes, so no client is moved before then.
+        let (_, time) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.is_warming_up)?;
+        match (self.last_scan, self.changed_ms) {
+            (None, _) => Some(time.instant),
+            (Some((scanned_at, pause)), Some(_)) => Some(scanned_at + pause),
+            (Some((scanned_at, pause)), None) if self.are_names_stale => {
+                Some(scanned_at + pause.max(DYNAMIC_SCAN_INTERVAL))
+            }
+            (Some((scanned_at, _)), None) => self.is_reranked.then(|| scanned_at + RERANK_SCAN_INTERVAL),
+        }
+    }
+
+    /// Returns the shifts that started, changed or ended since the last scan, or nothing if no scan is
+    /// [due](TrafficShiftTracker::next_scan_at).
+    pub fn poll_changes(&mut self, now: ClockReading) -> Vec<TrafficShiftChange> {
+        let last = self.last.as_ref().filter(|_| self.next_scan_at().is_some_and(|due| due <= now.instant));
+        let Some(snapshot) = last.map(|(snapshot, _)| Arc::clone(snapshot)) else { return Vec::new() };
+        if self.are_names_stale {
+            self.rebuild_audiences(&snapshot);
+        }
+        let at_ms = self.changed_ms.take().unwrap_or(now.unix_ms);
+        let (mut ended, mut changes) = (std::mem::take(&mut self.ongoing), Vec::new());
+        for displaced in find_displacements(&snapshot, &self.audiences) {
+            if matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality)
+                && displaced.share < MIN_RERANKED_SHARE
+            {
+                continue;
+            }
+            let audience = &self.audiences[displaced.client_group];
+            let (key, share) = (traffic_shift_key(&snapshot, audience, &displaced), displaced.share);
+            let previous = ended.remove(&key);
+            if let Some(previous) = previous
+                .as_ref()
+                .filter(|previous| (share / previous.share - 1.0).abs() < SHARE_CHANGE_THRESHOLD)
+            {
+                self.ongoing.insert(key, previous.clone());
+                continue;
+            }
+            let since_ms = previous.as_ref().map_or(at_ms, |previous| previous.since_ms);
+            let state =
+                TrafficShiftState { key: key.clone(), since_ms, at_ms, share, added_ms: displaced.added_ms };
+            self.ongoing.insert(key, state.clone());
+            let map = Arc::clone(&snapshot.plan.maps[usize::from(audience.route.map)]);
+            let clients = previous.is_none().then_some(ShiftedClients { map, lists: displaced.lists });
+            changes.push(TrafficShiftChange { state, clients });
+        }
+        let ended = ended.into_values().map(|state| TrafficShiftState { at_ms, share: 0.0, ..state });
+        changes.extend(ended.map(|state| TrafficShiftChange { state, clients: None }));
+        let pause = PAUSE_PER_ENTRY.saturating_mul(u32::try_from(changes.len()).unwrap_or(u32::MAX));
+        (self.last_scan, self.is_reranked) = (Some((now.instant, pause.min(RERANK_SCAN_INTERVAL))), false);
+        changes
+    }
+
+    /// Returns the ongoing traffic shifts.
+    pub fn ongoing_shifts(&self) -> impl Iterator<Item = &TrafficShiftState> {
+        self.ongoing.values()
+    }
+}
+
+/// Builds the key that identifies the shift of the `displaced` clients of an audience.
+fn traffic_shift_key(
+    snapshot: &Snapshot,
+    audience: &ClientGroup,
+    displaced: &DisplacedClients,
+) -> TrafficShiftKey {
+    let name = |id: ClusterId| snapshot.plan.inventory.cluster(id).key.to_string();
+    TrafficShiftKey {
+        services: audience.services.clone(),
+        other_services: audience.unlisted_count,
+        rtype: audience.view(snapshot).rtype_name().into(),
+        from: name(displaced.from),
+        why: displaced.reason,
+        to: displaced.to.map(name),
+        gets: displaced.outcome.into(),
+        idle: displaced.idle_cluster.map(|(id, why)| IdleCluster { cluster: name(id), why }),
+    }
+}

@@ -1,0 +1,306 @@
+//! The server status as returned by `/status`. The server fills in these types; the dashboard, `status`,
+//! `nodes` and `top` read them. Missing keys get default values, so that a command can read the response of
+//! an older server.
+
+mod cluster;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use self::cluster::{
+    ClusterLoadStatus, ClusterStatus, NodeOverrideStatus, NodeStateCounts, NodeStatus, TargetStatus,
+};
+use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
+
+/// A string from a fixed set of values.
+pub type StatusKeyword = Cow<'static, str>;
+
+/// The JSON response of `/status`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerStatus {
+    /// Whether viewers are served, and the most severe problem. This is the first key, so that people see it
+    /// first in the raw JSON.
+    pub summary: String,
+    /// The server's name: its NSID.
+    pub server: Option<String>,
+    /// The server's version.
+    pub version: String,
+    /// How long the server has been running, in seconds.
+    pub uptime_s: u64,
+    /// How many seconds ago the active configuration was loaded.
+    pub loaded_s_ago: u64,
+    /// The commit of the active configuration.
+    pub commit: Option<CommitStatus>,
+    /// The tracked git repository.
+    pub repository: Option<RepositoryStatus>,
+    /// Whether the server is waiting for its first probe results.
+    pub warming: bool,
+    /// For how many seconds the server has considered itself isolated.
+    pub doubting_s: Option<u64>,
+    /// How many seconds probes and verdicts are delayed, if the delay is significant.
+    pub probes_behind_s: Option<f64>,
+    /// The engine that answers UDP queries.
+    pub udp: UdpEngineStatus,
+    /// The summary of current problems.
+    #[serde(flatten)]
+    pub account: ProblemSummary,
+    /// All alerts with their stages, including those that are pending, inhibited or ending.
+    pub alerts: Vec<ActiveProblem>,
+    /// The number of queries answered since startup.
+    pub answered: u64,
+    /// Steered answers by cluster and reason.
+    pub answers_by_cluster: Vec<ClusterAnswerCount>,
+    /// Recent reports from players; `None` without `[https]`.
+    pub players: Option<Vec<PlayerReportStatus>>,
+    /// The zones.
+    pub zones: Vec<ZoneStatus>,
+    /// The services.
+    pub services: Vec<ServiceStatus>,
+    /// The clusters, in configuration order.
+    pub clusters: Vec<ClusterStatus>,
+    /// The demand that exceeds the capacity of all eligible clusters.
+    pub capacity_short: f64,
+    /// The overrides that operators set at runtime.
+    pub overrides: Vec<OverrideStatus>,
+    /// State files that cannot be written.
+    pub unwritten: Vec<FileFaultStatus>,
+    /// Third-party files that are unusable.
+    pub unusable: Vec<FileFaultStatus>,
+    /// The nameservers of the fleet; `null` if the server is not in a fleet.
+    pub fleet: Value,
+}
+
+/// The engine that answers UDP queries.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UdpEngineStatus {
+    /// A value of `[udp] engine` other than `auto`.
+    pub engine: StatusKeyword,
+    /// The XDP interface and mode, while XDP is answering.
+    pub xdp: Option<String>,
+    /// Why XDP is not in use although it is configured.
+    pub why_not_xdp: Option<String>,
+}
+
+/// The commit of the active configuration.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CommitStatus {
+    /// The ID of the commit.
+    pub id: Arc<str>,
+    /// Whether the configuration files differ from the commit.
+    pub modified: bool,
+}
+
+/// The status of the tracked git repository.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RepositoryStatus {
+    /// The branch.
+    pub branch: Arc<str>,
+    /// The active commit.
+    pub in_force: Arc<str>,
+    /// The newest commit of the branch.
+    pub newest: Option<Arc<str>>,
+    /// When the repository was last fetched (RFC 3339).
+    pub fetched: Option<String>,
+    /// Why the repository cannot be fetched.
+    pub unreached: Option<FetchFailureStatus>,
+    /// Why the newest commit was rejected.
+    pub refused: Option<RejectedCommitStatus>,
+    /// The commit that an operator has pinned.
+    pub pinned: Option<PinnedCommitStatus>,
+    /// Previously active commits.
+    pub good: Vec<Arc<str>>,
+}
+
+/// Why a repository cannot be fetched.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FetchFailureStatus {
+    /// When fetching started to fail (RFC 3339).
+    pub since: String,
+    /// How many fetches have failed in a row.
+    pub times: u64,
+    /// The reason.
+    pub what: Arc<str>,
+}
+
+/// A rejected commit.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RejectedCommitStatus {
+    /// The ID of the commit.
+    pub commit: Arc<str>,
+    /// When the server started rejecting commits (RFC 3339).
+    pub since: String,
+    /// The first error.
+    pub what: Arc<str>,
+    /// The number of additional errors.
+    pub others: usize,
+}
+
+/// A pinned commit.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PinnedCommitStatus {
+    /// The ID of the commit.
+    pub commit: Arc<str>,
+    /// When the commit was pinned (RFC 3339).
+    pub since: String,
+    /// The operator who pinned it.
+    pub who: Arc<str>,
+    /// The operator's reason.
+    pub why: Arc<str>,
+}
+
+/// The number of answers that pointed to one cluster for one reason.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterAnswerCount {
+    /// The cluster.
+    pub cluster: String,
+    /// The reason for the choice.
+    pub reason: StatusKeyword,
+    /// The number of such answers since startup.
+    pub answers: u64,
+}
+
+/// Reports from the players in one country about one cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlayerReportStatus {
+    /// The cluster.
+    pub cluster: Arc<str>,
+    /// The country code, if known.
+    pub country: Option<String>,
+    /// The number of reports.
+    pub reports: u64,
+    /// The mean throughput.
+    pub bits_per_s: Option<f64>,
+}
+
+/// The status of a zone.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ZoneStatus {
+    /// The zone's apex.
+    pub zone: String,
+    /// The zone's serial.
+    pub serial: u32,
+    /// What secondaries get: `health` or `plan`.
+    pub export: Option<StatusKeyword>,
+    /// Whether the zone is signed.
+    pub signed: bool,
+}
+
+/// The status of a service.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceStatus {
+    /// The service's name.
+    pub service: String,
+    /// The service's policy.
+    pub policy: Arc<str>,
+    /// The TTL of the service's answers.
+    pub ttl_s: u32,
+    /// Whether the service has no healthy node in at least one address family.
+    pub all_down: bool,
+}
+
+/// An override that an operator set at runtime.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OverrideStatus {
+    /// The target of the override.
+    pub target: String,
+    /// `drain`, `down` or `up`.
+    pub verdict: StatusKeyword,
+    /// The operator's reason.
+    pub why: Arc<str>,
+    /// The operator.
+    pub who: Arc<str>,
+    /// How many seconds ago the override was set.
+    pub age_s: u64,
+    /// The scheduled start of the override (RFC 3339), or `None` if it started immediately.
+    pub begins: Option<String>,
+    /// The seconds until the override starts, or `None` if it is active.
+    pub begins_in_s: Option<u64>,
+    /// The seconds until the override expires, or `None` if it lasts until it is cleared.
+    pub ends_in_s: Option<u64>,
+    /// Whether the override applies to all nameservers of the fleet.
+    pub fleet: bool,
+    /// The nodes that the target matches, as `cluster/node`.
+    pub nodes: Vec<String>,
+    /// Which of `nodes` have their own override in the configuration.
+    pub in_files: Vec<String>,
+    /// Whether the override has been saved to disk.
+    #[serde(rename = "kept")]
+    pub is_persisted: bool,
+}
+
+/// A file that cannot be written or used.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FileFaultStatus {
+    /// The name of the file.
+    pub file: Arc<str>,
+    /// When the fault started (RFC 3339).
+    pub since: String,
+    /// The reason.
+    pub what: Arc<str>,
+}
+
+/// The part of the fleet's status that the dashboard and the commands show.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct FleetStatus {
+    /// Whether this nameserver receives nothing from any other.
+    pub alone: bool,
+    /// Why this nameserver is excluded from its fleet, or `None` if it is a member.
+    pub outside: Option<String>,
+    /// What differs between the nameservers: `files`, `databases`, `verdicts`.
+    pub differ: Vec<String>,
+    /// All nameservers of the fleet, this one first.
+    pub servers: Vec<NameserverStatus>,
+}
+
+/// The status of one nameserver in the fleet.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct NameserverStatus {
+    /// The nameserver's name.
+    pub server: String,
+    /// Whether this server is receiving messages from the nameserver.
+    pub heard: bool,
+    /// How many seconds ago the nameserver was last seen, or `None` if never.
+    pub heard_s_ago: Option<u64>,
+    /// How many operator changes the nameserver is missing.
+    pub lacks: u64,
+    /// The commit of the nameserver's configuration.
+    pub commit: Option<String>,
+    /// The digest of the nameserver's configuration.
+    pub files: String,
+    /// The digest of the nameserver's databases.
+    pub geoip: String,
+}
+
+impl ServerStatus {
+    /// Parses the `fleet` field. Returns `None` if the server is not in a fleet.
+    pub fn parse_fleet(&self) -> Option<FleetStatus> {
+        (!self.fleet.is_null()).then(|| FleetStatus::deserialize(&self.fleet).unwrap_or_default())
+    }
+
+    /// Returns the first line shown for a server: whether viewers are served, and the most severe problem.
+    pub fn one_line_summary(&self) -> String {
+        match self.account.one_line_summary() {
+            line if line.is_empty() => {
+                "This server is older than this command, and tells only its alerts".into()
+            }
+            line => line,
+        }
+    }
+
+    /// Returns the current problems, most severe first. For an older server that sends no summary, returns
+    /// its alerts.
+    pub fn problems(&self) -> &[ActiveProblem] {
+        if self.account.one_line_summary().is_empty() { &self.alerts } else { &self.account.problems }
+    }
+}

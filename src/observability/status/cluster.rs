@@ -1,0 +1,201 @@
+//! The status of clusters, their nodes, and the nodes' addresses in `/status`.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::StatusKeyword;
+use crate::health::quality::PathQuality;
+use crate::observability::alert::display_state::DisplayState;
+use crate::topology::cluster::OverrideKind;
+
+/// The status of a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterStatus {
+    /// The cluster's key.
+    pub cluster: Arc<str>,
+    /// The cluster's region.
+    pub region: Option<Arc<str>>,
+    /// Latitude and longitude.
+    pub place: Option<[f64; 2]>,
+    /// The name by which viewers reach the cluster instead of addresses.
+    pub target: Option<String>,
+    /// The configured capacity of the cluster.
+    pub capacity: Option<u64>,
+    /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback.
+    pub held_back_s: Option<u64>,
+    /// The measurements of the network paths to the cluster, by record type.
+    #[serde(rename = "ways")]
+    pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
+    /// The cluster's load, or `None` without load balancing.
+    pub load: Option<ClusterLoadStatus>,
+    /// The cluster's state.
+    pub state: DisplayState,
+    /// Whether any service uses the cluster.
+    pub used: bool,
+    /// The cluster's nodes.
+    pub nodes: Vec<NodeStatus>,
+    /// The addresses of the cluster's nodes, by check.
+    pub targets: Vec<TargetStatus>,
+}
+
+/// The load of a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterLoadStatus {
+    /// The demand from viewers whose first choice is this cluster.
+    pub demand: f64,
+    /// The demand that load balancing assigns to the cluster.
+    pub assigned: f64,
+    /// The capacity of the nodes that are up.
+    pub capacity: f64,
+    /// The cost added to the cluster because it is full, in ms.
+    pub price_ms: f64,
+    /// The slots of viewers whose first choice is this cluster, but who get another.
+    pub shed_slots: u32,
+    /// The slots of viewers whose first choice is another cluster, but who get this one.
+    pub taken_slots: u32,
+    /// Whether the nodes report their load. Otherwise, it is estimated.
+    pub known: bool,
+    /// The cluster's role in balancing: `own`, `takes`, `sheds`, `short` or `down`.
+    pub why: StatusKeyword,
+}
+
+/// The status of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    /// The node's key.
+    pub node: Arc<str>,
+    /// The node's state.
+    pub state: DisplayState,
+}
+
+/// The status of one address of a node under one check.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TargetStatus {
+    /// The cluster; present only in `/nodes`.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub cluster: Arc<str>,
+    /// The cluster's region; present only in `/nodes`, where it is `null` if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<Option<Arc<str>>>,
+    /// The node.
+    pub node: Arc<str>,
+    /// The address, or the name by which viewers reach it.
+    pub address: String,
+    /// The check.
+    pub check: Arc<str>,
+    /// Where probes are sent: an address or a host name, and a port.
+    pub probe: String,
+    /// This nameserver's own verdict, from its probes.
+    pub verdict: DisplayState,
+    /// The verdict that answers are based on.
+    pub counts_as: DisplayState,
+    /// The age of this nameserver's own verdict, in seconds.
+    pub age_s: u64,
+    /// The maximum number of seconds until a suspect address is declared up or down.
+    pub decided_within_s: Option<f64>,
+    /// The failure that keeps the address from being up.
+    pub cause: Option<String>,
+    /// How many times in a row the address failed soon after recovering.
+    pub relapses: u32,
+    /// The remaining hold-down, in seconds, of an address that responds but has been flapping.
+    pub held_down_for_s: Option<u64>,
+    /// The override of the node.
+    #[serde(rename = "override")]
+    pub active_override: Option<NodeOverrideStatus>,
+    /// The days until the certificate presented by the address expires.
+    pub certificate_days_left: Option<u64>,
+    /// Whether the certificate expires within the check's `expires_within`.
+    pub certificate_ends_soon: Option<bool>,
+    /// The utilization that the node reports, as a share of its capacity.
+    pub load: Option<f64>,
+    /// Whether the node itself has requested no new clients.
+    pub drain: bool,
+    /// A warning reported by the node.
+    pub warning: Option<String>,
+}
+
+/// Returns whether `text` is empty. Used by `skip_serializing_if`.
+fn is_empty(text: &Arc<str>) -> bool {
+    text.is_empty()
+}
+
+/// The active override of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NodeOverrideStatus {
+    /// `drain`, `down` or `up`.
+    pub verdict: StatusKeyword,
+    /// The operator's reason.
+    pub why: Arc<str>,
+}
+
+/// How many nodes are up, and how many are in each other state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeStateCounts {
+    /// The total number of nodes.
+    pub up: usize,
+    /// All nodes.
+    pub total: usize,
+    /// The nodes in states other than `up`, such as `1 down, 2 drained`. Nodes that are forced up are counted
+    /// here too.
+    pub other_states: String,
+}
+
+impl ClusterStatus {
+    /// Returns the cluster's nodes with their states. For an older server, which reports only addresses, the
+    /// states are derived from those.
+    pub fn node_statuses(&self) -> Cow<'_, [NodeStatus]> {
+        if !self.nodes.is_empty() {
+            return Cow::Borrowed(&self.nodes);
+        }
+        let nodes = self.targets.chunk_by(|a, b| a.node == b.node).map(|targets| {
+            let override_kind =
+                targets[0].active_override.as_ref().and_then(|active| OverrideKind::parse(&active.verdict));
+            // With an `up` override, `counts_as` may be up although the checks fail, so `verdict` is used
+            // instead.
+            let address_state = |target: &TargetStatus| {
+                if override_kind.is_some() { target.verdict } else { target.counts_as }
+            };
+            let addresses: Vec<DisplayState> = targets.iter().map(address_state).collect();
+            let state = DisplayState::from_address_states(
+                &addresses,
+                override_kind,
+                targets.iter().any(|target| target.drain),
+            );
+            NodeStatus { node: Arc::clone(&targets[0].node), state }
+        });
+        Cow::Owned(nodes.collect())
+    }
+
+    /// Returns the cluster's state, deriving it from the addresses if an older server did not report it.
+    pub fn effective_state(&self) -> DisplayState {
+        match self.nodes.is_empty() {
+            true => DisplayState::from_node_states(
+                &self.node_statuses().iter().map(|node| node.state).collect::<Vec<_>>(),
+            ),
+            false => self.state,
+        }
+    }
+
+    /// Counts the cluster's nodes by state.
+    pub fn count_nodes(&self) -> NodeStateCounts {
+        let nodes = self.node_statuses();
+        let is_up = |state| matches!(state, DisplayState::Up | DisplayState::HeldUp);
+        let mut others: Vec<(DisplayState, usize)> = Vec::new();
+        for node in nodes.iter().filter(|node| node.state != DisplayState::Up) {
+            match others.iter_mut().find(|(state, _)| *state == node.state) {
+                Some((_, count)) => *count += 1,
+                None => others.push((node.state, 1)),
+            }
+        }
+        let other_states: Vec<String> =
+            others.iter().map(|(state, count)| format!("{count} {}", state.display_name())).collect();
+        let up = nodes.iter().filter(|node| is_up(node.state)).count();
+        NodeStateCounts { up, total: nodes.len(), other_states: other_states.join(", ") }
+    }
+}

@@ -1,0 +1,340 @@
+//! The cluster inventory: clusters, their nodes, and node addresses.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::dns::wire::digest::stable_digest;
+use crate::dns::wire::name::Name;
+use crate::topology::geo::location::GeoPoint;
+
+/// Maximum number of clusters in an inventory. Keeps IDs small.
+pub const CLUSTERS_MAX: usize = 1024;
+/// Maximum number of addresses per family in one cluster. A pool stores its members in a `u128` bitmask.
+pub const FAMILY_ADDRESSES_MAX: usize = 128;
+/// Maximum node weight.
+pub const WEIGHT_MAX: u32 = 1000;
+/// Key of the single node of an external target (a cluster that is reached by hostname).
+const EXTERNAL_NODE_KEY: &str = "target";
+/// Separates the machine from the dynamic name in the key of a node that is probed for that one name.
+pub const HOST_SEPARATOR: char = '_';
+
+/// An index into [`Inventory::clusters`]. Reassigned on every configuration load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ClusterId(pub u16);
+
+/// Index of the answer counter for a (service, cluster) pair. Assigned by name, so it is stable across
+/// reloads for the process lifetime.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct AnswerCounterId(pub u16);
+
+/// An index into the plan's health checks. Reassigned on every configuration load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct CheckId(pub u16);
+
+/// An IP address family.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum IpFamily {
+    /// A records.
+    V4,
+    /// AAAA records.
+    V6,
+}
+
+impl IpFamily {
+    /// Both families.
+    pub const ALL: [IpFamily; 2] = [IpFamily::V4, IpFamily::V6];
+
+    /// Returns the family of `address`.
+    pub fn from_address(address: IpAddr) -> IpFamily {
+        match address {
+            IpAddr::V4(_) => IpFamily::V4,
+            IpAddr::V6(_) => IpFamily::V6,
+        }
+    }
+
+    /// Returns the display name: `IPv4` or `IPv6`.
+    pub fn name(self) -> &'static str {
+        ["IPv4", "IPv6"][self as usize]
+    }
+
+    /// Returns the address record type: `A` or `AAAA`.
+    pub fn rtype(self) -> &'static str {
+        ["A", "AAAA"][self as usize]
+    }
+
+    /// Returns the value of the `family` metric label.
+    pub fn label(self) -> &'static str {
+        ["ipv4", "ipv6"][self as usize]
+    }
+
+    /// Parses a metric [`label`](IpFamily::label).
+    pub fn from_label(label: &str) -> Option<IpFamily> {
+        IpFamily::ALL.into_iter().find(|family| family.label() == label)
+    }
+}
+
+/// All configured clusters, in file order.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Inventory {
+    /// The clusters, indexed by [`ClusterId`].
+    pub clusters: Vec<Cluster>,
+}
+
+/// A site with one or more nodes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Cluster {
+    /// The cluster's key, a single LDH label. Identifies the cluster across reloads.
+    pub key: Arc<str>,
+    /// The cluster's coordinates. Optional only for an external target, which then ranks behind clusters that
+    /// have a location.
+    pub location: Option<GeoPoint>,
+    /// For an external target such as a CDN, the hostname outside our zones that clients connect to. `None`
+    /// if clients connect to the node addresses.
+    pub target: Option<Name>,
+    /// An operator-defined grouping.
+    pub region: Option<Arc<str>>,
+    /// The load the cluster can handle, in any unit that is the same for all clusters. At least 1.
+    pub capacity: Option<u64>,
+    /// The health check for services that do not set their own.
+    pub check: Option<CheckId>,
+    /// Number of nodes, per family, that must be up for the cluster to be up. The minimum and default is 1.
+    pub min_nodes: u16,
+    /// Time that the cluster, and each of its nodes, takes to regain its full traffic share after an outage.
+    /// At most 1 h. The default of 0 disables slow start.
+    pub slow_start: Duration,
+    /// How clients return after an outage of the whole cluster.
+    pub failback: FailbackMode,
+    /// An override from the configuration. Applies to every node that has no override of its own.
+    pub static_override: Option<StaticOverride>,
+    /// The cluster's nodes, in file order.
+    pub nodes: Vec<Node>,
+    /// Set if the nodes are addresses that a cluster registered in a dynamic zone: that cluster's key in
+    /// clusters.toml. Differs from `key` if that cluster also has static nodes.
+    pub writer: Option<Arc<str>>,
+}
+
+/// How clients return to a cluster that has recovered from a complete outage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum FailbackMode {
+    /// Immediately, or gradually if the cluster sets `ramp`.
+    #[default]
+    Auto,
+    /// After an operator clears the cluster.
+    Manual,
+}
+
+impl FailbackMode {
+    /// Both modes, with their configuration keywords.
+    pub const ALL: [(&str, FailbackMode); 2] =
+        [("auto", FailbackMode::Auto), ("manual", FailbackMode::Manual)];
+
+    /// Returns the configuration keyword.
+    pub fn keyword(self) -> &'static str {
+        FailbackMode::ALL[self as usize].0
+    }
+}
+
+/// One machine in a cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Node {
+    /// The node's key, a single LDH label that is unique within the cluster. Identifies the node across
+    /// reloads.
+    pub key: Arc<str>,
+    /// The node's addresses.
+    pub addresses: Vec<NodeAddress>,
+    /// The node's weight relative to the other nodes of the cluster, 1..=1000. Defaults to 1.
+    pub weight: u32,
+    /// An override from the configuration.
+    pub static_override: Option<StaticOverride>,
+}
+
+/// One address of a node, and where to probe it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeAddress {
+    /// The address returned in DNS responses.
+    pub ip: IpAddr,
+    /// The address to probe, usually `ip`.
+    pub probe_ip: IpAddr,
+    /// The port to probe. `None` uses the check's port.
+    pub probe_port: Option<u16>,
+    /// Probe destinations for individual checks: check key, address and port. A port of `None` uses the
+    /// check's port.
+    pub check_endpoints: Vec<(Arc<str>, IpAddr, Option<u16>)>,
+    /// For a dynamic node, the hostname that clients connect to. If set, `ip` is a [`placeholder_address`].
+    pub target: Option<Name>,
+    /// For a dynamic node, the name that probes send as HTTP Host and TLS SNI, unless the check sets its own.
+    pub host: Option<Name>,
+}
+
+impl NodeAddress {
+    /// Creates an address that every check probes directly, on the check's own port.
+    pub fn new(ip: IpAddr) -> NodeAddress {
+        NodeAddress {
+            ip,
+            probe_ip: ip,
+            probe_port: None,
+            check_endpoints: Vec::new(),
+            target: None,
+            host: None,
+        }
+    }
+
+    /// Returns the socket address that the check with key `check` probes. `port` is the check's own port.
+    pub fn probe_endpoint(&self, check: &str, port: u16) -> SocketAddr {
+        let endpoint = self.check_endpoints.iter().find(|(key, ..)| **key == *check);
+        let (ip, port_override) =
+            endpoint.map_or((self.probe_ip, self.probe_port), |(_, ip, port)| (*ip, *port));
+        SocketAddr::new(ip, port_override.unwrap_or(port))
+    }
+}
+
+/// A node health override that is set in the configuration.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StaticOverride {
+    /// The forced state.
+    pub kind: OverrideKind,
+    /// The operator's reason.
+    pub reason: String,
+}
+
+/// The state that an override forces on a node, regardless of probe results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OverrideKind {
+    /// Gets no new clients but is still probed. A drained node that is up is still served if no other node in
+    /// a client's list is up or unknown.
+    Drain,
+    /// Out of rotation, even when all nodes are down.
+    Down,
+    /// In rotation, even if probes fail.
+    Up,
+}
+
+impl OverrideKind {
+    /// All kinds.
+    pub const ALL: [OverrideKind; 3] = [OverrideKind::Drain, OverrideKind::Down, OverrideKind::Up];
+
+    /// Parses `drain`, `down` or `up`.
+    pub fn parse(keyword: &str) -> Option<OverrideKind> {
+        OverrideKind::ALL.into_iter().find(|kind| kind.keyword() == keyword)
+    }
+
+    /// Returns the keyword used in the configuration, the CLI and the API.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            OverrideKind::Drain => "drain",
+            OverrideKind::Down => "down",
+            OverrideKind::Up => "up",
+        }
+    }
+}
+
+/// Bitmasks of the pool members that have overrides. Bit n is member n, in the order of [`Cluster::members`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OverrideMasks {
+    /// Number of members added so far.
+    member_count: u32,
+    /// Taken out of rotation by `drain` or `down`.
+    pub withdrawn: u128,
+    /// Taken out of rotation by `drain`. Those that are up are still served if no other node in a client's
+    /// list is up or unknown.
+    pub drained: u128,
+    /// Treated as up regardless of probe results.
+    pub forced_up: u128,
+}
+
+impl OverrideMasks {
+    /// Appends a member with its override, if any. Supports up to [`FAMILY_ADDRESSES_MAX`] members.
+    pub fn push(&mut self, kind: Option<OverrideKind>) {
+        let bit = 1 << self.member_count;
+        self.member_count += 1;
+        match kind {
+            Some(OverrideKind::Drain) => {
+                self.withdrawn |= bit;
+                self.drained |= bit;
+            }
+            Some(OverrideKind::Down) => self.withdrawn |= bit,
+            Some(OverrideKind::Up) => self.forced_up |= bit,
+            None => {}
+        }
+    }
+
+    /// Returns the mask of members that no override takes out of rotation.
+    pub fn eligible_members(&self) -> u128 {
+        u128::MAX.checked_shr(128 - self.member_count).unwrap_or(0) & !self.withdrawn
+    }
+}
+
+impl Node {
+    /// Creates the single node of an external target with hostname `target`.
+    pub fn from_external_target(target: &Name) -> Node {
+        let addresses = vec![NodeAddress::new(placeholder_address(target))];
+        Node { key: EXTERNAL_NODE_KEY.into(), addresses, weight: 1, static_override: None }
+    }
+}
+
+/// Derives a placeholder address for a node that is reached by hostname. It identifies the node's probe
+/// targets and never appears in a response. It is in 0.0.0.0/8, which has no hosts.
+pub fn placeholder_address(target: &Name) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::from((stable_digest([target.as_wire()]) >> 40) as u32))
+}
+
+/// Formats an address for display. A placeholder address is shown as `by name`.
+pub fn format_address(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(v4) if v4.octets()[0] == 0 => "by name".into(),
+        ip => ip.to_string(),
+    }
+}
+
+impl Inventory {
+    /// Returns the cluster with this ID.
+    pub fn cluster(&self, id: ClusterId) -> &Cluster {
+        &self.clusters[usize::from(id.0)]
+    }
+
+    /// Iterates over the IDs of all clusters.
+    pub fn ids(&self) -> impl Iterator<Item = ClusterId> + use<> {
+        (0..self.clusters.len()).map(|index| ClusterId(u16::try_from(index).expect("at most CLUSTERS_MAX")))
+    }
+
+    /// Looks up a cluster's ID by its key.
+    pub fn find_id(&self, key: &str) -> Option<ClusterId> {
+        self.ids().find(|id| &*self.cluster(*id).key == key)
+    }
+}
+
+impl Cluster {
+    /// Creates a cluster with a location and nodes, and defaults for everything else.
+    pub fn new(key: &str, location: GeoPoint, nodes: Vec<Node>) -> Cluster {
+        let (region, capacity, check, static_override) = (None, None, None, None);
+        let (location, target) = (Some(location), None);
+        let (slow_start, failback) = (Duration::ZERO, FailbackMode::Auto);
+        Cluster {
+            key: key.into(),
+            location,
+            target,
+            region,
+            capacity,
+            check,
+            min_nodes: 1,
+            slow_start,
+            failback,
+            static_override,
+            nodes,
+            writer: None,
+        }
+    }
+
+    /// Returns whether any node has an address of `family`.
+    pub fn has_family(&self, family: IpFamily) -> bool {
+        self.members(family).next().is_some()
+    }
+
+    /// Iterates over the cluster's pool members for `family`: each address with its node, in file order.
+    pub fn members(&self, family: IpFamily) -> impl Iterator<Item = (&Node, &NodeAddress)> {
+        let nodes = self.nodes.iter();
+        let all = nodes.flat_map(|node| node.addresses.iter().map(move |address| (node, address)));
+        all.filter(move |(_, address)| IpFamily::from_address(address.ip) == family)
+    }
+}
