@@ -135,9 +135,8 @@
 //!     writes the state directory: verdicts, overrides, written records, keys, the history. [`io::git`] runs
 //!     that program.
 //! - [`server`]: starts and connects everything. [`server::stats`]: counts and measurements of a running
-//!   server. [`server::admin::explain_request`]: requests to explain an answer. [`server::backup`]: a
-//!   server's files and state in one archive, and their restore; a copy of the last good files, for a start
-//!   that finds files with errors.
+//!   server. [`server::backup`]: a server's files and state in one archive, and their restore; a copy of the
+//!   last good files, for a start that finds files with errors.
 //! - [`cli`]: the commands.
 //!
 //! # Common additions

@@ -9,7 +9,8 @@ use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{ConfigArgs, report_failure, systemd};
-use crate::io::admin::backend::AuditActor;
+use crate::io::admin::backend::AuditContext;
+use crate::io::admin::requests::ReloadRequest;
 use crate::io::load;
 use crate::io::logs::LogHandle;
 use crate::server::config::initial_config::load_initial_config;
@@ -84,7 +85,8 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
             systemd::notify_reloading();
             // The reload logs its own outcome.
             let status =
-                match server.handle().reload(serde_json::Value::Null, AuditActor::system("signal")).await {
+                match server.handle().reload(&ReloadRequest::default(), AuditContext::system("signal")).await
+                {
                     Ok(_) => server.status_line(),
                     Err(_) => {
                         "the reload is refused, the last good files serve: `steerdns check` says why".into()

@@ -15,8 +15,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 use super::admin::audit_log::AuditLog;
+use super::admin::backend::ServerBackend;
 use super::admin::world_map::WorldMapBuilder;
-use super::admin::{AdminContext, start_admin_listener, start_control_socket};
+use super::admin::{start_admin_listener, start_control_socket};
 use super::alerts::{AlertInputs, restore_alert_status, supervise_alerting, unix_now};
 use super::config::file_watcher::{self, WatchedFiles};
 use super::config::git_sync::{GitSync, GitSyncHandle};
@@ -67,6 +68,7 @@ use crate::config::diagnostic::{Diagnostic, Severity};
 use crate::config::server::ServerConfig;
 use crate::dns::dynamic::journal::RecordJournal;
 use crate::health::clock_step::WallClock;
+use crate::io::admin::backend::SharedBackend;
 use crate::io::admin::events::EventKind;
 use crate::io::clock::duration_to_millis;
 use crate::io::load::geo_data::ActiveGeoSources;
@@ -179,8 +181,7 @@ pub fn start_with_early_server(
     let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
     control.spawn(Arc::clone(&world_map).evict_idle_cache());
     let addresses = listener_state.addresses().to_vec();
-    let backend = AdminContext { context: context.clone(), handle: handle.clone(), world_map, addresses }
-        .into_backend(&config);
+    let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
     restore_alert_status(state_dir, stats);
     let (admin_address, admin_task) = start_admin_listener(&control, &config, &backend, shutdown)?.unzip();
     let control_task = start_control_socket(&control, &config, &backend, stats, shutdown)?;

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use steerdns::authority::snapshot::Snapshot;
 use steerdns::config::diagnostic::Severity;
+use steerdns::io::admin::explain_request::ExplainRequest;
 use steerdns::io::load::geo_data::ActiveGeoSources;
 use steerdns::io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns::io::load::map_cache::MapCache;
 use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::server::admin::explain_request::ExplainRequest;
 use steerdns::topology::geo::embedded::BuiltinTable;
 
 use crate::support::config_dir::ConfigDir;

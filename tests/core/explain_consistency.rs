@@ -11,9 +11,9 @@ use steerdns::authority::answer::respond::respond;
 use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns::health::probe_details::ProbeDetail;
 use steerdns::health::scheduler::VerdictChange;
+use steerdns::io::admin::explain_request::ExplainRequest;
 use steerdns::observability::explain::AnswerExplanation;
 use steerdns::observability::why_txt::answer_why_query;
-use steerdns::server::admin::explain_request::ExplainRequest;
 use steerdns::server::stats::ServerStats;
 
 const SERVICE: &str = "play.live.example.com.";

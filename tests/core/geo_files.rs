@@ -10,10 +10,10 @@ use flate2::read::GzEncoder;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
 use steerdns::config::diagnostic::Severity::{Error, Note, Warning};
+use steerdns::io::admin::explain_request::ExplainRequest;
 use steerdns::io::load::LoadedConfig;
 use steerdns::io::load::geo_data::ActiveGeoSources;
 use steerdns::observability::explain::AnswerExplanation;
-use steerdns::server::admin::explain_request::ExplainRequest;
 
 use crate::support::config_dir::ConfigDir;
 use crate::support::countries;

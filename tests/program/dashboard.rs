@@ -144,7 +144,12 @@ fn untrusted_text_is_html_escaped() {
         map: Err(payload.into()),
         explanation: Some(explanation),
         events: vec![json!({ "at": payload, "kind": payload, "what": payload })],
-        drill: Some(json!({ "state": "over", "why": payload, "addresses": [{ "address": payload }] })),
+        drill: Some(
+            serde_json::from_value(
+                json!({ "state": "over", "why": payload, "addresses": [{ "address": payload }] }),
+            )
+            .unwrap(),
+        ),
         timestamp: payload.into(),
     };
     let node = json!({ "node": payload, "address": payload, "verdict": payload, "age_s": 1, "cause": payload, "pinned": payload });
@@ -384,6 +389,7 @@ fn drill_recovery_time_is_measured_from_the_end_of_the_drill() {
     let address = json!({ "address": "192.0.2.11", "removed_s": 1.25, "back_s": 14.0 });
     let drill =
         json!({ "state": "over", "ended_s": 10.5, "why": "its time is over", "addresses": [address] });
+    let drill = serde_json::from_value(drill).unwrap();
     let page = render_dashboard(&DashboardData { drill: Some(drill), ..empty_view() }).into_string();
     assert!(
         page.contains("<td>1.2 s</td><td>3.5 s</td>"),

@@ -20,9 +20,9 @@ use crate::config::clusters::selectors::resolve_selector;
 use crate::config::diagnostic::render;
 use crate::health::overrides::NodeSelector;
 use crate::health::target::ProbeTarget;
+use crate::io::admin::explain_request::ExplainRequest;
 use crate::io::load::{ConfigLoader, LoadedConfig};
 use crate::io::state;
-use crate::server::admin::explain_request::ExplainRequest;
 use crate::topology::geo::location_table::LocationTable;
 
 /// Explains an answer: which address located the client, where that is, which rule applies, the ranked list with its costs, each node's

@@ -2,10 +2,8 @@
 
 use std::process::ExitCode;
 
-use serde_json::json;
-
 use super::change_args::ChangeArgs;
-use crate::cli::encode_query;
+use crate::io::admin::requests::ChallengeRequest;
 
 /// Publishes or removes the proof of an ACME client on the running server. It is for hooks of ACME clients on this machine; others send
 /// DNS UPDATE.
@@ -28,12 +26,16 @@ pub(crate) struct ChallengeArgs {
 
 impl ChallengeArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let (text, who, why) = (self.text.unwrap_or_default(), self.change.operator_name(), self.why);
-        if self.remove {
-            let query = encode_query([("name", &*self.name), ("text", &text), ("who", &who), ("why", &why)]);
-            return self.change.send_and_print("DELETE", &format!("/challenges?{query}"), String::new());
+        let request = ChallengeRequest {
+            name: self.name,
+            text: self.text.unwrap_or_default(),
+            publish: !self.remove,
+            who: self.change.operator_name(),
+            why: self.why,
+        };
+        match request.publish {
+            true => self.change.post_and_print("/challenges", &request),
+            false => self.change.delete_and_print("/challenges", &request),
         }
-        let request = json!({ "name": self.name, "text": text, "who": who, "why": why });
-        self.change.send_and_print("POST", "/challenges", request.to_string())
     }
 }

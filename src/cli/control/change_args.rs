@@ -2,9 +2,12 @@
 
 use std::process::ExitCode;
 
+use serde::Serialize;
+
 use crate::cli::monitor::status::OutputFormat;
-use crate::cli::support::control_client::{ControlClient, ControlConnectError, extract_outcome};
+use crate::cli::support::control_client::{ControlClient, extract_outcome};
 use crate::cli::{print_stdout, report_failure};
+use crate::io::admin::requests::to_query_string;
 
 /// Who makes a change, on which server, and how the outcome is printed.
 #[derive(Debug, clap::Args)]
@@ -26,20 +29,31 @@ impl ChangeArgs {
         self.who.clone().unwrap_or_else(login_name)
     }
 
-    /// Sends the change request, and returns the reply. The outer error means that the server was
-    /// unreachable, and the inner one that it rejected the change.
-    pub(crate) fn send_request(
+    /// Sends a POST request, and returns the reply. The outer error means that the server was unreachable,
+    /// and the inner one that it rejected the change.
+    pub(crate) fn post(
         &self,
-        method: &str,
         path: &str,
-        body: String,
+        request: &impl Serialize,
     ) -> Result<Result<String, String>, String> {
-        self.server.send_request(method, path, body).map_err(|ControlConnectError { message, .. }| message)
+        let body = serde_json::to_string(request).unwrap_or_default();
+        self.server.send_request("POST", path, body).map_err(String::from)
     }
 
-    /// Sends the change request, and prints its outcome.
-    pub(crate) fn send_and_print(&self, method: &str, path: &str, body: String) -> ExitCode {
-        match self.send_request(method, path, body) {
+    /// Sends a POST request, and prints its outcome.
+    pub(crate) fn post_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
+        self.print_reply(self.post(path, request))
+    }
+
+    /// Sends a DELETE request with `request` as its query string, and prints its outcome.
+    pub(crate) fn delete_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
+        let uri = format!("{path}?{}", to_query_string(request));
+        self.print_reply(self.server.send_request("DELETE", &uri, String::new()).map_err(String::from))
+    }
+
+    /// Prints the outcome of a change, or reports why it failed.
+    pub(crate) fn print_reply(&self, reply: Result<Result<String, String>, String>) -> ExitCode {
+        match reply {
             Ok(Ok(reply)) => self.print_outcome(&reply),
             Ok(Err(message)) | Err(message) => report_failure(message),
         }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::change_args::ChangeArgs;
 use crate::cli::monitor::status_text::{json_array, json_str};
@@ -10,6 +10,7 @@ use crate::cli::support::table::{format_age, format_table};
 use crate::cli::{ConfigArgs, enter_state_dir_as_owner, print_stdout, report_failure};
 use crate::config::server::ServerConfig;
 use crate::config::text::wording::invalid_key_reason;
+use crate::io::admin::requests::RemoveServerRequest;
 use crate::io::fleet::credentials::FleetCredentials;
 use crate::io::load;
 use crate::io::state;
@@ -75,8 +76,8 @@ impl FleetArgs {
             FleetSubcommand::Add { name, config } => add_member(&name, &config),
             FleetSubcommand::Join { line, replace, config } => join_fleet(line, replace, &config),
             FleetSubcommand::Remove { name, why, change } => {
-                let request = json!({ "server": name, "why": why, "who": change.operator_name() });
-                return change.send_and_print("POST", "/fleet/remove", request.to_string());
+                let request = RemoveServerRequest { server: name, who: change.operator_name(), why };
+                return change.post_and_print("/fleet/remove", &request);
             }
         };
         match output {

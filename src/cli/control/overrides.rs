@@ -10,10 +10,11 @@ use serde_json::Value;
 use super::change_args::ChangeArgs;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::table::format_age;
-use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::cli::{print_stdout, report_failure};
 use crate::config::text::duration;
+use crate::io::admin::requests::{ClearOverrideRequest, OverrideRequest};
 use crate::observability::alert::message::humanize_rfc3339;
-use crate::server::traffic::overrides::{CONFIRMATION_HINT, OverrideRequest, format_time_remaining};
+use crate::server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaining};
 
 /// Sets an override.
 #[derive(Debug, clap::Args)]
@@ -54,21 +55,15 @@ impl SetOverrideArgs {
             here: self.here,
             yes: self.yes,
         };
-        let send = |request: &OverrideRequest| {
-            self.change.send_request("POST", "/overrides", serde_json::to_string(request).unwrap_or_default())
-        };
-        let mut outcome = send(&request);
+        let mut outcome = self.change.post("/overrides", &request);
         if let Ok(Err(message)) = &outcome
             && message.trim_end().ends_with(CONFIRMATION_HINT)
             && prompt_for_confirmation(message)
         {
             request.yes = true;
-            outcome = send(&request);
+            outcome = self.change.post("/overrides", &request);
         }
-        match outcome {
-            Ok(Ok(reply)) => self.change.print_outcome(&reply),
-            Ok(Err(message)) | Err(message) => report_failure(message),
-        }
+        self.change.print_reply(outcome)
     }
 }
 
@@ -102,11 +97,9 @@ pub(crate) struct ClearOverrideArgs {
 
 impl ClearOverrideArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let here = if self.here { "true" } else { "" };
         let who = self.change.operator_name();
-        let query =
-            encode_query([("target", &*self.target), ("who", &who), ("why", &self.why), ("here", here)]);
-        self.change.send_and_print("DELETE", &format!("/overrides?{query}"), String::new())
+        let request = ClearOverrideRequest { target: self.target, here: self.here, who, why: self.why };
+        self.change.delete_and_print("/overrides", &request)
     }
 }
 

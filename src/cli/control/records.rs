@@ -9,9 +9,11 @@ use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlConnectError, extract_outcome, parse_reply};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::io::admin::requests::{RecordQuery, to_query_string};
+use crate::io::admin::responses::ListedRecord;
 use crate::io::load;
 use crate::io::state;
-use crate::server::dynamic_update::records::{ListedRecord, RecordFilter};
+use crate::server::dynamic_update::records::RecordFilter;
 
 /// Lists the records that machines wrote into dynamic zones, and the proofs of ACME clients, with who wrote them and when. With --remove,
 /// takes records out, in a fleet at all servers.
@@ -57,17 +59,22 @@ impl RecordsArgs {
     }
 
     /// Returns the request parameters that select the records.
-    fn filter_params(&self) -> Vec<(&'static str, &str)> {
-        let given = [("name", &self.name), ("type", &self.rtype), ("data", &self.data), ("by", &self.by)];
-        let given = given.into_iter().filter_map(|(key, value)| Some((key, value.as_deref()?)));
-        given.chain((self.below || !self.remove).then_some(("below", "true"))).collect()
+    fn record_query(&self) -> RecordQuery {
+        RecordQuery {
+            name: self.name.clone(),
+            below: self.below || !self.remove,
+            rtype: self.rtype.clone(),
+            by: self.by.clone(),
+            data: self.data.clone(),
+        }
     }
 
     /// Deletes the selected records on the running server, and returns the text to print.
     fn delete_records(&self) -> Result<String, String> {
         let who = self.who.clone().unwrap_or_else(login_name);
         let audit_params = [("who", &*who), ("why", self.why.as_deref().unwrap_or_default())];
-        let path = format!("/records?{}", encode_query(self.filter_params().into_iter().chain(audit_params)));
+        let path =
+            format!("/records?{}&{}", to_query_string(&self.record_query()), encode_query(audit_params));
         let reply = self.server.send_request("DELETE", &path, String::new())??;
         Ok(if self.format == OutputFormat::Json {
             reply.trim_end().to_owned()
@@ -79,7 +86,7 @@ impl RecordsArgs {
     /// Fetches the selected records from the running server, or reads its state directory if no server is
     /// running.
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
-        match self.server.get(&format!("/records?{}", encode_query(self.filter_params()))) {
+        match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
             Ok(reply) => parse_reply(&reply?),
             Err(ControlConnectError { message, is_permission_denied: true }) => Err(message),
             Err(ControlConnectError { message, .. }) => {
@@ -87,14 +94,9 @@ impl RecordsArgs {
                     load::load_without_geo_data(self.server.config_path()?).ok_or(message)?;
                 let stored = state::read_journal(&server.state);
                 stored.corruption.iter().for_each(|message| eprintln!("steerdns: {message}"));
-                let value = |key: &str| {
-                    self.filter_params()
-                        .into_iter()
-                        .find(|(name, _)| *name == key)
-                        .map(|(_, value)| value.into())
-                };
                 let writes: Vec<_> = stored.journal.rrsets().map(Arc::clone).collect();
-                Ok(RecordFilter::parse(value)?.matching_records(
+                let filter = RecordFilter::parse(&self.record_query()).map_err(|error| error.message)?;
+                Ok(filter.matching_records(
                     &writes,
                     &DynamicZones::from_journal(&stored.journal, &plan),
                     &plan,

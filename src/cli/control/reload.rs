@@ -2,10 +2,9 @@
 
 use std::process::ExitCode;
 
-use serde_json::json;
-
 use super::change_args::ChangeArgs;
 use crate::cli::report_failure;
+use crate::io::admin::requests::ReloadRequest;
 
 /// Reloads the files of the running server. If they have errors, it prints them, the last good files stay in force, and the exit status is
 /// 1.
@@ -26,14 +25,13 @@ pub(crate) struct ReloadArgs {
 
 impl ReloadArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let mut request = json!({ "who": self.change.operator_name(), "why": self.why });
-        if self.accept_losses {
-            request["accept_losses"] = json!(true);
-        }
-        if self.last_good {
-            request["last_good"] = json!(true);
-        }
-        match self.change.send_request("POST", "/reload", request.to_string()) {
+        let request = ReloadRequest {
+            accept_losses: self.accept_losses,
+            last_good: self.last_good,
+            who: self.change.operator_name(),
+            why: self.why,
+        };
+        match self.change.post("/reload", &request) {
             Ok(Ok(reply)) => self.change.print_outcome(&reply),
             Ok(Err(diagnostics)) => {
                 eprint!("{diagnostics}");

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
-use crate::server::config::rollback::RollbackRequest;
+use crate::io::admin::requests::RollbackRequest;
 
 /// Puts an earlier commit of the repository in force and pins it: new commits of the branch wait until --resume.
 #[derive(Debug, clap::Args)]
@@ -38,6 +38,6 @@ impl RollbackArgs {
             why: self.why.unwrap_or_default(),
             who,
         };
-        self.change.send_and_print("POST", "/rollback", serde_json::to_string(&request).unwrap_or_default())
+        self.change.post_and_print("/rollback", &request)
     }
 }

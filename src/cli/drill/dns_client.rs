@@ -5,7 +5,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
@@ -13,6 +12,7 @@ use crate::dns::wire::client;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
+use crate::io::admin::responses::DrillTestQuery;
 use crate::io::probe::dns::exchange_over_tcp;
 
 /// The response timeout. It is short because the server is on this machine.
@@ -37,10 +37,10 @@ pub(crate) struct AddressAnswer {
 
 impl DrillQuery {
     /// Parses a query from the server's description of a drill. Returns `None` if it is malformed.
-    pub(crate) fn from_json(json: &Value) -> Option<DrillQuery> {
-        let name = Name::parse(json["name"].as_str()?, Some(&Name::root())).ok()?;
-        let rtype = if json["type"].as_str()? == "A" { rtype::A } else { rtype::AAAA };
-        let client = json["client"].as_str().map(str::to_owned);
+    pub(crate) fn parse(query: &DrillTestQuery) -> Option<DrillQuery> {
+        let name = Name::parse(&query.name, Some(&Name::root())).ok()?;
+        let rtype = if query.rtype == "A" { rtype::A } else { rtype::AAAA };
+        let client = query.client.clone();
         let subnet = match &client {
             Some(client) => {
                 let (address, prefix_len) = client.split_once('/')?;
@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn query_requires_a_valid_name_and_client_subnet() {
         let is_valid = |name: &str, client: &str| {
-            DrillQuery::from_json(&json!({ "name": name, "type": "A", "client": client })).is_some()
+            let query = json!({ "name": name, "type": "A", "client": client });
+            DrillQuery::parse(&serde_json::from_value(query).unwrap()).is_some()
         };
         assert!(is_valid("a.example.", "203.0.113.0/24") && is_valid("a.", "2001:db8::/56"));
         assert!(!is_valid("a..", "203.0.113.0/24") && !is_valid("a.", "1.2.3.4/99"));

@@ -2,11 +2,11 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::io::{self, BufRead, IsTerminal, Write as _};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::ImpactFormat;
@@ -17,7 +17,9 @@ use crate::cli::control::change_args::login_name;
 use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::health::overrides::NodeSelector;
-use crate::server::traffic::drill_requests::{DRILL_POLL_INTERVAL, DrillRequest};
+use crate::io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
+use crate::io::admin::responses::{DrillDescription, DrillState, DrillStatus, DrillTestQuery};
+use crate::server::traffic::drill_requests::DRILL_POLL_INTERVAL;
 use crate::steering::slots::SLOTS;
 
 /// The error for a drill that the operator canceled before it started.
@@ -103,30 +105,29 @@ impl LiveDrillArgs {
         let who = request.who.clone();
         let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
         monitor.started_at = Instant::now();
-        let id = description["id"].as_u64().ok_or("the server's reply has no `id`")?;
-        let path = format!("/drill?{}", crate::cli::encode_query([("id", &*id.to_string()), ("who", &who)]));
+        let id = description.id.ok_or("the server's reply has no `id`")?;
+        let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who }));
         let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut status, mut interrupted) = (Value::Null, false);
+        let (mut status, mut interrupted) = (DrillStatus::default(), false);
         loop {
             let poll = async {
                 tick.tick().await;
-                monitor.send_queries(status["state"] == "over").await;
-                socket.send_request("GET", &path, String::new()).await
+                monitor.send_queries(status.state == DrillState::Over).await;
+                socket.request_status("GET", &path).await
             };
             // Ctrl-C stops the drill even while the server is slow to respond.
             let latest = tokio::select! {
                 reply = poll => reply?,
                 () = signals.recv() => {
                     interrupted = true;
-                    socket.send_request("DELETE", &path, String::new()).await?
+                    socket.request_status("DELETE", &path).await?
                 }
             };
             status = latest;
-            let seconds = |key: &str| status[key].as_f64();
-            let waited = seconds("elapsed_s").zip(seconds("ended_s")).map(|(now, ended)| now - ended);
+            let waited = status.ended_secs.map(|ended| status.elapsed_secs - ended);
             let is_late = waited.is_some_and(|waited| waited > RECOVERY_TIMEOUT.as_secs_f64());
-            if interrupted || status["state"] == "over" && (has_recovered(&status) || is_late) {
+            if interrupted || status.state == DrillState::Over && (has_recovered(&status) || is_late) {
                 return Ok(monitor.into_report(&description, &status, interrupted));
             }
         }
@@ -137,12 +138,12 @@ impl LiveDrillArgs {
 struct DrillControl(PathBuf);
 
 impl DrillControl {
-    async fn start_drill(&self, request: &DrillRequest) -> Result<Value, String> {
-        self.send_request("POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
+    async fn start_drill(&self, request: &DrillRequest) -> Result<DrillDescription, String> {
+        request_json(&self.0, "POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
     }
 
-    async fn send_request(&self, method: &str, path: &str, body: String) -> Result<Value, String> {
-        request_json(&self.0, method, path, body).await
+    async fn request_status(&self, method: &str, path: &str) -> Result<DrillStatus, String> {
+        request_json(&self.0, method, path, String::new()).await
     }
 }
 
@@ -170,26 +171,21 @@ impl StopSignals {
     }
 }
 
-/// Returns the strings in the JSON array `report[key]`.
-fn string_array(report: &Value, key: &str) -> Vec<String> {
-    report[key].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
-}
-
 /// Describes the dry run `preview` on the terminal, and asks whether to start the drill.
-fn confirm_drill(preview: &Value, length: &str) -> Result<bool, String> {
+fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() {
         return Err("standard input is no terminal, so nobody can confirm the drill: use --yes".into());
     }
-    let services = preview["services"].as_array().map_or(0, Vec::len);
+    let services = preview.services.len();
     eprintln!(
         "the server will treat {} as failed for {length}; {services} services use them",
-        string_array(preview, "nodes").join(", ")
+        preview.nodes.join(", ")
     );
-    for other in string_array(preview, "not_in_answers") {
+    for other in &preview.not_in_rotation {
         eprintln!("{other} is in no answer now, so the drill cannot measure it");
     }
-    if !string_array(preview, "left").is_empty() {
-        eprintln!("clients of {} will get NO ANSWER", string_array(preview, "left").join(", "));
+    if !preview.unserved.is_empty() {
+        eprintln!("clients of {} will get NO ANSWER", preview.unserved.join(", "));
     }
     eprint!("start the drill? [yes/no] ");
     let _ = io::stderr().flush();
@@ -199,12 +195,14 @@ fn confirm_drill(preview: &Value, length: &str) -> Result<bool, String> {
 }
 
 /// Returns whether all removed addresses are back in rotation, and all failed targets are up again.
-fn has_recovered(status: &Value) -> bool {
-    let all = |key: &str, gone: &str, back: &str| {
-        let items = status[key].as_array();
-        items.is_some_and(|items| items.iter().all(|item| item[gone].is_null() || !item[back].is_null()))
-    };
-    all("addresses", "removed_s", "back_s") && all("targets", "down_s", "up_s")
+fn has_recovered(status: &DrillStatus) -> bool {
+    status.addresses.iter().all(|times| times.removed_secs.is_none() || times.restored_secs.is_some())
+        && status.targets.iter().all(|times| times.down_secs.is_none() || times.up_secs.is_some())
+}
+
+/// Returns the latest of `times`, or `None` if there are none or one is missing.
+fn latest_time(times: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+    times.collect::<Option<Vec<f64>>>()?.into_iter().max_by(f64::total_cmp)
 }
 
 /// Sends DNS queries during the drill, and records their results.
@@ -216,17 +214,14 @@ struct DrillMonitor {
 }
 
 impl DrillMonitor {
-    /// Creates a monitor from the server's JSON description of the drill.
-    fn new(description: &Value) -> Result<DrillMonitor, String> {
-        let array = |key: &str| description[key].as_array().cloned().unwrap_or_default();
-        let parsed = |value: &Value| value.as_str()?.parse::<IpAddr>().ok();
-        let server = description["asked_at"].as_str().and_then(|server| server.parse::<SocketAddr>().ok());
-        let server = server.ok_or("the server does not say where it answers")?;
-        let new_stats = |description: &Value| {
-            let query = DrillQuery::from_json(description)?;
+    /// Creates a monitor from the server's description of the drill.
+    fn new(description: &DrillDescription) -> Result<DrillMonitor, String> {
+        let server = description.query_addr.ok_or("the server does not say where it answers")?;
+        let new_stats = |test_query: &DrillTestQuery| {
+            let query = DrillQuery::parse(test_query)?;
             Some(DrillQueryStats {
                 name: query.name.to_string(),
-                r#type: if description["type"] == "A" { "A" } else { "AAAA" },
+                r#type: if test_query.rtype == "A" { "A" } else { "AAAA" },
                 client: query.client.clone(),
                 seen: false,
                 queries_sent: 0,
@@ -238,9 +233,13 @@ impl DrillMonitor {
         };
         Ok(DrillMonitor {
             started_at: Instant::now(),
-            failed_addresses: array("addresses").iter().filter_map(parsed).collect(),
+            failed_addresses: description
+                .addresses
+                .iter()
+                .filter_map(|address| address.parse().ok())
+                .collect(),
             client: DrillClient::new(server),
-            queries: array("questions").iter().filter_map(new_stats).collect(),
+            queries: description.queries.iter().filter_map(new_stats).collect(),
         })
     }
 
@@ -278,35 +277,38 @@ impl DrillMonitor {
     }
 
     /// Builds and evaluates the final report from the drill's description and its last status.
-    fn into_report(self, description: &Value, status: &Value, interrupted: bool) -> LiveDrillReport {
-        let latest_time = |list: &str, key: &str| {
-            let items = status[list].as_array().cloned().unwrap_or_default();
-            let values: Option<Vec<f64>> = items.iter().map(|item| item[key].as_f64()).collect();
-            values.and_then(|values| values.into_iter().max_by(f64::total_cmp))
-        };
+    fn into_report(
+        self,
+        description: &DrillDescription,
+        status: &DrillStatus,
+        interrupted: bool,
+    ) -> LiveDrillReport {
         let max_over_queries = |field: fn(&DrillQueryStats) -> Option<f64>| {
             self.queries.iter().filter_map(field).max_by(f64::total_cmp)
         };
-        let (removed_secs, last_answer_secs) =
-            (latest_time("addresses", "removed_s"), max_over_queries(|stats| stats.last_answer_s));
-        let ended_secs = status["ended_s"].as_f64();
-        let ttls = description["services"].as_array().cloned().unwrap_or_default();
-        let ttl_secs = ttls.iter().filter_map(|service| service["ttl_s"].as_u64()).min();
+        let (removed_secs, last_answer_secs) = (
+            latest_time(status.addresses.iter().map(|times| times.removed_secs)),
+            max_over_queries(|stats| stats.last_answer_s),
+        );
+        let ended_secs = status.ended_secs;
+        let ttl_secs = description.services.iter().map(|service| u64::from(service.ttl_secs)).min();
         let unanswered = self.queries.iter().map(|stats| stats.unanswered).sum();
         let mut report = LiveDrillReport {
-            kill: string_array(description, "kill"),
-            not_in_answers: string_array(description, "not_in_answers"),
+            kill: description.kill.clone(),
+            not_in_answers: description.not_in_rotation.clone(),
             passed: false,
             faults: Vec::new(),
             ttl_s: ttl_secs,
-            suspect_s: latest_time("targets", "suspect_s"),
-            down_s: latest_time("targets", "down_s"),
+            suspect_s: latest_time(status.targets.iter().map(|times| times.suspect_secs)),
+            down_s: latest_time(status.targets.iter().map(|times| times.down_secs)),
             removed_s: removed_secs,
             last_answer_s: last_answer_secs,
             last_cached_s: max_over_queries(|stats| stats.last_cached_s),
             ended_s: ended_secs,
-            ended: status["why"].as_str().map(str::to_owned),
-            recovery_s: latest_time("addresses", "back_s").zip(ended_secs).map(|(back, ended)| back - ended),
+            ended: status.end_reason.clone(),
+            recovery_s: latest_time(status.addresses.iter().map(|times| times.restored_secs))
+                .zip(ended_secs)
+                .map(|(back, ended)| back - ended),
             queries_sent: self.queries.iter().map(|stats| stats.queries_sent).sum(),
             unanswered,
             questions: self.queries,
@@ -323,15 +325,18 @@ mod tests {
     #[test]
     fn drill_fails_if_no_answer_ever_contained_its_nodes() {
         let questions = json!([{ "name": "play.example.", "type": "A" }]);
-        let description = json!({ "asked_at": "127.0.0.1:53", "questions": questions });
+        let description =
+            json!({ "asked_at": "127.0.0.1:53", "questions": questions, "services": [{ "ttl_s": 5 }] });
+        let description = serde_json::from_value(description).unwrap();
         let status = json!({
             "addresses": [{ "removed_s": 1.0, "back_s": 12.0 }], "targets": [], "ended_s": 10.0,
         });
+        let status = serde_json::from_value(status).unwrap();
         let faults = |seen: bool, last_answer_secs: Option<f64>| {
             let mut monitor = DrillMonitor::new(&description).unwrap();
             let stats = &mut monitor.queries[0];
             (stats.queries_sent, stats.seen, stats.last_answer_s) = (9, seen, last_answer_secs);
-            monitor.into_report(&json!({ "services": [{ "ttl_s": 5 }] }), &status, false).faults
+            monitor.into_report(&description, &status, false).faults
         };
         assert!(faults(true, None).is_empty() && faults(false, Some(0.5)).is_empty());
         let never = "no DNS answer ever held one of these addresses, so nothing was measured";

@@ -11,6 +11,7 @@ use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path, demo::dirs};
 use crate::config::diagnostic::render;
 use crate::config::diagnostic::{Diagnostic, has_errors};
 use crate::io::admin::control;
+use crate::io::admin::responses::ChangeOutcome;
 use crate::io::load;
 
 /// Which server to ask.
@@ -146,8 +147,7 @@ fn is_server_reachable(config: &Path) -> bool {
 
 /// Extracts `outcome` from the JSON reply to a change request.
 pub(crate) fn extract_outcome(reply: &str) -> String {
-    let reply: Value = serde_json::from_str(reply).unwrap_or_default();
-    reply["outcome"].as_str().unwrap_or_default().to_owned()
+    serde_json::from_str::<ChangeOutcome>(reply).unwrap_or_default().outcome
 }
 
 /// The server could not be reached.

@@ -10,7 +10,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use super::backend::{AdminBackend, AuditActor};
+use super::backend::{AuditActor, SharedBackend};
 use super::problem::ApiError;
 use crate::authority::plan::access::AdminRole;
 
@@ -23,10 +23,10 @@ pub enum AdminPeer {
     Http(SocketAddr, StreamingFlag),
 }
 
-impl FromRequestParts<AdminBackend> for AdminPeer {
+impl FromRequestParts<SharedBackend> for AdminPeer {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &AdminBackend) -> Result<AdminPeer, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &SharedBackend) -> Result<AdminPeer, ApiError> {
         let peer = parts.extensions.get::<ConnectInfo<AdminPeer>>();
         let unknown = || {
             ApiError::new(
@@ -70,10 +70,10 @@ impl Drop for StreamingGuard {
 #[derive(Debug)]
 pub struct ReadAccess(pub AdminPeer);
 
-impl FromRequestParts<AdminBackend> for ReadAccess {
+impl FromRequestParts<SharedBackend> for ReadAccess {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, backend: &AdminBackend) -> Result<ReadAccess, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, backend: &SharedBackend) -> Result<ReadAccess, ApiError> {
         authorize(parts, backend, AdminRole::Read).await.map(|(peer, _)| ReadAccess(peer))
     }
 }
@@ -86,12 +86,12 @@ pub struct OperatorAccess {
     token_name: Option<Arc<str>>,
 }
 
-impl FromRequestParts<AdminBackend> for OperatorAccess {
+impl FromRequestParts<SharedBackend> for OperatorAccess {
     type Rejection = ApiError;
 
     async fn from_request_parts(
         parts: &mut Parts,
-        backend: &AdminBackend,
+        backend: &SharedBackend,
     ) -> Result<OperatorAccess, ApiError> {
         authorize(parts, backend, AdminRole::Operate)
             .await
@@ -122,16 +122,16 @@ impl OperatorAccess {
 /// Checks that a request has `role`. Returns the peer, and the name of the token if one was required.
 async fn authorize(
     parts: &mut Parts,
-    backend: &AdminBackend,
+    backend: &SharedBackend,
     role: AdminRole,
 ) -> Result<(AdminPeer, Option<Arc<str>>), ApiError> {
     let peer = AdminPeer::from_request_parts(parts, backend).await?;
     let AdminPeer::Http(address, _) = &peer else { return Ok((peer, None)) };
-    check_host(parts, &backend.allowed_hosts)?;
-    reject_cross_site(&parts.headers, request_authority(parts), &backend.allowed_hosts)?;
+    check_host(parts, backend.allowed_hosts())?;
+    reject_cross_site(&parts.headers, request_authority(parts), backend.allowed_hosts())?;
     // A browser sends the password with every request, so it only grants read access.
     let password = (role == AdminRole::Read).then(|| basic_auth_password(&parts.headers)).flatten();
-    let token = backend.authenticator.authorize(
+    let token = backend.authenticator().authorize(
         role,
         bearer_token(&parts.headers).or(password.as_deref()),
         address.ip(),

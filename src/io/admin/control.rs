@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 
 use super::authorization::AdminPeer;
-use super::backend::AdminBackend;
+use super::backend::SharedBackend;
 use super::http::with_drain_deadline;
 use super::problem;
 use super::routes::build_router;
@@ -88,7 +88,7 @@ pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
 pub async fn serve(
     listener: UnixListener,
     path: &Path,
-    backend: AdminBackend,
+    backend: SharedBackend,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let inode = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.ino()).ok();

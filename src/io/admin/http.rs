@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::authorization::AdminPeer;
-use super::backend::AdminBackend;
+use super::backend::SharedBackend;
 use super::connection_limit::LimitedListener;
 use super::routes::build_router;
 
@@ -30,7 +30,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Serves admin requests on `listener` until `stop` receives a value or its sender is dropped.
 pub async fn serve(
     listener: TcpListener,
-    backend: AdminBackend,
+    backend: SharedBackend,
     stop: oneshot::Receiver<()>,
 ) -> io::Result<()> {
     serve_limited(LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME), backend, stop).await
@@ -38,7 +38,7 @@ pub async fn serve(
 
 async fn serve_limited(
     limited: LimitedListener,
-    backend: AdminBackend,
+    backend: SharedBackend,
     stop: oneshot::Receiver<()>,
 ) -> io::Result<()> {
     let (stop, drain_deadline) = with_drain_deadline(async { _ = stop.await });
@@ -76,14 +76,23 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
+    use crate::authority::impact::coverage_map::CoverageMap;
     use crate::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
     use crate::base::metrics::{Exposition, MetricKind};
     use crate::dns::wire::digest::HashedToken;
-    use crate::io::admin::backend::{LoadReportError, LoadReporter};
+    use crate::io::admin::backend::{AdminBackend, AuditContext};
+    use crate::io::admin::error::AdminError;
     use crate::io::admin::events;
+    use crate::io::admin::explain_request::ExplainRequest;
+    use crate::io::admin::requests::{
+        ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
+    };
+    use crate::io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
     use crate::io::admin::routes::MAX_BODY_BYTES;
     use crate::io::admin::token_auth::TokenAuthenticator;
-    use crate::observability::status::{ServerStatus, TargetStatus};
+    use crate::io::state::HistoryPage;
+    use crate::observability::explain::AnswerExplanation;
+    use crate::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.
     struct TestListener {
@@ -92,42 +101,106 @@ mod tests {
         task: tokio::task::JoinHandle<io::Result<()>>,
     }
 
-    fn test_backend() -> AdminBackend {
+    fn test_backend() -> SharedBackend {
         let granted =
             |name: &str, role| AdminToken { name: name.into(), role, token: HashedToken::new(name) };
         let tokens = vec![granted("secret", AdminRole::Push), granted("ana", AdminRole::Operate)];
         let access = Arc::new(AdminAccess { tokens, requires_read_token: false });
-        AdminBackend {
-            allowed_hosts: Arc::new(["admin".to_owned()]),
-            authenticator: Arc::new(TokenAuthenticator::new(move || Arc::clone(&access), drop)),
+        Arc::new(TestBackend {
+            allowed_hosts: vec!["admin".into()],
+            authenticator: TokenAuthenticator::new(move || Arc::clone(&access), drop),
             events: Arc::default(),
-            metrics: Arc::new(|| {
-                let mut text = Exposition::default();
-                text.family("steerdns_up", MetricKind::Gauge, "One.").add_sample(&[], 1_u64);
-                text
-            }),
-            check_ready: Arc::new(|| Err("it warms up".into())),
-            overrides: Arc::new(Vec::new),
-            status: Arc::new(|| ServerStatus { version: "steerdns 1".into(), ..ServerStatus::default() }),
-            nodes: Arc::new(|target| {
-                let node = |key: String| vec![TargetStatus { node: key.into(), ..TargetStatus::default() }];
-                target.map(node).ok_or_else(|| "which?".into())
-            }),
-            plan: Arc::new(|| json!({})),
-            explain: Arc::new(Ok),
-            routing_map: Arc::new(|_| Err("no map".into())),
-            dynamic_records: Arc::new(|_| Ok(Vec::new())),
-            audit_entries: Arc::new(|count| Ok(count.into())),
-            history: Arc::new(|_| Box::pin(async { Err("no history".into()) })),
-            drill: Arc::new(|id| Box::pin(async move { id.map(Value::from).ok_or_else(|| "none".into()) })),
-            apply_change: Arc::new(|change, by| {
-                Box::pin(async move { Ok(json!([change.params, by.name, by.origin])) })
-            }),
-            report_load: Arc::new(|push| match &push.reporter {
+        })
+    }
+
+    struct TestBackend {
+        allowed_hosts: Vec<String>,
+        authenticator: TokenAuthenticator,
+        events: Arc<events::EventLog>,
+    }
+
+    #[async_trait::async_trait]
+    impl AdminBackend for TestBackend {
+        fn allowed_hosts(&self) -> &[String] {
+            &self.allowed_hosts
+        }
+
+        fn authenticator(&self) -> &TokenAuthenticator {
+            &self.authenticator
+        }
+
+        fn events(&self) -> &Arc<events::EventLog> {
+            &self.events
+        }
+
+        fn metrics(&self) -> Exposition {
+            let mut text = Exposition::default();
+            text.family("steerdns_up", MetricKind::Gauge, "One.").add_sample(&[], 1_u64);
+            text
+        }
+
+        fn check_ready(&self) -> Result<(), AdminError> {
+            Err(AdminError::unavailable("it warms up"))
+        }
+
+        fn status(&self) -> ServerStatus {
+            ServerStatus { version: "steerdns 1".into(), ..ServerStatus::default() }
+        }
+
+        fn overrides(&self) -> Vec<OverrideStatus> {
+            Vec::new()
+        }
+
+        fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {
+            let key = target.ok_or_else(|| AdminError::invalid("which?"))?;
+            Ok(vec![TargetStatus { node: key.into(), ..TargetStatus::default() }])
+        }
+
+        fn plan(&self) -> Value {
+            json!({})
+        }
+
+        fn explain(&self, _: &ExplainRequest) -> Result<AnswerExplanation, AdminError> {
+            Err(AdminError::not_found("no service"))
+        }
+
+        fn routing_map(&self, _: &MapRequest) -> Result<CoverageMap, AdminError> {
+            Err(AdminError::not_found("no map"))
+        }
+
+        fn dynamic_records(&self, _: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
+            Ok(Vec::new())
+        }
+
+        fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError> {
+            Ok(vec![count.into()])
+        }
+
+        async fn history(&self, _: HistoryRequest) -> Result<HistoryPage, AdminError> {
+            Err(AdminError::conflict("no history"))
+        }
+
+        async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
+            id.map(|_| DrillStatus::default()).ok_or_else(|| AdminError::not_found("none"))
+        }
+
+        async fn apply_change(
+            self: Arc<Self>,
+            _: ChangeRequest,
+            audit: AuditContext,
+        ) -> Result<ChangeResponse, AdminError> {
+            let outcome = json!([audit.params, audit.actor.name, audit.actor.origin]).to_string();
+            Ok(ChangeResponse::Outcome(ChangeOutcome { outcome }))
+        }
+
+        async fn audit_malformed_change(&self, _: &'static str, _: AuditContext, _: &AdminError) {}
+
+        fn report_load(&self, report: &PushedLoad) -> Result<(), AdminError> {
+            match &report.reporter {
                 LoadReporter::Node { cluster, node } if cluster == "sin" && node == "sin-1" => Ok(()),
                 LoadReporter::SrsDevice(device, ip) if device == "sin-1" && ip == "192.0.2.11" => Ok(()),
-                _ => Err(LoadReportError::UnknownNode("no such node".into())),
-            }),
+                _ => Err(AdminError::not_found("no such node")),
+            }
         }
     }
 
@@ -288,7 +361,7 @@ mod tests {
         let mut received = String::new();
         for number in 10..13 {
             let message = format!("event {number}");
-            backend.events.publish(
+            backend.events().publish(
                 Duration::from_millis(number),
                 events::EventKind::Reload,
                 &message,
@@ -306,7 +379,7 @@ mod tests {
         assert!(received.contains("content-type: text/event-stream\r\n"), "{received}");
         assert!(received.contains("id: 9\ndata: ") && received.contains("\"kind\":\"lost\""), "{received}");
         assert!(received.contains("id: 12\ndata: {"), "{received}");
-        backend.events.close();
+        backend.events().close();
         client.read_to_string(&mut received).await.unwrap();
         assert!(received.ends_with("\r\n0\r\n\r\n"), "{received:?}");
     }

@@ -5,9 +5,10 @@
 //! http      admin listener: reads as configured, changes only with a token             --> routes --> AdminBackend
 //! ```
 //!
-//! [`backend`] has the server functions that routes call. [`authorization`] and [`token_auth`] authenticate
-//! and authorize requests. [`events`] buffers recent events. [`dashboard`] renders the dashboard.
-//! `background` builds large responses without delaying probes or DNS queries.
+//! Routes deserialize [`requests`] and pass them to the [`backend`], which returns [`responses`] or an
+//! [`error`]. [`authorization`] and [`token_auth`] authenticate and authorize requests. [`events`] buffers
+//! recent events. [`dashboard`] renders the dashboard. `background` builds large responses without delaying
+//! probes or DNS queries.
 
 pub mod authorization;
 pub mod backend;
@@ -16,8 +17,12 @@ mod connection_limit;
 #[cfg(unix)]
 pub mod control;
 pub mod dashboard;
+pub mod error;
 pub mod events;
+pub mod explain_request;
 pub mod http;
 pub mod problem;
+pub mod requests;
+pub mod responses;
 pub mod routes;
 pub mod token_auth;

@@ -4,6 +4,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
+use super::error::{AdminError, AdminErrorKind};
+
 /// The media type of a [`ApiError`] response.
 pub(super) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
@@ -23,14 +25,25 @@ impl ApiError {
         ApiError { status, detail: detail.into(), header: None }
     }
 
-    /// Creates a 422 error, for a request that is well-formed but rejected.
-    pub fn unprocessable_entity(detail: impl Into<String>) -> ApiError {
-        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
-    }
-
     /// Sets the additional response header.
     pub fn with_header(self, name: header::HeaderName, value: &'static str) -> ApiError {
         ApiError { header: Some((name, value)), ..self }
+    }
+}
+
+/// The default status of each error. Clients rely on 422 for every failure except that of the server's disk.
+/// `/readyz`, `GET /drill` and the load routes have their own statuses.
+impl From<AdminError> for ApiError {
+    fn from(AdminError { kind, message }: AdminError) -> ApiError {
+        let status = match kind {
+            AdminErrorKind::Storage => StatusCode::INTERNAL_SERVER_ERROR,
+            AdminErrorKind::Invalid
+            | AdminErrorKind::NotFound
+            | AdminErrorKind::Conflict
+            | AdminErrorKind::Unavailable
+            | AdminErrorKind::Internal => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        ApiError::new(status, message)
     }
 }
 

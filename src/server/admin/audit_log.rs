@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use serde_json::Value;
 
 use crate::base::lock::lock_ignore_poison;
-use crate::io::admin::backend::AuditActor;
+use crate::io::admin::backend::{AuditActor, AuditContext};
+use crate::io::admin::error::AdminError;
 use crate::io::admin::token_auth::AuthFailureReport;
 use crate::io::state::{self, AUDIT};
 use crate::server::alerts::unix_now;
@@ -69,19 +70,28 @@ impl AuditLog {
         }
     }
 
-    /// Async version of [`AuditLog::record_blocking`]. Returns `result` unchanged.
+    /// Async version of [`AuditLog::record_blocking`].
     pub(crate) async fn record(
         self: &Arc<AuditLog>,
         action: &'static str,
         actor: AuditActor,
         request: Value,
         result: Result<String, String>,
-    ) -> Result<String, String> {
-        let (audit_log, result_copy) = (Arc::clone(self), result.clone());
-        let _ = tokio::task::spawn_blocking(move || {
-            audit_log.record_blocking(action, &actor, &request, &result_copy)
-        })
-        .await;
+    ) {
+        let audit_log = Arc::clone(self);
+        let _ =
+            tokio::task::spawn_blocking(move || audit_log.record_blocking(action, &actor, &request, &result))
+                .await;
+    }
+
+    /// Records an operator's change request. Returns `result` unchanged.
+    pub(crate) async fn record_change(
+        self: &Arc<AuditLog>,
+        action: &'static str,
+        audit: AuditContext,
+        result: Result<String, AdminError>,
+    ) -> Result<String, AdminError> {
+        self.record(action, audit.actor, audit.params, result.clone().map_err(|error| error.message)).await;
         result
     }
 
@@ -109,10 +119,10 @@ impl AuditLog {
         });
     }
 
-    /// Returns the latest `count` entries as a JSON array, oldest first.
-    pub(crate) fn read_recent(&self, count: usize) -> Result<Value, String> {
+    /// Returns the latest `count` entries, oldest first.
+    pub(crate) fn read_recent(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         let entries = state::read_audit_entries(&self.state_dir, count);
-        entries.map(Value::Array).map_err(|error| format!("the audit log cannot be read: {error}"))
+        entries.map_err(|error| AdminError::storage(format!("the audit log cannot be read: {error}")))
     }
 
     /// Runs a reload initiated by the server itself, waits for the result, and records it with `cause` as its
@@ -121,6 +131,7 @@ impl AuditLog {
         let result = requests.try_call_blocking(|reply| {
             PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, reply)
         })?;
+        let result = result.map_err(|error| error.message);
         self.record_blocking("reload", &AuditActor::system(cause), &Value::Null, &result);
         Some(())
     }

@@ -12,7 +12,8 @@ use crate::authority::plan::{Plan, RouteRole, ServiceRoute};
 use crate::authority::snapshot::{Snapshot, SnapshotCell};
 use crate::base::lock::lock_ignore_poison;
 use crate::dns::wire::name::Name;
-use crate::io::admin::backend::MapRequest;
+use crate::io::admin::error::AdminError;
+use crate::io::admin::requests::MapRequest;
 use crate::server::alerts::unix_now;
 use crate::server::stats::ServerStats;
 use crate::topology::cluster::IpFamily;
@@ -64,16 +65,18 @@ impl WorldMapBuilder {
     ///
     /// # Errors
     /// Fails if the service does not exist, or if the GeoIP files on disk differ from the active ones.
-    pub(crate) fn build_map(&self, request: &MapRequest) -> Result<CoverageMap, String> {
+    pub(crate) fn build_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError> {
         let family = match request.rtype.as_deref() {
             None | Some("A") => IpFamily::V4,
             Some("AAAA") => IpFamily::V6,
-            Some(other) => return Err(format!("`{other}` is not steered: A and AAAA are")),
+            Some(other) => {
+                return Err(AdminError::invalid(format!("`{other}` is not steered: A and AAAA are")));
+            }
         };
         let snapshot = arc_swap::Guard::into_inner(self.snapshot_cell.load());
         let route = find_route(&snapshot, request.service.as_deref(), family)?;
         let RouteClients { locations, clients, is_country_level } =
-            self.load_route_clients(&snapshot, route)?;
+            self.load_route_clients(&snapshot, route).map_err(AdminError::conflict)?;
         let recent_queries = self.stats.recent_client_networks(QUERY_WINDOW_MINUTES, unix_now().as_secs());
         let map = CoverageMap::new(&snapshot, route, &locations, &clients, recent_queries.into_iter());
         Ok(if is_country_level { map.with_country_only_hint() } else { map })
@@ -132,11 +135,11 @@ fn find_route<'s>(
     snapshot: &'s Snapshot,
     service: Option<&str>,
     family: IpFamily,
-) -> Result<&'s ServiceRoute, String> {
+) -> Result<&'s ServiceRoute, AdminError> {
     let plan = &*snapshot.plan;
     let wanted_name = service
         .map(|name| Name::parse(name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}")));
-    let wanted_name = wanted_name.transpose()?;
+    let wanted_name = wanted_name.transpose().map_err(AdminError::invalid)?;
     let service_for = |route: &ServiceRoute| &plan.services[route.service.0 as usize];
     let is_match = |route: &&ServiceRoute| {
         let name_matches =
@@ -149,7 +152,7 @@ fn find_route<'s>(
         a.is_steering().cmp(&b.is_steering()).then(service_for(a).demand.total_cmp(&service_for(b).demand))
     };
     routes.max_by(order).ok_or_else(|| match service {
-        Some(name) => format!("no service is called `{name}` in this family"),
-        None => "nothing is steered in this family".into(),
+        Some(name) => AdminError::not_found(format!("no service is called `{name}` in this family")),
+        None => AdminError::not_found("nothing is steered in this family"),
     })
 }

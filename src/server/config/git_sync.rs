@@ -19,10 +19,11 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::git_pin::restore_commits;
-use super::rollback::RollbackRequest;
 use crate::config::server::ServerConfig;
 use crate::io::admin::backend::AuditActor;
+use crate::io::admin::error::{AdminError, AdminErrorKind};
 use crate::io::admin::events::EventKind;
+use crate::io::admin::requests::RollbackRequest;
 use crate::io::git::command::{GitError, GitLimits};
 use crate::io::git::mirror::GitMirror;
 use crate::io::state::{self, COMMITS, StoredCommits};
@@ -32,7 +33,7 @@ use crate::server::admin::audit_log::AuditLog;
 use crate::server::alerts::unix_now;
 use crate::server::process::privileges;
 use crate::server::publishing::requests::{
-    ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadRequest, ReplySender,
+    ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadJob, ReplySender,
 };
 use crate::server::state_writer::StateWriter;
 use crate::server::stats::ServerStats;
@@ -78,6 +79,8 @@ pub(crate) struct GitSync {
     /// A separate line that describes what the active commit removed. Empty if the change was not
     /// destructive.
     removal_notice: String,
+    /// Why the commit in `status.rejected` was rejected.
+    rejection_kind: AdminErrorKind,
     state_dir: PathBuf,
     pub(crate) status: GitSyncState,
     requests: PublisherSender,
@@ -116,6 +119,7 @@ impl GitSyncHandle {
 
 /// Why a commit was rejected.
 pub(crate) struct CommitError {
+    pub(crate) kind: AdminErrorKind,
     pub(crate) message: String,
     pub(crate) other_errors: usize,
     /// Whether the commit's configuration has errors. Such a commit is retried only after a reload, which may
@@ -125,7 +129,21 @@ pub(crate) struct CommitError {
 
 impl From<GitError> for CommitError {
     fn from(error: GitError) -> CommitError {
-        CommitError { message: error.to_string(), other_errors: 0, is_config_error: false }
+        CommitError {
+            kind: git_error_kind(&error),
+            message: error.to_string(),
+            other_errors: 0,
+            is_config_error: false,
+        }
+    }
+}
+
+/// Classifies a git failure for the operator's request that caused it.
+pub(super) fn git_error_kind(error: &GitError) -> AdminErrorKind {
+    match error {
+        GitError::Exited(..) => AdminErrorKind::Conflict,
+        GitError::TimedOut(_) | GitError::Canceled => AdminErrorKind::Unavailable,
+        GitError::NotInstalled | GitError::Io(_) => AdminErrorKind::Internal,
     }
 }
 
@@ -154,6 +172,7 @@ impl GitSync {
             mirror,
             confirmation: OperatorConfirmation::Unconfirmed,
             removal_notice: String::new(),
+            rejection_kind: AdminErrorKind::Conflict,
             state_dir,
             status,
             requests,
@@ -260,7 +279,7 @@ impl GitSync {
 
     /// Describes the result of the last fetch for an operator. Returns `Err` if the newest commit was
     /// rejected.
-    fn describe_status(&self) -> Result<String, String> {
+    fn describe_status(&self) -> Result<String, AdminError> {
         let GitSyncState { active_commit: active, fetch_failure, rejected, pin, .. } = &self.status;
         let active_id = short_commit_id(active);
         match (fetch_failure, rejected, pin) {
@@ -269,11 +288,14 @@ impl GitSync {
             (Some(fetch_failure), ..) => {
                 Ok(format!("the repository cannot be fetched: {}", fetch_failure.message))
             }
-            (_, Some(rejected), _) => Err(format!(
-                "commit {} is refused: {}; {active_id} serves on",
-                short_commit_id(&rejected.id),
-                rejected.first_error
-            )),
+            (_, Some(rejected), _) => Err(AdminError {
+                kind: self.rejection_kind,
+                message: format!(
+                    "commit {} is refused: {}; {active_id} serves on",
+                    short_commit_id(&rejected.id),
+                    rejected.first_error
+                ),
+            }),
             _ => Ok(format!("commit {active_id} is in force{}", self.removal_notice)),
         }
     }
@@ -312,7 +334,7 @@ impl GitSync {
     }
 
     /// Applies the newest commit of the branch, or records and reports why it was rejected.
-    pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<(), String> {
+    pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<(), AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
         match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce)) {
@@ -321,8 +343,10 @@ impl GitSync {
                 self.audit_commit(newest, Ok("in force".into()));
                 Ok(())
             }
-            Err(CommitError { message, .. }) if self.interrupt.load(Ordering::Relaxed) => Err(message),
-            Err(CommitError { message, other_errors, is_config_error }) => {
+            Err(CommitError { message, .. }) if self.interrupt.load(Ordering::Relaxed) => {
+                Err(AdminError::unavailable(message))
+            }
+            Err(CommitError { kind, message, other_errors, is_config_error }) => {
                 let previous = self.status.rejected.take();
                 if previous
                     .as_ref()
@@ -343,7 +367,8 @@ impl GitSync {
                     other_error_count: other_errors,
                     has_config_errors: is_config_error,
                 });
-                Err(reply)
+                self.rejection_kind = kind;
+                Err(AdminError { kind, message: reply })
             }
         }
     }
@@ -356,11 +381,15 @@ impl GitSync {
         expectation_mode: ExpectationMode,
     ) -> Result<String, CommitError> {
         self.mirror.verify_signature(id, self.git_limit())?;
-        let tree = self.mirror.check_out(id, self.git_limit())?;
+        let tree = self.mirror.check_out(id, self.git_limit()).map_err(|error| match error {
+            // The working copy could not be written.
+            GitError::Io(_) => CommitError { kind: AdminErrorKind::Storage, ..error.into() },
+            error => error.into(),
+        })?;
         let shutdown_error = || CommitError::from(GitError::Canceled);
         let confirmation = self.confirmation;
         let reload = |reply| {
-            PublisherRequest::Reload(ReloadRequest {
+            PublisherRequest::Reload(ReloadJob {
                 working_copy: Some(tree.clone()),
                 expectation_mode,
                 confirmation,
@@ -368,7 +397,7 @@ impl GitSync {
             })
         };
         let result = self.requests.try_call_blocking(reload).ok_or_else(shutdown_error)?;
-        let reload_report = result.map_err(|diagnostics| summarize_rejection(&diagnostics, &tree))?;
+        let reload_report = result.map_err(|rejection| summarize_rejection(&rejection, &tree))?;
         self.status.active_commit = id.clone();
         self.status.rejected = None;
         if let Err(error) = self.mirror.set_active_commit(id) {
@@ -454,14 +483,20 @@ pub(crate) fn check_ancestry(
     let message = format!(
         "it does not come after {old}, the one in force: if you want it, use `steerdns rollback {new}`"
     );
-    Err(CommitError { message, other_errors: 0, is_config_error: false })
+    Err(CommitError { kind: AdminErrorKind::Conflict, message, other_errors: 0, is_config_error: false })
 }
 
 /// Extracts the first error from formatted diagnostics, with its path relative to the working copy `tree`,
 /// and counts the other errors.
-fn summarize_rejection(diagnostics: &str, tree: &Path) -> CommitError {
+fn summarize_rejection(rejection: &AdminError, tree: &Path) -> CommitError {
+    let diagnostics = &rejection.message;
     let prefix = format!("{}/", tree.display());
     let mut errors = diagnostics.lines().filter(|line| line.contains("error: "));
     let first = errors.next().or(diagnostics.lines().next()).unwrap_or_default();
-    CommitError { message: first.replace(&prefix, ""), other_errors: errors.count(), is_config_error: true }
+    CommitError {
+        kind: rejection.kind,
+        message: first.replace(&prefix, ""),
+        other_errors: errors.count(),
+        is_config_error: true,
+    }
 }

@@ -33,6 +33,7 @@ use crate::config::diagnostic::{Diagnostic, Severity};
 use crate::config::server::ServerConfig;
 use crate::dns::dnssec::signer::ZoneSigner;
 use crate::health::overrides::NodeSelector;
+use crate::io::admin::error::AdminError;
 use crate::io::admin::events::EventKind;
 use crate::io::load::emptied_files::FileEmptiness;
 use crate::io::load::file_stamps::FileStamps;
@@ -46,7 +47,7 @@ use crate::server::dnssec::key_manager::KeyManager;
 use crate::server::listeners::cookie_secret::LocalCookieSecret;
 use crate::server::process::threads::spawn_background;
 use crate::server::publishing::requests::{
-    ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadRequest, ReplySender,
+    ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadJob, ReplySender,
 };
 use crate::server::start::ConfigLoadFn;
 use crate::server::state_writer::StateWriter;
@@ -83,7 +84,7 @@ pub(crate) struct ConfigReloader {
     pub(crate) non_empty_files: Arc<FileEmptiness>,
     pub(crate) stage: ReloadStage,
     /// Reloads waiting for the one in progress.
-    pub(crate) queue: VecDeque<ReloadRequest>,
+    pub(crate) queue: VecDeque<ReloadJob>,
 }
 
 /// The progress of the current reload.
@@ -100,7 +101,7 @@ pub(crate) enum ReloadStage {
 impl ConfigReloader {
     /// Starts a reload, or queues it behind the one in progress, which may have read files that have since
     /// changed.
-    pub(crate) fn enqueue(&mut self, reload: ReloadRequest) {
+    pub(crate) fn enqueue(&mut self, reload: ReloadJob) {
         self.queue.push_back(reload);
         self.start_next();
     }
@@ -121,7 +122,7 @@ impl ConfigReloader {
                     let message =
                         format!("the files are not reloaded: no thread can be started to read them: {error}");
                     tracing::error!(target: "steerdns::server::reloading", "{message}");
-                    let _ = reload.reply.send(Err(message));
+                    let _ = reload.reply.send(Err(AdminError::internal(message)));
                 }
             }
         }
@@ -131,8 +132,8 @@ impl ConfigReloader {
     /// receives the request through `request_rx`.
     fn build_load_job(
         &self,
-        reload: &ReloadRequest,
-        request_rx: std_mpsc::Receiver<ReloadRequest>,
+        reload: &ReloadJob,
+        request_rx: std_mpsc::Receiver<ReloadJob>,
     ) -> impl FnOnce() + Send + use<> {
         let (loader, requests) = (Arc::clone(&self.loader), self.context.requests.clone());
         let (cookie_secret, key_manager, serial_store) =
@@ -219,7 +220,7 @@ impl ConfigReloader {
         &mut self,
         load_result: TrackedLoad,
         removal_check: RemovalCheck,
-        reload: ReloadRequest,
+        reload: ReloadJob,
         publisher: &mut Publisher,
     ) -> bool {
         let TrackedLoad { result: loaded, stamps: file_versions } = load_result;
@@ -251,7 +252,8 @@ impl ConfigReloader {
                     inputs = inputs.with_rejected_reload(&diagnostics, unix_now());
                 }
                 self.alert_inputs.send_replace(Arc::new(inputs));
-                let _ = reload.reply.send(Err(report_rejected(&diagnostics, &self.context.stats)));
+                let message = report_rejected(&diagnostics, &self.context.stats);
+                let _ = reload.reply.send(Err(AdminError::conflict(message)));
                 self.stage = ReloadStage::Idle;
                 self.start_next();
             }
@@ -266,10 +268,10 @@ impl ConfigReloader {
         mut loaded: LoadedConfig,
         file_versions: FileStamps,
         removal_check: RemovalCheck,
-        reload: ReloadRequest,
+        reload: ReloadJob,
         publisher: &mut Publisher,
     ) {
-        let ReloadRequest { confirmation, reply, .. } = reload;
+        let ReloadJob { confirmation, reply, .. } = reload;
         let removed_services = removal_check.removals.services.clone();
         let removed =
             self.removal_guard.update_baseline(removal_check, confirmation, &self.active_config, unix_now());

@@ -2,46 +2,22 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT};
+use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_kind};
+use crate::io::admin::error::AdminError;
 use crate::io::admin::events::EventKind;
+use crate::io::admin::requests::RollbackRequest;
+use crate::io::git::command::GitError;
 use crate::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use crate::server::alerts::unix_now;
 use crate::server::publishing::requests::ExpectationMode;
 use crate::server::traffic::overrides::sanitize_line;
 
-/// A request from `steerdns rollback` or the API.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RollbackRequest {
-    /// The commit ID or a prefix of it. If empty, the good commit before the active one.
-    #[serde(default)]
-    pub commit: String,
-    /// Resume following the branch instead of pinning a commit.
-    #[serde(default)]
-    pub resume: bool,
-    /// The operator's reason.
-    #[serde(default)]
-    pub why: String,
-    /// The operator's name.
-    #[serde(default)]
-    pub who: String,
-    /// Whether the rollback applies only to this nameserver instead of the whole fleet.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub here: bool,
-    /// Whether the operator accepts what the commit removes. Without this, a commit that empties files is
-    /// rejected.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub accept_losses: bool,
-}
-
 impl GitSync {
     /// Activates and pins the requested commit. Returns the reply for the operator.
-    pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, String> {
+    pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
-            return Err("give a reason: --why \"c0ffee sends Asia to Europe\"".into());
+            return Err(AdminError::invalid("give a reason: --why \"c0ffee sends Asia to Europe\""));
         }
         let who = if who.is_empty() { "unknown".into() } else { who };
         let id: Arc<str> = match &*request.commit {
@@ -49,12 +25,14 @@ impl GitSync {
             prefix => self.resolve_commit(prefix)?.into(),
         };
         let warnings = self.apply_commit(&id, ExpectationMode::ReportOnly).map_err(
-            |CommitError { message: error, other_errors, .. }| {
+            |CommitError { kind, message: error, other_errors, .. }| {
                 let more =
                     if other_errors > 0 { format!(" (and {other_errors} more)") } else { String::new() };
                 let (rejected_id, active_id) =
                     (short_commit_id(&id), short_commit_id(&self.status.active_commit));
-                format!("commit {rejected_id} is refused: {error}{more}; {active_id} serves on")
+                let message =
+                    format!("commit {rejected_id} is refused: {error}{more}; {active_id} serves on");
+                AdminError { kind, message }
             },
         )?;
         let message = format!("commit {} is pinned", short_commit_id(&id));
@@ -68,44 +46,49 @@ impl GitSync {
             short_commit_id(&id)
         );
         self.persist_commits().map(|()| reply.clone()).map_err(|error| {
-            format!("{reply}; but a restart will forget the pin until the disk takes it: {error}")
+            AdminError::storage(format!(
+                "{reply}; but a restart will forget the pin until the disk takes it: {error}"
+            ))
         })
     }
 
     /// Returns the good commit that preceded the active one.
-    fn previous_good_commit(&self) -> Result<Arc<str>, String> {
+    fn previous_good_commit(&self) -> Result<Arc<str>, AdminError> {
         let GitSyncState { good_commits: good, active_commit: active, .. } = &self.status;
         let index = good.iter().position(|id| id == active);
         let previous = index.and_then(|index| good.get(index + 1));
         previous.cloned().ok_or_else(|| {
             let known: Vec<&str> =
                 good.iter().filter(|id| *id != active).map(|id| short_commit_id(id)).collect();
-            match known.is_empty() {
+            AdminError::conflict(match known.is_empty() {
                 true => "no commit was in force before this one: say which".into(),
                 false => format!(
                     "no commit is known to be good before this one: say which, e.g. {}",
                     known.join(", ")
                 ),
-            }
+            })
         })
     }
 
     /// Resolves a commit ID or prefix to a full ID. Fetches and retries if the mirror does not have it.
-    fn resolve_commit(&mut self, prefix: &str) -> Result<String, String> {
+    fn resolve_commit(&mut self, prefix: &str) -> Result<String, AdminError> {
         let prefix = prefix.to_ascii_lowercase();
         match self.mirror.resolve_commit(&prefix, self.git_limit()) {
             Ok(id) => Ok(id),
             Err(unknown) => {
-                self.fetch_branch(INTERACTIVE_GIT_TIMEOUT).ok_or_else(|| unknown.to_string())?;
-                self.mirror.resolve_commit(&prefix, self.git_limit()).map_err(|error| error.to_string())
+                self.fetch_branch(INTERACTIVE_GIT_TIMEOUT).ok_or_else(|| lookup_error(&unknown))?;
+                self.mirror.resolve_commit(&prefix, self.git_limit()).map_err(|error| lookup_error(&error))
             }
         }
     }
 
     /// Removes the pin and resumes following the branch. Returns the reply for the operator.
-    pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, String> {
+    pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let Some(pin) = self.status.pin.take() else {
-            return Err(format!("no commit is pinned: branch {} is followed", self.status.branch));
+            return Err(AdminError::conflict(format!(
+                "no commit is pinned: branch {} is followed",
+                self.status.branch
+            )));
         };
         let write_error = self.persist_commits().err();
         let who = sanitize_line(&request.who);
@@ -128,15 +111,24 @@ impl GitSync {
             }
         };
         if newest != self.status.active_commit {
-            self.advance_to(&newest).map_err(|error| format!("{reply}; {error}"))?;
+            self.advance_to(&newest)
+                .map_err(|error| AdminError { message: format!("{reply}; {error}"), ..error })?;
         }
         self.record_good_commit();
         reply += &format!(": commit {} is in force", short_commit_id(&newest));
         match write_error {
             None => Ok(reply),
-            Some(error) => {
-                Err(format!("{reply}; but a restart will pin it again until the disk takes that: {error}"))
-            }
+            Some(error) => Err(AdminError::storage(format!(
+                "{reply}; but a restart will pin it again until the disk takes that: {error}"
+            ))),
         }
+    }
+}
+
+/// Converts the error of a commit lookup.
+fn lookup_error(error: &GitError) -> AdminError {
+    match error {
+        GitError::Exited(..) => AdminError::not_found(error.to_string()),
+        _ => AdminError { kind: git_error_kind(error), message: error.to_string() },
     }
 }

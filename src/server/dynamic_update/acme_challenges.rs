@@ -3,11 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
-use serde_json::Value;
-
-use super::UpdateService;
-use super::audit::format_rejection;
+use super::{UpdateService, to_admin_error};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::update::{acme_journal, validate_challenge_changes};
 use crate::config::text::duration;
@@ -15,52 +11,26 @@ use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::rrset_write::ChangeAuthor;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
-use crate::io::admin::backend::AuditActor;
-
-/// A request to publish or remove an ACME challenge.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AcmeChallengeRequest {
-    /// The certificate's name, with or without `*.`, or the `_acme-challenge` name below it.
-    name: String,
-    /// The challenge text. If empty, the request applies to all challenges of the name.
-    #[serde(default)]
-    text: String,
-    /// Whether to publish the challenge (the default) or remove it.
-    #[serde(default = "default_publish")]
-    #[serde(rename = "stands")]
-    publish: bool,
-    /// The operator's name, which [`AuditActor`] already has.
-    #[serde(default, rename = "who")]
-    _who: String,
-    /// The operator's reason, which only the audit log needs.
-    #[serde(default, rename = "why")]
-    _why: String,
-}
-
-/// Returns the serde default for a request, which is to publish the challenge.
-fn default_publish() -> bool {
-    true
-}
+use crate::io::admin::backend::AuditContext;
+use crate::io::admin::error::AdminError;
+use crate::io::admin::requests::ChallengeRequest;
 
 impl UpdateService {
-    /// Publishes or removes an ACME challenge, as the JSON `body` specifies. Returns a message that describes
-    /// the outcome.
+    /// Publishes or removes an ACME challenge. Returns a message that describes the outcome.
     pub(in crate::server) async fn update_challenge(
         &self,
-        body: Value,
-        actor: AuditActor,
-    ) -> Result<String, String> {
-        let request = serde_json::from_value::<AcmeChallengeRequest>(body.clone());
-        let request = request.map_err(|error| format!("not a change of a challenge: {error}"))?;
+        request: &ChallengeRequest,
+        audit: AuditContext,
+    ) -> Result<String, AdminError> {
         let found = find_challenge(&self.shared.snapshot_cell.load(), &request.name);
-        let (name, lifetime) = found.ok_or("no `[challenge]` of a zone's file names this")?;
+        let (name, lifetime) =
+            found.ok_or_else(|| AdminError::not_found("no `[challenge]` of a zone's file names this"))?;
         let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
         let step = match (request.publish, rdata) {
             (true, Some(rdata)) => TokenChange::Add(rdata, None),
             (false, Some(rdata)) => TokenChange::Remove(rdata),
             (false, None) if request.text.is_empty() => TokenChange::Clear,
-            (_, None) => return Err("a proof is a text of 1 to 255 octets".into()),
+            (_, None) => return Err(AdminError::invalid("a proof is a text of 1 to 255 octets")),
         };
         let steps = [(name.clone(), step)];
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
@@ -71,9 +41,9 @@ impl UpdateService {
                 .map(RrSetEdit::from_replacement)
                 .collect())
         };
-        self.apply_change("challenge", actor, body, derive_edits)
+        self.apply_change("challenge", audit.actor, audit.params, derive_edits)
             .await
-            .map_err(|rejection| format_rejection(&rejection))?;
+            .map_err(|rejection| to_admin_error(&rejection))?;
         Ok(match request.publish {
             true => format!(
                 "{name} has the proof, for {} or until it is removed",

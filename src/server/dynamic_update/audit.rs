@@ -96,7 +96,7 @@ impl UpdateAuditor {
         }
         log_change(action, true, actor, &message);
         if action != "update" || self.consume_audit_quota(actor) {
-            let _ = self.audit_log.record(action, actor.clone(), request.clone(), Ok(message)).await;
+            self.audit_log.record(action, actor.clone(), request.clone(), Ok(message)).await;
         }
     }
 
@@ -116,7 +116,7 @@ impl UpdateAuditor {
                         "{} more updates in 10 minutes: the server's log has each",
                         count - MAX_ENTRIES_PER_KEY
                     );
-                    let _ = auditor.audit_log.record("update", actor, Value::Null, Ok(message)).await;
+                    auditor.audit_log.record("update", actor, Value::Null, Ok(message)).await;
                 }
             });
         }
@@ -139,7 +139,7 @@ impl UpdateAuditor {
             count => format!("{count} refusals, the last: {}", format_rejection(rejection)),
         };
         log_change(action, false, &actor, &message);
-        let _ = self.audit_log.record(action, actor, request, Err(message)).await;
+        self.audit_log.record(action, actor, request, Err(message)).await;
     }
 }
 

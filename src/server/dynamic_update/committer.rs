@@ -37,7 +37,7 @@ const SHUTTING_DOWN: UpdateResponse = UpdateResponse {
     error: Some(&ExtendedError { code: EDE_OTHER, text: requests::SHUTTING_DOWN }),
 };
 /// The response when the disk write fails. Nothing is changed in that case (RFC 2136 §3.5).
-const PERSIST_FAILED: UpdateResponse = UpdateResponse {
+pub(super) const PERSIST_FAILED: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
         code: EDE_OTHER,

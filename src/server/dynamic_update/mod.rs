@@ -28,7 +28,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use self::committer::CommittedChange;
+use self::committer::{CommittedChange, PERSIST_FAILED};
 use super::context::ServerContext;
 use super::fleet::FleetHandle;
 use crate::authority::answer::worker::UpdateResponse;
@@ -45,6 +45,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::update::UpdateMessage;
 use crate::io::admin::backend::AuditActor;
+use crate::io::admin::error::{AdminError, AdminErrorKind};
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::server::stats::updates::UpdateAttempt;
 
@@ -173,4 +174,15 @@ impl UpdateService {
         }
         result
     }
+}
+
+/// Converts the rejection of an operator's change to the error of the admin request.
+fn to_admin_error(rejection: &UpdateRejection) -> AdminError {
+    let kind = match rejection.response {
+        response if response == PERSIST_FAILED => AdminErrorKind::Storage,
+        // The server is catching up or shutting down, or a peer has not confirmed the change.
+        UpdateResponse { rcode: rcode::SERVFAIL, .. } => AdminErrorKind::Unavailable,
+        _ => AdminErrorKind::Conflict,
+    };
+    AdminError { kind, message: audit::format_rejection(rejection) }
 }

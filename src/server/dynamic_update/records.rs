@@ -3,11 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-use super::UpdateService;
-use super::audit::format_rejection;
+use super::{UpdateService, to_admin_error};
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
@@ -17,37 +13,12 @@ use crate::config::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemon
 use crate::dns::dynamic::draft::RrSetEdit;
 use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
-use crate::io::admin::backend::AuditActor;
+use crate::io::admin::backend::AuditContext;
+use crate::io::admin::error::AdminError;
+use crate::io::admin::requests::RecordQuery;
+use crate::io::admin::responses::ListedRecord;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::observability::alert::message::format_rfc3339;
-
-/// A dynamic record, as `/records` lists it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ListedRecord {
-    /// The owner name.
-    pub name: String,
-    /// The record type.
-    #[serde(rename = "type")]
-    pub rtype: String,
-    /// The TTL as the client set it, in seconds. Steered answers use the TTL of `[dynamic.service]`.
-    pub ttl_s: u32,
-    /// The RDATA in zone file format.
-    pub data: String,
-    /// The cluster that owns the record, `keys` for an ordinary record, or `acme` for an ACME challenge.
-    pub by: String,
-    /// Whether the record is steered by client location and health.
-    pub steered: bool,
-    /// Why the record is not served, or `None` if it is.
-    pub unserved: Option<String>,
-    /// The TSIG key or the operator that last wrote the RRset.
-    pub who: String,
-    /// Where the last write to the RRset came from.
-    pub from: String,
-    /// The nameserver that accepted the last write to the RRset. Empty outside a fleet.
-    pub server: String,
-    /// When the RRset was last written, in RFC 3339 format.
-    pub at: String,
-}
 
 /// Selects the records that a request applies to.
 #[derive(Clone, Debug, Default)]
@@ -61,24 +32,25 @@ pub struct RecordFilter {
 }
 
 impl RecordFilter {
-    /// Parses the request parameters `name`, `below`, `type`, `by` and `data`. `param` looks up a parameter
-    /// by name.
+    /// Validates the parameters of a request. An empty parameter matches everything.
     ///
     /// # Errors
     /// A parameter is invalid. The message names it.
-    pub fn parse(param: impl Fn(&str) -> Option<String>) -> Result<RecordFilter, String> {
-        let param = |key| param(key).filter(|param| !param.is_empty());
-        let name = |name: String| {
-            Name::parse(&name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}"))
+    pub fn parse(query: &RecordQuery) -> Result<RecordFilter, AdminError> {
+        let non_empty = |param: &Option<String>| param.clone().filter(|param| !param.is_empty());
+        let parse_name = |name: String| {
+            Name::parse(&name, Some(&Name::root()))
+                .map_err(|error| AdminError::invalid(format!("`{name}`: {error}")))
         };
-        let parse_type =
-            |text: String| parse_rtype(&text).ok_or_else(|| format!("`{text}` is no type of record"));
+        let parse_type = |text: String| {
+            parse_rtype(&text).ok_or_else(|| AdminError::invalid(format!("`{text}` is no type of record")))
+        };
         Ok(RecordFilter {
-            name: param("name").map(name).transpose()?,
-            includes_subdomains: param("below").is_some_and(|below| below == "true"),
-            rtype: param("type").map(parse_type).transpose()?,
-            writer: param("by"),
-            data: param("data"),
+            name: non_empty(&query.name).map(parse_name).transpose()?,
+            includes_subdomains: query.below,
+            rtype: non_empty(&query.rtype).map(parse_type).transpose()?,
+            writer: non_empty(&query.by),
+            data: non_empty(&query.data),
         })
     }
 
@@ -144,29 +116,26 @@ fn writer_name(writer: &RrsetWriter) -> &str {
 }
 
 impl UpdateService {
-    /// Returns the dynamic records that match the URL query string `query`.
-    pub(in crate::server) fn list_records(&self, query: &str) -> Result<Vec<ListedRecord>, String> {
-        let value = |key: &str| {
-            form_urlencoded::parse(query.as_bytes())
-                .find(|(name, _)| name == key)
-                .map(|(_, value)| value.into())
-        };
-        let (filter, snapshot) = (RecordFilter::parse(value)?, self.shared.snapshot_cell.load());
+    /// Returns the dynamic records that match `query`.
+    pub(in crate::server) fn list_records(
+        &self,
+        query: &RecordQuery,
+    ) -> Result<Vec<ListedRecord>, AdminError> {
+        let (filter, snapshot) = (RecordFilter::parse(query)?, self.shared.snapshot_cell.load());
         let writes: Vec<Arc<RrsetWrite>> =
             lock_ignore_poison(&self.shared.committer.journal).rrsets().cloned().collect();
         Ok(filter.matching_records(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
-    /// Deletes the records of one writer that match the JSON `request`. Returns a message that describes the
-    /// outcome.
+    /// Deletes the records of one writer that match `query`. Returns a message that describes the outcome.
     pub(in crate::server) async fn delete_records(
         &self,
-        request: Value,
-        actor: AuditActor,
-    ) -> Result<String, String> {
-        let filter = RecordFilter::parse(|key| request[key].as_str().map(str::to_owned))?;
+        query: &RecordQuery,
+        audit: AuditContext,
+    ) -> Result<String, AdminError> {
+        let filter = RecordFilter::parse(query)?;
         super::initial_sync::wait_for_sync(&self.shared).await;
-        let name = filter.name.clone().ok_or("say which name")?;
+        let name = filter.name.clone().ok_or_else(|| AdminError::invalid("say which name"))?;
         let journal = Arc::clone(&self.shared.committer.journal);
         let find_writes = move |filter: &RecordFilter| -> Vec<Arc<RrsetWrite>> {
             lock_ignore_poison(&journal)
@@ -180,9 +149,18 @@ impl UpdateService {
         writers.sort_unstable();
         writers.dedup();
         let writer = match writers[..] {
-            [] => return Err(format!("{name} has no such record: `steerdns records` lists all")),
+            [] => {
+                return Err(AdminError::not_found(format!(
+                    "{name} has no such record: `steerdns records` lists all"
+                )));
+            }
             [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
-            _ => return Err(format!("say whose records, with --by: {}", format_list(&writers, "or"))),
+            _ => {
+                return Err(AdminError::invalid(format!(
+                    "say whose records, with --by: {}",
+                    format_list(&writers, "or")
+                )));
+            }
         };
         let count_matches = |write: &Arc<RrsetWrite>| {
             write.rdatas.iter().filter(|rdata| filter.matches_rdata(write.key.rtype, rdata)).count()
@@ -213,9 +191,9 @@ impl UpdateService {
             };
             Ok(find_writes(&filter).into_iter().map(to_deletion).collect())
         };
-        self.apply_change("records", actor, request, derive_edits)
+        self.apply_change("records", audit.actor, audit.params, derive_edits)
             .await
-            .map_err(|rejection| format_rejection(&rejection))?;
+            .map_err(|rejection| to_admin_error(&rejection))?;
         Ok(format!("{message}; a client that still wants one writes it again"))
     }
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Fleet;
+use crate::io::admin::error::AdminError;
 use crate::io::state::{self, HISTORY_DIR, HistoryPage};
 use crate::observability::history::period::ReportPeriod;
 
@@ -30,12 +31,12 @@ pub(in crate::server) async fn read_local_page(
     state_dir: &Path,
     period: ReportPeriod,
     offset: u64,
-) -> Result<HistoryPage, String> {
+) -> Result<HistoryPage, AdminError> {
     let directory = state_dir.join(HISTORY_DIR);
     let read = tokio::task::spawn_blocking(move || {
         state::read_history_page(&directory, period, offset, MAX_PAGE_BYTES)
     });
-    read.await.map_err(|error| error.to_string())?
+    read.await.map_err(|error| AdminError::internal(error.to_string()))?.map_err(AdminError::storage)
 }
 
 impl Fleet {
@@ -66,7 +67,7 @@ impl Fleet {
     pub(super) async fn serve_history(&self, request: &[u8]) -> Vec<u8> {
         let page = match serde_json::from_slice(request) {
             Ok(HistoryPageRequest { period, from: offset }) => {
-                read_local_page(&self.shared.state_dir, period, offset).await
+                read_local_page(&self.shared.state_dir, period, offset).await.map_err(|error| error.message)
             }
             Err(_) => Err("it does not understand the question".into()),
         };

@@ -15,6 +15,7 @@ use crate::health::overrides::{
     ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
 use crate::io::admin::backend::AuditActor;
+use crate::io::admin::requests::RollbackRequest;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::command_store::MergeOutcome;
 use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
@@ -22,8 +23,8 @@ use crate::io::fleet::credentials::Base64Bytes;
 use crate::io::state;
 use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
 use crate::server::config::git_sync::GitSyncCommand;
-use crate::server::config::rollback::RollbackRequest;
 use crate::server::publishing::requests::{PublisherRequest, SHUTTING_DOWN};
+use crate::server::traffic::overrides::OverrideEffect;
 use crate::topology::cluster::OverrideKind;
 
 impl Fleet {
@@ -136,7 +137,7 @@ impl Fleet {
         };
         let mut request = json!(envelope.command);
         request["why"] = envelope.why.clone().into();
-        let _ = self.shared.audit_log.record(audit_action(&envelope.command), actor, request, outcome).await;
+        self.shared.audit_log.record(audit_action(&envelope.command), actor, request, outcome).await;
     }
 
     /// Applies a peer's command locally, and returns the outcome message for the audit log.
@@ -243,8 +244,9 @@ impl Fleet {
         self.shared
             .requests
             .call(|reply| PublisherRequest::FleetOverride(change, reply))
-            .await?
-            .into_message()
+            .await
+            .and_then(OverrideEffect::into_message)
+            .map_err(|error| error.message)
     }
 
     /// Revokes the certificate key of a removed server, disconnects that server, and discards its published

@@ -11,6 +11,7 @@ use crate::config::text::wording::format_list;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::ChallengeToken;
 use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
+use crate::io::admin::error::AdminError;
 use crate::io::clock::{duration_to_millis, unix_now};
 use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
 use crate::io::fleet::credentials::Base64Bytes;
@@ -53,9 +54,9 @@ impl Fleet {
         server: &str,
         who: &str,
         reason: &str,
-    ) -> Result<String, String> {
+    ) -> Result<String, AdminError> {
         if *server == *self.signer.name {
-            return Err(format!("`{server}` is this server: remove it at another one"));
+            return Err(AdminError::invalid(format!("`{server}` is this server: remove it at another one")));
         }
         let guard = self.lock_commands().await;
         let (name, key) = {
@@ -65,17 +66,23 @@ impl Fleet {
             let view = lock_ignore_poison(&self.view);
             let names: Vec<_> = view.members.iter().map(|(name, _)| name).collect();
             let found = view.members.iter().find(|(name, _)| ***name == *server);
-            let (name, member) = found.ok_or_else(|| match names.len() {
-                0 => "this server knows no other one of its fleet".to_owned(),
-                _ => format!(
-                    "no server of the fleet is called `{server}`, only {}",
-                    format_list(&names, "and")
-                ),
+            let (name, member) = found.ok_or_else(|| {
+                AdminError::not_found(match names.len() {
+                    0 => "this server knows no other one of its fleet".to_owned(),
+                    _ => format!(
+                        "no server of the fleet is called `{server}`, only {}",
+                        format_list(&names, "and")
+                    ),
+                })
             })?;
             let key = credentials.extract_public_key(member.certificate());
             (
                 Arc::clone(name),
-                key.ok_or_else(|| format!("`{server}` was never heard: its certificate is unknown here"))?,
+                key.ok_or_else(|| {
+                    AdminError::conflict(format!(
+                        "`{server}` was never heard: its certificate is unknown here"
+                    ))
+                })?,
             )
         };
         self.revoke_member(&name, &key);

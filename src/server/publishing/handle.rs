@@ -3,21 +3,19 @@
 
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
-use serde_json::Value;
 use tokio::sync::oneshot;
 
-use super::requests::{OperatorConfirmation, PublisherRequest, SHUTTING_DOWN};
+use super::requests::{OperatorConfirmation, PublisherRequest, shutting_down};
 use crate::health::overrides::OverrideChange;
-use crate::io::admin::backend::AuditActor;
+use crate::io::admin::backend::AuditContext;
+use crate::io::admin::error::AdminError;
+use crate::io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};
 use crate::io::clock::unix_now;
 use crate::server::config::git_sync::GitSyncCommand;
-use crate::server::config::rollback::RollbackRequest;
 use crate::server::context::ServerContext;
 use crate::server::dynamic_update::UpdateService;
 use crate::server::fleet::FleetHandle;
-use crate::server::traffic::drill_requests::DrillCommand;
-use crate::server::traffic::overrides::{OverrideRequest, sanitize_line};
+use crate::server::traffic::overrides::{sanitize_line, validate_request};
 
 /// Sends requests to a running server from any thread. Every change is recorded in the audit log with its
 /// result.
@@ -39,16 +37,18 @@ const LAST_GOOD_UNAVAILABLE: &str =
 impl ServerHandle {
     /// Reloads the configuration, then fetches the git repository if there is one. Returns `Err` if the
     /// configuration or the newest commit is rejected, in which case the previous one stays active.
-    pub async fn reload(&self, body: Value, actor: AuditActor) -> Result<String, String> {
+    pub async fn reload(&self, request: &ReloadRequest, audit: AuditContext) -> Result<String, AdminError> {
         let requested_at = Instant::now();
-        let confirmation = match (body["accept_losses"] == true, body["last_good"] == true) {
+        let confirmation = match (request.accept_losses, request.last_good) {
             (true, _) => OperatorConfirmation::Accepted,
             (_, true) => OperatorConfirmation::LastGood,
             _ => OperatorConfirmation::Unconfirmed,
         };
         let mut result = match &self.context.git_sync {
             // The saved last good configuration does not include the repository's files.
-            Some(_) if confirmation == OperatorConfirmation::LastGood => Err(LAST_GOOD_UNAVAILABLE.into()),
+            Some(_) if confirmation == OperatorConfirmation::LastGood => {
+                Err(AdminError::conflict(LAST_GOOD_UNAVAILABLE))
+            }
             _ => {
                 self.context
                     .requests
@@ -61,32 +61,34 @@ impl ServerHandle {
             let (reply, fetched) = oneshot::channel();
             git_sync.send(GitSyncCommand::Fetch(requested_at, confirmation, reply));
             let fetched = match tokio::time::timeout(RELOAD_FETCH_TIMEOUT, fetched).await {
-                Ok(fetched) => fetched.unwrap_or_else(|_| Err(SHUTTING_DOWN.into())),
+                Ok(fetched) => fetched.unwrap_or_else(|_| Err(shutting_down())),
                 Err(_) => Ok("the repository has not answered yet".into()),
             };
             result = fetched.map(|fetched| format!("{message}\n{fetched}"));
         }
-        self.context.audit_log.record("reload", actor, body, result).await
+        self.context.audit_log.record_change("reload", audit, result).await
     }
 
     /// Pins an earlier commit or resumes following the branch, and records this in the audit log.
-    pub(crate) async fn roll_back(&self, body: Value, actor: AuditActor) -> Result<String, String> {
-        let result = self.apply_rollback(&body).await;
-        self.context.audit_log.record("rollback", actor, body, result).await
+    pub(crate) async fn roll_back(
+        &self,
+        request: RollbackRequest,
+        audit: AuditContext,
+    ) -> Result<String, AdminError> {
+        let result = self.apply_rollback(request).await;
+        self.context.audit_log.record_change("rollback", audit, result).await
     }
 
-    /// Parses and executes a rollback request, and replicates it to the fleet unless it is local.
-    async fn apply_rollback(&self, body: &Value) -> Result<String, String> {
-        let request: RollbackRequest =
-            Deserialize::deserialize(body).map_err(|error| format!("not a rollback: {error}"))?;
+    /// Executes a rollback request, and replicates it to the fleet unless it is local.
+    async fn apply_rollback(&self, request: RollbackRequest) -> Result<String, AdminError> {
         let no_git_message = "no `[git]` is in steerdns.toml: there is nothing to roll back";
-        let git_sync = self.context.git_sync.as_ref().ok_or(no_git_message)?;
+        let git_sync = self.context.git_sync.as_ref().ok_or_else(|| AdminError::conflict(no_git_message))?;
         let (reply, result) = oneshot::channel();
         let local_only = request.here;
         let fleet = self.fleet.get().filter(|_| !local_only);
         let (operator, reason) = (sanitize_line(&request.who), sanitize_line(&request.why));
         git_sync.send(GitSyncCommand::Rollback(request, reply));
-        let message = result.await.unwrap_or_else(|_| Err(SHUTTING_DOWN.into()))?;
+        let message = result.await.unwrap_or_else(|_| Err(shutting_down()))?;
         // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
         let Some(fleet) = fleet else { return Ok(self.append_fleet_warning(message, local_only)) };
         let fleet_guard = fleet.lock_commands().await;
@@ -100,43 +102,44 @@ impl ServerHandle {
     }
 
     /// Removes a server from the fleet, and records this in the audit log.
-    pub(crate) async fn remove_server(&self, body: Value, actor: AuditActor) -> Result<String, String> {
+    pub(crate) async fn remove_server(
+        &self,
+        request: &RemoveServerRequest,
+        audit: AuditContext,
+    ) -> Result<String, AdminError> {
         let result = async {
-            let string_field = |key: &str| sanitize_line(body[key].as_str().unwrap_or_default());
             let (server, operator, reason) =
-                (string_field("server"), string_field("who"), string_field("why"));
+                (sanitize_line(&request.server), sanitize_line(&request.who), sanitize_line(&request.why));
             let not_in_fleet = || match self.fleet.join_error() {
-                Some(reason) => format!("this server is outside its fleet: {reason}"),
-                None => "this server is in no fleet".into(),
+                Some(reason) => AdminError::conflict(format!("this server is outside its fleet: {reason}")),
+                None => AdminError::conflict("this server is in no fleet"),
             };
             let fleet = self.fleet.get().ok_or_else(not_in_fleet)?;
             match (&*server, &*reason) {
-                ("", _) => Err("say which server".into()),
-                (_, "") => Err("give a reason: --why \"stolen\"".into()),
+                ("", _) => Err(AdminError::invalid("say which server")),
+                (_, "") => Err(AdminError::invalid("give a reason: --why \"stolen\"")),
                 _ => fleet.remove_member(&server, &operator, &reason).await,
             }
         };
         let result = result.await;
-        self.context.audit_log.record("fleet", actor, body, result).await
-    }
-
-    /// Starts, polls or stops a drill, and returns its report.
-    pub(crate) async fn send_drill_command(&self, command: DrillCommand) -> Result<Value, String> {
-        self.context.requests.call(|reply| PublisherRequest::Drill(command, reply)).await
+        self.context.audit_log.record_change("fleet", audit, result).await
     }
 
     /// Sets or clears an override, and waits until it is active and persisted. The returned text describes
     /// the effect on clients.
-    pub(crate) async fn override_nodes(&self, body: Value, actor: AuditActor) -> Result<String, String> {
-        let result = self.apply_override(&body).await;
-        self.context.audit_log.record("override", actor, body, result).await
+    pub(crate) async fn override_nodes(
+        &self,
+        request: &OverrideRequest,
+        audit: AuditContext,
+    ) -> Result<String, AdminError> {
+        let result = self.apply_override(request).await;
+        self.context.audit_log.record_change("override", audit, result).await
     }
 
-    /// Parses and applies an override request, and replicates it to the fleet unless it is local.
-    async fn apply_override(&self, body: &Value) -> Result<String, String> {
-        let request =
-            OverrideRequest::deserialize(body).map_err(|error| format!("not an override: {error}"))?;
-        let mut change = request.to_change(Instant::now(), unix_now())?;
+    /// Validates and applies an override request, and replicates it to the fleet unless it is local.
+    async fn apply_override(&self, request: &OverrideRequest) -> Result<String, AdminError> {
+        let mut change =
+            validate_request(request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
         let fleet_guard = match self.fleet.get().filter(|_| !request.here) {
             Some(fleet) => Some(fleet.lock_commands().await),
             None => None,
@@ -162,8 +165,9 @@ impl ServerHandle {
             None => None,
         };
         let message = message.await;
-        let message = message
-            .unwrap_or_else(|error| Err(format!("it is in force, but its effect is unknown: {error}")))?;
+        let message = message.unwrap_or_else(|error| {
+            Err(AdminError::internal(format!("it is in force, but its effect is unknown: {error}")))
+        })?;
         match replication {
             Some(replication) => Ok(format!("{message}\n{replication}")),
             None => Ok(self.append_fleet_warning(message, request.here)),

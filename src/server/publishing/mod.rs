@@ -15,6 +15,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::alerts::unix_now;
 use super::traffic::balancer::lock_quality;
 use crate::authority::update::acme_journal;
+use crate::io::admin::error::AdminError;
 use crate::io::clock::duration_to_millis;
 
 use self::event_log::{LocalFailureLogger, report_state_changes};
@@ -215,13 +216,13 @@ impl PublishingTask {
                     && self.reloader.active_config.reload.removal_policy == RemovalPolicy::Hold;
                 match overrides::prepare_change(&self.publisher, change) {
                     Ok((_, effect)) if needs_confirmation && effect.removes_last_node => {
-                        _ = reply.send(Err(effect.format_confirmation_error()))
+                        _ = reply.send(Err(AdminError::conflict(effect.format_confirmation_error())))
                     }
                     Ok((change, effect)) => {
                         self.publisher.handle_event(PublisherEvent::Override(change), now);
                         deferred.override_reply = Some((reply, effect));
                     }
-                    Err(reason) => _ = reply.send(Err(reason)),
+                    Err(error) => _ = reply.send(Err(error)),
                 }
             }
             PublisherRequest::FleetOverride(change, reply) => {
@@ -245,14 +246,12 @@ impl PublishingTask {
             PublisherRequest::InitialSync(is_waiting) => {
                 self.publisher.handle_event(PublisherEvent::CatchingUp(is_waiting), now)
             }
-            PublisherRequest::Drill(command, reply) => {
-                let _ = reply.send(self.drill_runner.handle_command(
-                    &command,
-                    &self.publisher,
-                    &self.context.snapshot_cell.load(),
-                    now,
-                ));
+            PublisherRequest::StartDrill(request, reply) => {
+                let snapshot = self.context.snapshot_cell.load();
+                let _ = reply.send(self.drill_runner.start_drill(&request, &self.publisher, &snapshot, now));
             }
+            PublisherRequest::PollDrill(id, reply) => _ = reply.send(self.drill_runner.poll_drill(id, now)),
+            PublisherRequest::StopDrill(id, reply) => _ = reply.send(self.drill_runner.cancel_drill(id, now)),
             PublisherRequest::SigningKeys(plan, signing) => {
                 self.publisher.handle_event(PublisherEvent::KeysChanged(plan, signing), now)
             }

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::authority::plan::Plan;
@@ -14,9 +13,11 @@ use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::zone::version::ZoneVersion;
 use crate::health::overrides::OverrideChange;
 use crate::health::quorum::Quorum;
+use crate::io::admin::error::AdminError;
+use crate::io::admin::requests::DrillRequest;
+use crate::io::admin::responses::{DrillDescription, DrillStatus};
 use crate::io::load::TrackedLoad;
 use crate::server::config::removal_guard::RemovalCheck;
-use crate::server::traffic::drill_requests::DrillCommand;
 use crate::server::traffic::overrides::OverrideEffect;
 
 use crate::steering::rerank::RankAdjustments;
@@ -25,18 +26,23 @@ use crate::steering::rerank::RankAdjustments;
 /// only hide a bug.
 const QUEUE_CAPACITY: usize = 64;
 
-/// The error for a request that got no reply because of shutdown.
+/// The message for a request that got no reply because of shutdown.
 pub(crate) const SHUTTING_DOWN: &str = "the server is ending";
 
-/// The reply channel of a request. It carries the result, or a message that explains the rejection.
-pub(crate) type ReplySender<T = String> = oneshot::Sender<Result<T, String>>;
+/// Returns the error for a request that got no reply because of shutdown.
+pub(crate) fn shutting_down() -> AdminError {
+    AdminError::unavailable(SHUTTING_DOWN)
+}
+
+/// The reply channel of a request. It carries the result, or the reason for the rejection.
+pub(crate) type ReplySender<T = String> = oneshot::Sender<Result<T, AdminError>>;
 
 /// A request to the publishing task.
 pub(crate) enum PublisherRequest {
     /// Reload the configuration. The reply is sent once it is active or rejected.
-    Reload(ReloadRequest),
+    Reload(ReloadJob),
     /// A reload has finished loading the configuration and checking it for removals.
-    LoadFinished(Box<TrackedLoad>, Box<RemovalCheck>, ReloadRequest),
+    LoadFinished(Box<TrackedLoad>, Box<RemovalCheck>, ReloadJob),
     /// Set or clear an override. The reply is sent once it is active and persisted. The confirmation applies
     /// to an override that removes the last node of a service.
     Override(OverrideChange, OperatorConfirmation, ReplySender<OverrideEffect>),
@@ -50,8 +56,14 @@ pub(crate) enum PublisherRequest {
     ApplyWrites(Vec<Arc<RrsetWrite>>, u64, ReplySender<()>),
     /// The server starts (`true`) or stops (`false`) waiting for the dynamic records of its fleet.
     InitialSync(bool),
-    /// Start, poll or stop a drill.
-    Drill(DrillCommand, ReplySender<Value>),
+    /// Start a drill, or only describe it in a dry run.
+    StartDrill(DrillRequest, ReplySender<DrillDescription>),
+    /// Report on the drill with this ID and keep it alive. A drill that is not polled ends after
+    /// [`DRILL_POLL_TIMEOUT`](crate::health::drill::DRILL_POLL_TIMEOUT). Without an ID, report on the latest
+    /// drill.
+    PollDrill(Option<u64>, ReplySender<DrillStatus>),
+    /// Stop the drill with this ID.
+    StopDrill(u64, ReplySender<DrillStatus>),
     /// Serve this version of a zone with generated serials to its secondaries.
     ZoneVersion(Arc<ZoneVersion>),
     /// Sign the zones of this plan with these keys.
@@ -64,7 +76,7 @@ pub(crate) enum PublisherRequest {
 
 /// A reload request and its reply channel.
 #[derive(Debug)]
-pub(crate) struct ReloadRequest {
+pub(crate) struct ReloadJob {
     /// The git working copy to load, which stays active if it is valid. `None` means the active working copy,
     /// or no repository.
     pub(crate) working_copy: Option<PathBuf>,
@@ -103,7 +115,7 @@ impl PublisherRequest {
         confirmation: OperatorConfirmation,
         reply: ReplySender,
     ) -> PublisherRequest {
-        PublisherRequest::Reload(ReloadRequest {
+        PublisherRequest::Reload(ReloadJob {
             working_copy: None,
             expectation_mode: ExpectationMode::Enforce,
             confirmation,
@@ -137,7 +149,7 @@ impl PublisherSender {
     pub(crate) async fn try_call<T>(
         &self,
         request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
-    ) -> Option<Result<T, String>> {
+    ) -> Option<Result<T, AdminError>> {
         let (reply, reply_rx) = oneshot::channel();
         self.0.send(request(reply)).await.ok()?;
         reply_rx.await.ok()
@@ -147,17 +159,17 @@ impl PublisherSender {
     pub(crate) fn try_call_blocking<T>(
         &self,
         request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
-    ) -> Option<Result<T, String>> {
+    ) -> Option<Result<T, AdminError>> {
         let (reply, reply_rx) = oneshot::channel();
         self.0.blocking_send(request(reply)).ok()?;
         reply_rx.blocking_recv().ok()
     }
 
-    /// Like [`PublisherSender::try_call`], but reports shutdown as an error message for the operator.
+    /// Like [`PublisherSender::try_call`], but reports shutdown as an error.
     pub(crate) async fn call<T>(
         &self,
         request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
-    ) -> Result<T, String> {
-        self.try_call(request).await.unwrap_or_else(|| Err(SHUTTING_DOWN.into()))
+    ) -> Result<T, AdminError> {
+        self.try_call(request).await.unwrap_or_else(|| Err(shutting_down()))
     }
 }

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 
-use super::drill_requests::{DrillCommand, DrillRequest, matching_addresses, resolve_selectors};
+use super::drill_requests::{matching_addresses, resolve_selectors};
 use crate::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
 use crate::authority::plan::ServiceRoute;
 use crate::authority::publisher::Publisher;
@@ -21,7 +21,12 @@ use crate::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION}
 use crate::health::overrides::MAX_TEXT_CHARS;
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
+use crate::io::admin::error::AdminError;
 use crate::io::admin::events::EventKind;
+use crate::io::admin::requests::DrillRequest;
+use crate::io::admin::responses::{
+    DrillAddressTimes, DrillDescription, DrillService, DrillState, DrillStatus, DrillTargetTimes,
+};
 use crate::io::probe::runner::DrillReceiver;
 use crate::server::alerts::unix_now;
 use crate::server::listeners::random_u64;
@@ -81,72 +86,68 @@ impl DrillRunner {
         (DrillRunner { stats, drilled_nodes: nodes, latest: None }, drill)
     }
 
-    /// Executes a drill command and returns the drill report. `before` is the current snapshot.
-    pub(crate) fn handle_command(
-        &mut self,
-        command: &DrillCommand,
-        publisher: &Publisher,
-        before: &Snapshot,
-        now: Instant,
-    ) -> Result<Value, String> {
-        match command {
-            DrillCommand::Start(request) => self.start_drill(request, publisher, before, now),
-            DrillCommand::Poll(id) => {
-                id.map_or(Ok(()), |id| self.check_id(id))?;
-                if let Some(run) = self.active_drill().filter(|_| id.is_some()) {
-                    run.last_polled = now;
-                    let deadline = run.deadline();
-                    let extend_deadline = |nodes: &mut Option<Arc<DrilledNodes>>| {
-                        *nodes = nodes.as_ref().map(|nodes| Arc::new(nodes.with_end_time(deadline)));
-                    };
-                    self.drilled_nodes.send_modify(extend_deadline);
-                }
-                self.build_report(now)
-            }
-            DrillCommand::Stop(id) => {
-                self.check_id(*id)?;
-                self.stop_drill("an operator ended it", now);
-                self.build_report(now)
-            }
+    /// Returns the status of the latest drill. With an ID, also keeps that drill alive.
+    pub(crate) fn poll_drill(&mut self, id: Option<u64>, now: Instant) -> Result<DrillStatus, AdminError> {
+        id.map_or(Ok(()), |id| self.check_id(id))?;
+        if let Some(run) = self.active_drill().filter(|_| id.is_some()) {
+            run.last_polled = now;
+            let deadline = run.deadline();
+            let extend_deadline = |nodes: &mut Option<Arc<DrilledNodes>>| {
+                *nodes = nodes.as_ref().map(|nodes| Arc::new(nodes.with_end_time(deadline)));
+            };
+            self.drilled_nodes.send_modify(extend_deadline);
         }
+        self.build_status(now)
+    }
+
+    /// Stops the drill with this ID at an operator's request, and returns its status.
+    pub(crate) fn cancel_drill(&mut self, id: u64, now: Instant) -> Result<DrillStatus, AdminError> {
+        self.check_id(id)?;
+        self.stop_drill("an operator ended it", now);
+        self.build_status(now)
     }
 
     /// Fails unless the latest drill has this ID.
-    fn check_id(&self, id: u64) -> Result<(), String> {
+    fn check_id(&self, id: u64) -> Result<(), AdminError> {
         let is_latest = self.latest.as_ref().is_some_and(|run| run.id == id);
-        is_latest.then_some(()).ok_or_else(|| "this drill is over".into())
+        is_latest.then_some(()).ok_or_else(|| AdminError::not_found("this drill is over"))
     }
 
     fn active_drill(&mut self) -> Option<&mut DrillRun> {
         self.latest.as_mut().filter(|run| run.ended.is_none())
     }
 
-    /// Validates a drill request and starts the drill, unless it is a dry run. Returns a report of the
-    /// expected impact.
-    fn start_drill(
+    /// Validates a drill request and starts the drill, unless it is a dry run. Returns its expected
+    /// impact. `before` is the current snapshot.
+    pub(crate) fn start_drill(
         &mut self,
         request: &DrillRequest,
         publisher: &Publisher,
         before: &Snapshot,
         now: Instant,
-    ) -> Result<Value, String> {
+    ) -> Result<DrillDescription, AdminError> {
         let plan = publisher.plan();
         let kill = resolve_selectors(&request.kill, &plan.inventory)?;
         let drill_duration = duration::parse_duration(&request.length)
             .filter(|drill_duration| !drill_duration.is_zero() && *drill_duration <= MAX_DRILL_DURATION);
         let drill_duration = drill_duration.ok_or_else(|| {
-            format!("`{}` is no length of a drill: write e.g. `60s`, at most 10m", request.length)
+            AdminError::invalid(format!(
+                "`{}` is no length of a drill: write e.g. `60s`, at most 10m",
+                request.length
+            ))
         })?;
         if let Some(run) = self.active_drill() {
             let (kill, remaining_secs) =
                 (run.kill.join(", "), run.expires_at.saturating_duration_since(now).as_secs());
-            return Err(format!(
+            return Err(AdminError::conflict(format!(
                 "a drill by {} is under way: {kill}, for {remaining_secs} s more",
                 run.operator
-            ));
+            )));
         }
         if before.isolated_since.is_some() {
-            return Err("this server doubts its own network, so a drill would prove nothing".into());
+            return Err(AdminError::conflict(
+                "this server doubts its own network, so a drill would prove nothing",
+            ));
         }
         let failing = matching_addresses(plan, &kill);
         // A drill cannot measure addresses that are not in rotation, because the node is drained or down, or
@@ -155,7 +156,9 @@ impl DrillRunner {
         let (in_rotation, not_in_rotation): (Vec<IpAddr>, Vec<IpAddr>) =
             failing.keys().copied().partition(is_served);
         if in_rotation.is_empty() {
-            return Err("none of these nodes is in an answer now: there is nothing to rehearse".into());
+            return Err(AdminError::conflict(
+                "none of these nodes is in an answer now: there is nothing to rehearse",
+            ));
         }
         let is_drilled =
             |target: &_| kill.iter().any(|selector| selector.matches_target(&plan.inventory, target));
@@ -171,10 +174,10 @@ impl DrillRunner {
             .chain(describe_names_losing_answers(before, &after))
             .collect();
         if !unserved.is_empty() && !request.force {
-            return Err(format!(
+            return Err(AdminError::conflict(format!(
                 "clients of {} would get no answer: choose fewer nodes, or use --force",
                 unserved.join(", ")
-            ));
+            )));
         }
         let affected_routes = plan.routes.iter().filter(|route| {
             let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
@@ -185,26 +188,32 @@ impl DrillRunner {
                     && cluster(key).is_some_and(|id| clusters.contains(&id))
             })
         });
-        let services: Vec<Value> = affected_routes
-            .map(|route| json!({ "service": format_route(&route), "ttl_s": route.ttl_secs }))
+        let services = affected_routes
+            .map(|route| DrillService { service: format_route(&route), ttl_secs: route.ttl_secs })
             .collect();
         let nodes: BTreeSet<_> = failing.values().cloned().collect();
         let selector_names: Vec<String> = kill.iter().map(ToString::to_string).collect();
-        let mut report = json!({
-            "kill": selector_names,
-            "nodes": nodes.iter().map(|(cluster, node)| format!("{cluster}/{node}")).collect::<Vec<_>>(),
-            "addresses": in_rotation.iter().copied().map(format_address).collect::<Vec<_>>(),
-            "not_in_answers": not_in_rotation.iter().map(|address| {
-                let (cluster, node) = &failing[address];
-                format!("{cluster}/{node} {}", format_address(*address))
-            }).collect::<Vec<_>>(),
-            "for_s": drill_duration.as_secs_f64(),
-            "services": services,
-            "left": unserved,
-        });
+        let preview = DrillDescription {
+            state: DrillState::Dry,
+            id: None,
+            kill: selector_names.clone(),
+            nodes: nodes.iter().map(|(cluster, node)| format!("{cluster}/{node}")).collect(),
+            addresses: in_rotation.iter().copied().map(format_address).collect(),
+            not_in_rotation: not_in_rotation
+                .iter()
+                .map(|address| {
+                    let (cluster, node) = &failing[address];
+                    format!("{cluster}/{node} {}", format_address(*address))
+                })
+                .collect(),
+            duration_secs: drill_duration.as_secs_f64(),
+            services,
+            unserved,
+            queries: Vec::new(),
+            query_addr: None,
+        };
         if request.dry {
-            report["state"] = "dry".into();
-            return Ok(report);
+            return Ok(preview);
         }
         let who: String = request.who.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
         let new_timeline = |ip: &IpAddr| {
@@ -219,7 +228,7 @@ impl DrillRunner {
         });
         let run = DrillRun {
             // Use 53 bits so that every JSON parser preserves the number exactly.
-            id: random_u64().map_err(|error| error.to_string())? >> 11,
+            id: random_u64().map_err(|error| AdminError::internal(error.to_string()))? >> 11,
             kill: selector_names,
             started_at: now,
             expires_at: now + drill_duration,
@@ -240,10 +249,9 @@ impl DrillRunner {
             run.deadline(),
             &description,
         ))));
-        report["state"] = "running".into();
-        report["id"] = run.id.into();
+        let id = Some(run.id);
         self.latest = Some(run);
-        Ok(report)
+        Ok(DrillDescription { state: DrillState::Running, id, ..preview })
     }
 
     /// Stops the running drill, if any, and logs the reason.
@@ -301,29 +309,33 @@ impl DrillRunner {
         self.stop_drill(reason, now);
     }
 
-    /// Returns the report of the latest drill as JSON. All times are in seconds since the drill started.
-    fn build_report(&self, now: Instant) -> Result<Value, String> {
-        let run = self.latest.as_ref().ok_or("there was no drill yet")?;
+    /// Returns the status of the latest drill.
+    fn build_status(&self, now: Instant) -> Result<DrillStatus, AdminError> {
+        let run = self.latest.as_ref().ok_or_else(|| AdminError::not_found("there was no drill yet"))?;
         let elapsed_secs = |time: Instant| time.saturating_duration_since(run.started_at).as_secs_f64();
-        let targets = run.targets.iter().take(MAX_REPORT_ENTRIES).map(|(key, timeline)| {
-            json!({
-                "cluster": &*key.cluster, "node": &*key.node, "address": format_address(key.address), "check": &*key.check,
-                "suspect_s": timeline.suspect.map(elapsed_secs), "down_s": timeline.down.map(elapsed_secs), "up_s": timeline.up.map(elapsed_secs),
-            })
+        let targets = run.targets.iter().take(MAX_REPORT_ENTRIES).map(|(key, timeline)| DrillTargetTimes {
+            cluster: key.cluster.to_string(),
+            node: key.node.to_string(),
+            address: format_address(key.address),
+            check: key.check.to_string(),
+            suspect_secs: timeline.suspect.map(elapsed_secs),
+            down_secs: timeline.down.map(elapsed_secs),
+            up_secs: timeline.up.map(elapsed_secs),
         });
-        let addresses = run.addresses.iter().take(MAX_REPORT_ENTRIES).map(|(address, timeline)| {
-            let address = format_address(*address);
-            json!({ "address": address, "removed_s": timeline.removed.map(elapsed_secs), "back_s": timeline.restored.map(elapsed_secs) })
-        });
-        let report = json!({
-            "state": if run.ended.is_some() { "over" } else { "running" },
-            "elapsed_s": elapsed_secs(now),
-            "ended_s": run.ended.map(|(time, _)| elapsed_secs(time)),
-            "why": run.ended.map(|(_, reason)| reason),
-            "targets": targets.collect::<Vec<_>>(),
-            "addresses": addresses.collect::<Vec<_>>(),
-        });
-        Ok(report)
+        let addresses =
+            run.addresses.iter().take(MAX_REPORT_ENTRIES).map(|(address, timeline)| DrillAddressTimes {
+                address: format_address(*address),
+                removed_secs: timeline.removed.map(elapsed_secs),
+                restored_secs: timeline.restored.map(elapsed_secs),
+            });
+        Ok(DrillStatus {
+            state: if run.ended.is_some() { DrillState::Over } else { DrillState::Running },
+            elapsed_secs: elapsed_secs(now),
+            ended_secs: run.ended.map(|(time, _)| elapsed_secs(time)),
+            end_reason: run.ended.map(|(_, reason)| reason.into()),
+            targets: targets.collect(),
+            addresses: addresses.collect(),
+        })
     }
 }
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::overrides::OverrideRequest;
+use super::overrides::requested_start_time;
 use crate::config::text::duration;
 use crate::health::overrides::OverrideEntry;
+use crate::io::admin::requests::OverrideRequest;
 use crate::io::state::{self, OVERRIDES_FILE};
 use crate::server::alerts::unix_now;
 use crate::server::stats::ServerStats;
@@ -77,7 +78,7 @@ fn replay_overrides(
         let logged_at = entry["at"].as_str().and_then(|logged_at| logged_at.parse::<jiff::Timestamp>().ok());
         let logged_at =
             logged_at.and_then(|logged_at| Duration::try_from(logged_at.as_duration()).ok()).unwrap_or(now);
-        let starts_at = request.start_time(logged_at);
+        let starts_at = requested_start_time(&request, logged_at);
         if starts_at <= now {
             request.at.clear();
         }

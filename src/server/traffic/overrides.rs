@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 pub use self::start_time::format_time_remaining;
@@ -25,7 +24,9 @@ use crate::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
 };
+use crate::io::admin::error::AdminError;
 use crate::io::admin::events::EventKind;
+use crate::io::admin::requests::OverrideRequest;
 use crate::io::state::{self, OVERRIDES_FILE};
 use crate::server::alerts::unix_now;
 use crate::server::publishing::requests::ReplySender;
@@ -38,36 +39,6 @@ const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);
 
 /// Maximum number of targets listed in a message.
 const MAX_LISTED_TARGETS: usize = 5;
-
-/// A request from `steerdns drain`, `down`, `up` or `clear`, or from the API.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OverrideRequest {
-    /// The nodes to override. See [`NodeSelector`].
-    pub target: String,
-    /// `drain`, `down`, `up`, or `clear`.
-    pub verdict: String,
-    /// The operator's reason. Required except for `clear`.
-    #[serde(default)]
-    pub why: String,
-    /// The operator's name.
-    #[serde(default)]
-    pub who: String,
-    /// How long the override lasts, in configuration file syntax. If empty, it lasts until cleared.
-    #[serde(default, rename = "for")]
-    pub length: String,
-    /// When the override starts, such as `2027-01-10 02:00`, in UTC unless an offset is given. If empty, it
-    /// starts now.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub at: String,
-    /// Whether the override applies only to this nameserver instead of the whole fleet.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub here: bool,
-    /// Whether the operator confirms the override even if a service loses its last node. See
-    /// [`CONFIRMATION_HINT`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub yes: bool,
-}
 
 /// Suffix of the error for an override that would leave a service without nodes, when
 /// `[reload] losses = "hold"` is set.
@@ -116,7 +87,7 @@ impl OverrideEffect {
     ///
     /// # Errors
     /// If the override is active but was not persisted, returns the same text followed by the write error.
-    pub(crate) fn into_message(self) -> Result<String, String> {
+    pub(crate) fn into_message(self) -> Result<String, AdminError> {
         let OverrideEffect { summary, snapshots, warnings, write_error, change, .. } = self;
         let traffic_shift = snapshots
             .map(|snapshots| describe_traffic_shift(&snapshots[0], &snapshots[1]))
@@ -130,65 +101,67 @@ impl OverrideEffect {
         let message = format!("{summary}{caveat}{traffic_shift}{warnings}");
         match write_error {
             None => Ok(message),
-            Some(error) => Err(format!(
+            Some(error) => Err(AdminError::storage(format!(
                 "{message}\nit is {state}, but not on the disk, so a restart would forget it; the server keeps trying: {error}"
-            )),
+            ))),
         }
     }
 }
 
-impl OverrideRequest {
-    /// Returns the Unix time at which the override starts, given the Unix time at which it was requested.
-    pub(crate) fn start_time(&self, requested_at: Duration) -> Duration {
-        start_time::parse_start_time(&self.at, requested_at).map_or(requested_at, Duration::from_millis)
-    }
+/// Returns the Unix time at which the override starts, given the Unix time at which it was requested.
+pub(crate) fn requested_start_time(request: &OverrideRequest, requested_at: Duration) -> Duration {
+    start_time::parse_start_time(&request.at, requested_at).map_or(requested_at, Duration::from_millis)
+}
 
-    /// Validates the request and converts it to a change. `unix_time` is the wall-clock time at `now`.
-    ///
-    /// # Errors
-    /// Returns a message that describes the invalid field.
-    pub fn to_change(&self, now: Instant, unix_time: Duration) -> Result<OverrideChange, String> {
-        let target = NodeSelector::parse(&self.target)?;
-        let verdict = &*self.verdict;
-        if verdict == "clear" {
-            return Ok(OverrideChange::Clear(
-                target,
-                if self.here { ClearScope::Local } else { ClearScope::All },
-            ));
-        }
-        let invalid_verdict = || format!("`{verdict}` is no override: use `drain`, `down`, `up` or `clear`");
-        let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
-        let reason = sanitize_line(&self.why);
-        if reason.is_empty() {
-            return Err("give a reason: --why \"disk replaced\"".into());
-        }
-        let start = match &*self.at {
-            "" => None,
-            text => Some(ScheduledStart::new(start_time::parse_start_time(text, unix_time)?, unix_time, now)),
-        };
-        let until = match &*self.length {
-            "" => None,
-            text => {
-                let length = duration::parse_duration(text)
-                    .filter(|length| !length.is_zero() && *length <= MAX_OVERRIDE_DURATION);
-                let invalid_duration =
-                    || format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
-                Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
-            }
-        };
-        let operator = sanitize_line(&self.who);
-        let operator = if operator.is_empty() { "unknown" } else { &*operator };
-        Ok(OverrideChange::Set(RuntimeOverride {
+/// Validates a request and converts it to a change. `unix_time` is the wall-clock time at `now`.
+///
+/// # Errors
+/// Returns a message that describes the invalid field.
+pub(crate) fn validate_request(
+    request: &OverrideRequest,
+    now: Instant,
+    unix_time: Duration,
+) -> Result<OverrideChange, String> {
+    let target = NodeSelector::parse(&request.target)?;
+    let verdict = &*request.verdict;
+    if verdict == "clear" {
+        return Ok(OverrideChange::Clear(
             target,
-            kind,
-            reason: (&*reason).into(),
-            operator: operator.into(),
-            since: now,
-            scheduled_start: start,
-            until,
-            stamp: None,
-        }))
+            if request.here { ClearScope::Local } else { ClearScope::All },
+        ));
     }
+    let invalid_verdict = || format!("`{verdict}` is no override: use `drain`, `down`, `up` or `clear`");
+    let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
+    let reason = sanitize_line(&request.why);
+    if reason.is_empty() {
+        return Err("give a reason: --why \"disk replaced\"".into());
+    }
+    let start = match &*request.at {
+        "" => None,
+        text => Some(ScheduledStart::new(start_time::parse_start_time(text, unix_time)?, unix_time, now)),
+    };
+    let until = match &*request.length {
+        "" => None,
+        text => {
+            let length = duration::parse_duration(text)
+                .filter(|length| !length.is_zero() && *length <= MAX_OVERRIDE_DURATION);
+            let invalid_duration =
+                || format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
+            Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
+        }
+    };
+    let operator = sanitize_line(&request.who);
+    let operator = if operator.is_empty() { "unknown" } else { &*operator };
+    Ok(OverrideChange::Set(RuntimeOverride {
+        target,
+        kind,
+        reason: (&*reason).into(),
+        operator: operator.into(),
+        since: now,
+        scheduled_start: start,
+        until,
+        stamp: None,
+    }))
 }
 
 /// Truncates operator input, replaces control characters with spaces, and trims the result.
@@ -201,15 +174,16 @@ pub(crate) fn sanitize_line(text: &str) -> String {
 /// Resolves the target of a change (`sin-1` to `sin/sin-1`) and computes its effect, without applying it.
 ///
 /// # Errors
-/// Returns a message that explains why the change cannot be made.
+/// Fails if the target matches nothing, or if there are too many overrides.
 pub(crate) fn prepare_change(
     publisher: &Publisher,
     change: OverrideChange,
-) -> Result<(OverrideChange, OverrideEffect), String> {
+) -> Result<(OverrideChange, OverrideEffect), AdminError> {
     let inventory = &publisher.plan().inventory;
     match change {
         OverrideChange::Set(entry) => {
-            let target = resolve_selector(&entry.target, inventory).map_err(|error| error.to_string())?;
+            let target = resolve_selector(&entry.target, inventory)
+                .map_err(|error| AdminError::not_found(error.to_string()))?;
             let (count, entry) =
                 (target.count_matching_nodes(inventory), RuntimeOverride { target, ..entry });
             let overrides = publisher.overrides();
@@ -218,7 +192,9 @@ pub(crate) fn prepare_change(
             let (others, total) = existing
                 .fold((0, 0), |(others, total), other| (others + usize::from(!replaces(other)), total + 1));
             if others >= MAX_OVERRIDES {
-                return Err(format!("there are {total} overrides already: write some into the files"));
+                return Err(AdminError::conflict(format!(
+                    "there are {total} overrides already: write some into the files"
+                )));
             }
             let end = match entry.until {
                 Some(until) => {
@@ -305,13 +281,13 @@ pub(crate) fn prepare_change(
                     ))
                 }
                 None if existing.is_empty() && scope == ClearScope::Local => {
-                    Err("there are no overrides for this nameserver alone".into())
+                    Err(AdminError::not_found("there are no overrides for this nameserver alone"))
                 }
-                None if existing.is_empty() => Err("there are no overrides".into()),
-                None => Err(format!(
+                None if existing.is_empty() => Err(AdminError::not_found("there are no overrides")),
+                None => Err(AdminError::not_found(format!(
                     "there is no override of `{raw_target}`, only of {}",
                     format_target_list(&existing)
-                )),
+                ))),
             }
         }
     }

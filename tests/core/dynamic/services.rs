@@ -10,12 +10,12 @@ use steerdns::authority::impact::removals::RemovalBaseline;
 use steerdns::authority::snapshot::name_groups::collect_name_groups;
 use steerdns::health::check::CheckKind;
 use steerdns::health::target::ProbeTarget;
+use steerdns::io::admin::explain_request::ExplainRequest;
 use steerdns::observability::alert::evaluate::health_conditions;
 use steerdns::observability::alert::summary::{ActiveProblem, ProblemSummary};
 use steerdns::observability::alert::viewer_impact::ViewerImpact;
 use steerdns::observability::history::period::ClockReading;
 use steerdns::observability::history::traffic_shifts::TrafficShiftTracker;
-use steerdns::server::admin::explain_request::ExplainRequest;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::packet_server::NOW_SECS;

@@ -7,7 +7,7 @@ use steerdns::authority::impact::clients::describe_names_losing_answers;
 use steerdns::authority::impact::displaced::{ClientGroup, find_displacements};
 use steerdns::authority::snapshot::PoolSnapshot;
 use steerdns::health::target::ProbeTarget;
-use steerdns::server::admin::explain_request::ExplainRequest;
+use steerdns::io::admin::explain_request::ExplainRequest;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::TestQuery;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use steerdns::io::admin::control;
-use steerdns::server::traffic::drill_requests::DrillRequest;
+use steerdns::io::admin::requests::DrillRequest;
 
 use crate::support::fixture::{
     SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,

@@ -3,8 +3,9 @@
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::format::{date_part, format_duration, json_items, json_str, render_command, time_part};
+use super::format::{date_part, format_duration, json_str, render_command, time_part};
 use super::render_heading;
+use crate::io::admin::responses::{DrillState, DrillStatus};
 use crate::observability::alert::message::humanize_rfc3339;
 use crate::observability::status::OverrideStatus;
 
@@ -150,24 +151,23 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
 }
 
 /// Renders the running or most recent drill.
-pub(super) fn render_drill(drill: Option<&Value>) -> Markup {
+pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
     let format_seconds =
         |seconds: Option<f64>| seconds.map_or("not yet".into(), |seconds| format!("{seconds:.1} s"));
     html! {
         (render_heading("Drill", if drill.is_some() { "/drill" } else { "" }))
         @if let Some(drill) = drill {
-            @let seconds_field = |key: &str| drill[key].as_f64().unwrap_or(0.0) as u64;
             p {
-                @if drill["state"] == "running" { b { "Running" } " for " (format_duration(seconds_field("elapsed_s"))) }
-                @else { b { "Over" } " after " (format_duration(seconds_field("ended_s"))) ": " (json_str(&drill["why"])) }
+                @if drill.state == DrillState::Running { b { "Running" } " for " (format_duration(drill.elapsed_secs as u64)) }
+                @else { b { "Over" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (drill.end_reason.as_deref().unwrap_or_default()) }
             }
             div.wide { table {
                 thead { tr { th scope="col" { "Address" } th scope="col" { "Out of the answers after" } th scope="col" { "Back, after the end" } } }
                 tbody {
-                    @for address in json_items(&drill["addresses"]) {
+                    @for address in &drill.addresses {
                         // All times are relative to the start of the drill.
-                        @let recovery_secs = address["back_s"].as_f64().zip(drill["ended_s"].as_f64()).map(|(recovery_secs, ended)| recovery_secs - ended);
-                        tr { th scope="row" { code { (json_str(&address["address"])) } } td { (format_seconds(address["removed_s"].as_f64())) } td { (format_seconds(recovery_secs)) } }
+                        @let recovery_secs = address.restored_secs.zip(drill.ended_secs).map(|(recovery_secs, ended)| recovery_secs - ended);
+                        tr { th scope="row" { code { (address.address) } } td { (format_seconds(address.removed_secs)) } td { (format_seconds(recovery_secs)) } }
                     }
                 }
             } }

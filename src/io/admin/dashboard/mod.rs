@@ -34,7 +34,8 @@ pub use self::report::render_report_html;
 
 use self::format::{format_count, format_duration, time_part};
 use crate::authority::impact::coverage_map::CoverageMap;
-use crate::io::admin::backend::MapRequest;
+use crate::io::admin::requests::MapRequest;
+use crate::io::admin::responses::DrillStatus;
 use crate::observability::alert::git_sync::short_commit_id;
 use crate::observability::status::ServerStatus;
 use crate::topology::geo::embedded::BuiltinTable;
@@ -62,7 +63,7 @@ pub struct DashboardData {
     /// `/events`, oldest first.
     pub events: Vec<Value>,
     /// `/drill`, or `None` if no drill has run.
-    pub drill: Option<Value>,
+    pub drill: Option<DrillStatus>,
     /// When the data was collected (RFC 3339).
     pub timestamp: String,
 }

@@ -7,22 +7,25 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::query_param;
 use super::read::run_with_permit;
 use crate::authority::impact::coverage_map::CoverageMap;
 use crate::io::admin::authorization::ReadAccess;
-use crate::io::admin::backend::{AdminBackend, MapRequest};
+use crate::io::admin::backend::SharedBackend;
 use crate::io::admin::dashboard::{
     CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, SCRIPT, STYLESHEET, render_dashboard,
 };
+use crate::io::admin::explain_request::ExplainRequest;
 use crate::io::admin::problem::ApiError;
+use crate::io::admin::requests::MapRequest;
 use crate::io::clock::unix_now;
 use crate::observability::alert::message::format_rfc3339;
 
 /// Returns the dashboard routes. `disk_permits` limits how many requests read the disk concurrently.
-pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<AdminBackend> {
+pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, map_permits) = (Arc::clone(disk_permits), Arc::clone(disk_permits));
     let style = async || ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], STYLESHEET);
     let script = async || ([(header::CONTENT_TYPE, "text/javascript; charset=utf-8")], SCRIPT);
@@ -36,19 +39,19 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<AdminBackend> {
 /// Handles `GET /map`.
 async fn get_map(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Json<CoverageMap>, ApiError> {
     let value = |key: &str| query_param(query.as_deref(), key).filter(|value| !value.is_empty());
     let request = MapRequest { service: value("name"), rtype: value("type") };
-    run_with_permit(&disk_permits, move || (backend.routing_map)(request)).await.map(Json)
+    run_with_permit(&disk_permits, move || backend.routing_map(&request)).await.map(Json)
 }
 
 /// Handles `GET /`: collects the dashboard's data and renders it.
 async fn get_dashboard(
     access: Result<ReadAccess, ApiError>,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Response, ApiError> {
@@ -67,15 +70,14 @@ async fn get_dashboard(
         rtype: value("type"),
         map: value("map"),
     };
-    let drill = (backend.drill)(None).await.ok();
+    let drill = backend.poll_drill(None).await.ok();
     let data = run_with_permit(&disk_permits, move || {
-        let explanation = (!params.name.is_empty()).then(|| (backend.explain)(params.explain_query()));
-        let events = backend.events.recent_events(MAX_DASHBOARD_EVENTS);
+        let explanation = (!params.name.is_empty()).then(|| explain_as_json(&backend, &params));
+        let events = backend.events().recent_events(MAX_DASHBOARD_EVENTS);
         Ok(DashboardData {
-            map: (backend.routing_map)(params.map_request()),
-            explanation: explanation
-                .map(|result| result.map(|text| serde_json::from_str(&text).unwrap_or_default())),
-            status: (backend.status)(),
+            map: backend.routing_map(&params.map_request()).map_err(|error| error.message),
+            explanation,
+            status: backend.status(),
             events: events.iter().filter_map(|event| serde_json::from_str(&event.json).ok()).collect(),
             drill,
             timestamp: format_rfc3339(unix_now()),
@@ -89,4 +91,11 @@ async fn get_dashboard(
         (header::CACHE_CONTROL, "no-store"),
     ];
     Ok((headers, render_dashboard(&data.await?).into_string()).into_response())
+}
+
+/// Returns what `/explain` responds for the name entered on the dashboard, or the error message to show.
+fn explain_as_json(backend: &SharedBackend, params: &DashboardParams) -> Result<Value, String> {
+    let request = ExplainRequest::from_query_string(&params.explain_query())?;
+    let explanation = backend.explain(&request).map_err(|error| error.message)?;
+    Ok(serde_json::from_str(&request.format_explanation(&explanation)).unwrap_or_default())
 }

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::{query_param, query_param_u64, read};
 use crate::io::admin::authorization::{AdminPeer, ReadAccess, StreamingGuard};
-use crate::io::admin::backend::AdminBackend;
+use crate::io::admin::backend::SharedBackend;
 use crate::io::admin::events::EventLog;
 use crate::io::admin::problem::ApiError;
 
@@ -35,7 +35,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the `/events` route.
-pub(super) fn routes() -> Router<AdminBackend> {
+pub(super) fn routes() -> Router<SharedBackend> {
     let subscriber_permits = Arc::new(Semaphore::new(MAX_SUBSCRIBERS));
     Router::new().route(
         "/events",
@@ -49,7 +49,7 @@ pub(super) fn routes() -> Router<AdminBackend> {
 /// otherwise.
 async fn get_events(
     ReadAccess(peer): ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     headers: HeaderMap,
     RawQuery(query): RawQuery,
     subscriber_permits: Arc<Semaphore>,
@@ -58,11 +58,11 @@ async fn get_events(
     let last_event_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let after = last_event_id.or(query_param_u64(query.as_deref(), "after")?);
     let backlog = query_param_u64(query.as_deref(), "last")?.unwrap_or(DEFAULT_BACKLOG);
-    let recent_events = || backend.events.recent_events(usize::try_from(backlog).unwrap_or(usize::MAX));
+    let recent_events = || backend.events().recent_events(usize::try_from(backlog).unwrap_or(usize::MAX));
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_json = query_param(query.as_deref(), "format").as_deref() == Some("json");
     if is_json || accept.is_some_and(|accept| accept.contains("application/json")) {
-        let events = after.map_or_else(recent_events, |id| backend.events.events_after(id, usize::MAX));
+        let events = after.map_or_else(recent_events, |id| backend.events().events_after(id, usize::MAX));
         let events: Vec<&str> = events.iter().map(|event| &*event.json).collect();
         return Ok(read::json_response(format!("[{}]\n", events.join(",\n"))));
     }
@@ -76,14 +76,14 @@ async fn get_events(
         AdminPeer::ControlSocket(_) => None,
     };
     let id_before_backlog =
-        || recent_events().first().map_or_else(|| backend.events.newest_id(), |oldest| oldest.id - 1);
+        || recent_events().first().map_or_else(|| backend.events().newest_id(), |oldest| oldest.id - 1);
     let subscriber = EventSubscriber {
         last_id: after.unwrap_or_else(id_before_backlog),
         _permit: permit,
         _streaming_guard: streaming_guard,
     };
     let (sender, body) = Channel::<Bytes, Infallible>::new(1);
-    tokio::spawn(subscriber.stream_events(Arc::clone(&backend.events), sender));
+    tokio::spawn(subscriber.stream_events(Arc::clone(backend.events()), sender));
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
     Ok((headers, Body::new(body)).into_response())
 }

@@ -6,31 +6,59 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Json;
 use axum::routing::{post, put};
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::{TextBody, query_param};
 use crate::authority::plan::access::AdminRole;
 use crate::io::admin::authorization::{AdminPeer, bearer_token};
-use crate::io::admin::backend::{AdminBackend, LoadReportError, LoadReporter, PushedLoad};
+use crate::io::admin::backend::SharedBackend;
+use crate::io::admin::error::{AdminError, AdminErrorKind};
 use crate::io::admin::problem::ApiError;
+use crate::io::admin::requests::{LoadReporter, PushedLoad, or_default};
+
+/// The body of `PUT /load/CLUSTER/NODE`.
+#[derive(Default, Deserialize)]
+struct LoadBody {
+    load: Option<f64>,
+}
+
+/// The fields of an SRS heartbeat that are used here.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SrsHeartbeat {
+    #[serde(deserialize_with = "or_default")]
+    device_id: String,
+    #[serde(deserialize_with = "or_default")]
+    ip: String,
+    /// A large document in a format that SRS defines.
+    summaries: Value,
+}
+
+/// The response to a load report. SRS expects a numeric `code`, where 0 means success.
+#[derive(Serialize)]
+struct LoadAccepted {
+    code: u8,
+}
 
 /// Returns the routes for load reports.
-pub(super) fn routes() -> Router<AdminBackend> {
+pub(super) fn routes() -> Router<SharedBackend> {
     Router::new().route("/load/{cluster}/{node}", put(put_load)).route("/load/srs", post(post_srs_heartbeat))
 }
 
 /// Handles `PUT /load/CLUSTER/NODE`, whose body is JSON such as `{"load": 0.42}`.
 async fn put_load(
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     peer: AdminPeer,
     node: Result<Path<(String, String)>, PathRejection>,
     headers: HeaderMap,
     TextBody(body): TextBody,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<LoadAccepted>, ApiError> {
     let Path((cluster, node)) =
         node.map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))?;
     authorize_push(&backend, &peer, bearer_token(&headers))?;
-    let utilization = serde_json::from_str::<Value>(&body).ok().and_then(|body| body["load"].as_f64());
+    let utilization = parse_body::<LoadBody>(&body).load;
     let hint = "say `{\"load\": 0.42}`: the used share of what the node can carry";
     submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
 }
@@ -38,41 +66,46 @@ async fn put_load(
 /// Handles an SRS heartbeat (`heartbeat { url http://…/load/srs?token=…; device_id …; summaries on; }`). The
 /// node's load is the machine's CPU utilization.
 async fn post_srs_heartbeat(
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     peer: AdminPeer,
     RawQuery(query): RawQuery,
     TextBody(body): TextBody,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<LoadAccepted>, ApiError> {
     authorize_push(&backend, &peer, query_param(query.as_deref(), "token").as_deref())?;
-    let body = serde_json::from_str::<Value>(&body).unwrap_or_default();
-    let text = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
+    let SrsHeartbeat { device_id, ip, summaries } = parse_body(&body);
     // SRS reports 1.0 when all CPUs are busy.
-    let utilization = body["summaries"]["data"]["system"]["cpu_percent"].as_f64();
+    let utilization = summaries["data"]["system"]["cpu_percent"].as_f64();
     let hint = "no `summaries.data.system.cpu_percent`: is `summaries on`?";
-    submit_load(&backend, LoadReporter::SrsDevice(text("device_id"), text("ip")), utilization.ok_or(hint))
+    submit_load(&backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
+}
+
+/// Deserializes a JSON object. Any other body gives the default, which reports no load.
+fn parse_body<T: DeserializeOwned + Default>(body: &str) -> T {
+    let object = serde_json::from_str::<Map<String, Value>>(body);
+    object.and_then(|object| serde_json::from_value(object.into())).unwrap_or_default()
 }
 
 /// Checks that the peer may report load. Host is not checked, because nodes do not know our names.
-fn authorize_push(backend: &AdminBackend, peer: &AdminPeer, token: Option<&str>) -> Result<(), ApiError> {
+fn authorize_push(backend: &SharedBackend, peer: &AdminPeer, token: Option<&str>) -> Result<(), ApiError> {
     match peer {
         AdminPeer::ControlSocket(_) => Ok(()),
         AdminPeer::Http(address, _) => {
-            backend.authenticator.authorize(AdminRole::Push, token, address.ip()).map(drop)
+            backend.authenticator().authorize(AdminRole::Push, token, address.ip()).map(drop)
         }
     }
 }
 
-/// Passes a load report to the backend. SRS expects a numeric `code` in the response, where 0 means success.
+/// Passes a load report to the backend.
 fn submit_load(
-    backend: &AdminBackend,
+    backend: &SharedBackend,
     reporter: LoadReporter,
     utilization: Result<f64, &str>,
-) -> Result<Json<Value>, ApiError> {
-    let result = utilization.map_err(|message| LoadReportError::InvalidValue(message.into()));
-    let result = result.and_then(|utilization| (backend.report_load)(PushedLoad { reporter, utilization }));
-    result.map(|()| Json(json!({ "code": 0 }))).map_err(|error| match error {
-        LoadReportError::UnknownNode(message) => ApiError::new(StatusCode::NOT_FOUND, message),
-        LoadReportError::BalancingDisabled(message) => ApiError::new(StatusCode::CONFLICT, message),
-        LoadReportError::InvalidValue(message) => ApiError::unprocessable_entity(message),
-    })
+) -> Result<Json<LoadAccepted>, ApiError> {
+    let report = PushedLoad { reporter, utilization: utilization.map_err(AdminError::invalid)? };
+    backend.report_load(&report).map_err(|error| match error.kind {
+        AdminErrorKind::NotFound => ApiError::new(StatusCode::NOT_FOUND, error.message),
+        AdminErrorKind::Conflict => ApiError::new(StatusCode::CONFLICT, error.message),
+        _ => error.into(),
+    })?;
+    Ok(Json(LoadAccepted { code: 0 }))
 }

@@ -22,10 +22,12 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 
-use super::backend::AdminBackend;
+use super::backend::SharedBackend;
+use super::error::AdminError;
 use super::problem::ApiError;
 
 /// The maximum size of a request body.
@@ -36,7 +38,7 @@ const MAX_CONCURRENT_DISK_READS: usize = 2;
 pub const OPENAPI_SPEC: &str = include_str!("openapi.json");
 
 /// Builds the router for all admin routes, which call into `backend`.
-pub(super) fn build_router(backend: AdminBackend) -> Router {
+pub(super) fn build_router(backend: SharedBackend) -> Router {
     let disk_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_DISK_READS));
     Router::new()
         .merge(read::routes(&disk_permits))
@@ -81,6 +83,15 @@ impl<S: Send + Sync> FromRequest<S> for TextBody {
         let text = String::from_request(request, state).await;
         text.map(TextBody).map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))
     }
+}
+
+/// Deserializes a URL query string. The first value of a repeated key wins, as in [`query_param`].
+fn deserialize_query<T: DeserializeOwned>(query: Option<&str>) -> Result<T, AdminError> {
+    let mut params = Map::new();
+    for (key, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
+        params.entry(key).or_insert_with(|| value.into());
+    }
+    serde_json::from_value(params.into()).map_err(|error| AdminError::invalid(error.to_string()))
 }
 
 /// Returns the value of `key` in a URL query string.

@@ -13,12 +13,17 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::{query_param, query_param_u64};
+use super::{deserialize_query, query_param, query_param_u64};
 use crate::base::metrics::Exposition;
 use crate::io::admin::authorization::ReadAccess;
-use crate::io::admin::backend::{AdminBackend, HistoryRequest};
+use crate::io::admin::backend::SharedBackend;
 use crate::io::admin::background::{ResponseCoalescer, run_in_background};
+use crate::io::admin::error::AdminError;
+use crate::io::admin::explain_request::ExplainRequest;
 use crate::io::admin::problem::ApiError;
+use crate::io::admin::requests::{HistoryRequest, RecordQuery};
+use crate::io::admin::responses::DrillStatus;
+use crate::io::state::HistoryPage;
 use crate::observability::alert::message::parse_rfc3339;
 use crate::observability::history::period::{ReportPeriod, saturating_millis};
 
@@ -29,7 +34,7 @@ const DEFAULT_AUDIT_ENTRIES: u64 = 100;
 const MAX_CONCURRENT_HISTORY_READS: usize = 8;
 
 /// Returns the read-only routes. `disk_permits` limits how many requests read the disk concurrently.
-pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<AdminBackend> {
+pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, audit_permits, records_permits) =
         (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
     let (coalescer, history_permits) =
@@ -89,87 +94,96 @@ fn serialize_json(value: &impl Serialize) -> Bytes {
 
 async fn get_metrics(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     coalescer: Arc<ResponseCoalescer>,
 ) -> Result<Response, ApiError> {
-    let text = coalescer.get_or_build("metrics", move || (backend.metrics)().into_text().into()).await?;
+    let text = coalescer.get_or_build("metrics", move || backend.metrics().into_text().into()).await?;
     Ok(([(header::CONTENT_TYPE, Exposition::MEDIA_TYPE)], Body::from(text)).into_response())
 }
 
 async fn get_status(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     coalescer: Arc<ResponseCoalescer>,
 ) -> Result<Response, ApiError> {
-    coalescer.get_or_build("status", move || serialize_json(&(backend.status)())).await.map(json_response)
+    coalescer.get_or_build("status", move || serialize_json(&backend.status())).await.map(json_response)
 }
 
 async fn get_plan(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     coalescer: Arc<ResponseCoalescer>,
 ) -> Result<Response, ApiError> {
-    coalescer.get_or_build("plan", move || serialize_json(&(backend.plan)())).await.map(json_response)
+    coalescer.get_or_build("plan", move || serialize_json(&backend.plan())).await.map(json_response)
 }
 
 /// Handles `GET /readyz`. It only reveals whether the initial probes have finished, so it needs no
 /// authorization: a kubelet has neither one of our names nor a token.
-async fn get_readiness(State(backend): State<AdminBackend>) -> Result<&'static str, ApiError> {
-    (backend.check_ready)()
+async fn get_readiness(State(backend): State<SharedBackend>) -> Result<&'static str, ApiError> {
+    backend
+        .check_ready()
         .map(|()| "ok\n")
-        .map_err(|reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
+        .map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.message))
 }
 
 async fn get_nodes(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     coalescer: Arc<ResponseCoalescer>,
 ) -> Result<Response, ApiError> {
     let target = query_param(query.as_deref(), "target");
-    let body =
-        coalescer.build_unshared(move || (backend.nodes)(target).map(|nodes| serialize_json(&nodes))).await?;
-    body.map(json_response).map_err(ApiError::unprocessable_entity)
+    let body = coalescer
+        .build_unshared(move || backend.nodes(target.as_deref()).map(|nodes| serialize_json(&nodes)))
+        .await?;
+    body.map(json_response).map_err(ApiError::from)
 }
 
 async fn get_overrides(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     coalescer: Arc<ResponseCoalescer>,
 ) -> Result<Response, ApiError> {
-    coalescer.build_unshared(move || serialize_json(&(backend.overrides)())).await.map(json_response)
+    coalescer.build_unshared(move || serialize_json(&backend.overrides())).await.map(json_response)
 }
 
 async fn get_drill(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<DrillStatus>, ApiError> {
     let id = query_param_u64(query.as_deref(), "id")?;
-    (backend.drill)(id).await.map(Json).map_err(|reason| ApiError::new(StatusCode::NOT_FOUND, reason))
+    backend
+        .poll_drill(id)
+        .await
+        .map(Json)
+        .map_err(|error| ApiError::new(StatusCode::NOT_FOUND, error.message))
 }
 
 async fn get_explanation(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Response, ApiError> {
-    let query = query.unwrap_or_default();
-    let is_text = query_param(Some(&query), "format").as_deref() == Some("text");
-    let body = run_with_permit(&disk_permits, move || (backend.explain)(query)).await?;
-    Ok(if is_text { body.into_response() } else { json_response(body) })
+    let request =
+        ExplainRequest::from_query_string(&query.unwrap_or_default()).map_err(AdminError::invalid)?;
+    let is_json = request.json;
+    let body =
+        run_with_permit(&disk_permits, move || Ok(request.format_explanation(&backend.explain(&request)?)))
+            .await?;
+    Ok(if is_json { json_response(body) } else { body.into_response() })
 }
 
 async fn get_audit_log(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<Value>>, ApiError> {
     let count = query_param_u64(query.as_deref(), "last")?.unwrap_or(DEFAULT_AUDIT_ENTRIES);
     run_with_permit(&disk_permits, move || {
-        (backend.audit_entries)(usize::try_from(count).unwrap_or(usize::MAX))
+        backend.audit_entries(usize::try_from(count).unwrap_or(usize::MAX))
     })
     .await
     .map(Json)
@@ -177,21 +191,22 @@ async fn get_audit_log(
 
 async fn get_dynamic_records(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Response, ApiError> {
-    run_with_permit(&disk_permits, move || (backend.dynamic_records)(query.unwrap_or_default()))
+    let query: RecordQuery = deserialize_query(query.as_deref())?;
+    run_with_permit(&disk_permits, move || Ok(serialize_json(&backend.dynamic_records(&query)?)))
         .await
         .map(json_response)
 }
 
 async fn get_history(
     _: ReadAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
     history_permits: Arc<Semaphore>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<HistoryPage>, ApiError> {
     let query = query.as_deref();
     let time_param = |key: &str| {
         let invalid = |text| {
@@ -214,14 +229,13 @@ async fn get_history(
         cursor: query_param_u64(query, "from")?.unwrap_or(0),
     };
     let _permit = history_permits.acquire().await;
-    (backend.history)(request).await.map(Json).map_err(ApiError::unprocessable_entity)
+    backend.history(request).await.map(Json).map_err(ApiError::from)
 }
 
-/// Waits for one of `disk_permits`, then runs slow `work` on a background thread. An error from `work`
-/// becomes a 422 response.
+/// Waits for one of `disk_permits`, then runs slow `work` on a background thread.
 pub(super) async fn run_with_permit<T: Send + 'static>(
     disk_permits: &Arc<Semaphore>,
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+    work: impl FnOnce() -> Result<T, AdminError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let permit = Arc::clone(disk_permits).acquire_owned().await;
     let result = run_in_background(move || {
@@ -229,5 +243,5 @@ pub(super) async fn run_with_permit<T: Send + 'static>(
         drop(permit);
         result
     });
-    result.await?.map_err(ApiError::unprocessable_entity)
+    result.await?.map_err(ApiError::from)
 }

@@ -5,59 +5,133 @@ use axum::extract::{FromRequest, RawQuery, Request, State};
 use axum::http::StatusCode;
 use axum::response::Json;
 use axum::routing::{MethodRouter, delete, post};
-use serde_json::{Map, Value};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
 
 use super::TextBody;
 use crate::io::admin::authorization::OperatorAccess;
-use crate::io::admin::backend::{AdminAction, AdminBackend, ChangeRequest};
+use crate::io::admin::backend::{AuditContext, SharedBackend};
+use crate::io::admin::error::AdminError;
 use crate::io::admin::problem::ApiError;
+use crate::io::admin::requests::{ChangeRequest, ClearOverrideRequest};
+use crate::io::admin::responses::ChangeResponse;
+
+/// Deserializes the parameters of one route. It may rewrite them into the form that the audit log records.
+type RequestParser = fn(&mut Value) -> Result<ChangeRequest, MalformedRequest>;
+
+/// A request whose parameters do not fit its route.
+#[derive(Debug)]
+struct MalformedRequest {
+    error: AdminError,
+    /// The action to record in the audit log, or `None` if the request is not audited.
+    audit_action: Option<&'static str>,
+}
 
 /// Returns the routes that change the server's state.
-pub(super) fn routes() -> Router<AdminBackend> {
+pub(super) fn routes() -> Router<SharedBackend> {
     Router::new()
-        .route("/reload", post_action(AdminAction::Reload))
-        .route(
-            "/overrides",
-            post_action(AdminAction::SetOverride).merge(delete_action(AdminAction::ClearOverride)),
-        )
-        .route(
-            "/challenges",
-            post_action(AdminAction::AddChallenge).merge(delete_action(AdminAction::RemoveChallenge)),
-        )
-        .route("/rollback", post_action(AdminAction::Rollback))
-        .route("/records", delete_action(AdminAction::DeleteRecords))
-        .route("/fleet/remove", post_action(AdminAction::RemoveServer))
-        .route("/drill", post_action(AdminAction::StartDrill).merge(delete_action(AdminAction::EndDrill)))
+        .route("/reload", post_change(parse_reload))
+        .route("/overrides", post_change(parse_override).merge(delete_change(parse_clear_override)))
+        .route("/challenges", post_change(parse_challenge).merge(delete_change(parse_remove_challenge)))
+        .route("/rollback", post_change(parse_rollback))
+        .route("/records", delete_change(parse_delete_records))
+        .route("/fleet/remove", post_change(parse_remove_server))
+        .route("/drill", post_change(parse_start_drill).merge(delete_change(parse_stop_drill)))
 }
 
-/// Returns a POST route that performs `action` with parameters from the JSON body.
-fn post_action(action: AdminAction) -> MethodRouter<AdminBackend> {
+/// Returns a POST route that takes its parameters from the JSON body.
+fn post_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     post(move |operator: OperatorAccess, backend, JsonParams(params)| {
-        handle_change(action, operator, backend, params)
+        handle_change(parse, operator, backend, params)
     })
 }
 
-/// Returns a DELETE route that performs `action` with parameters from the query string.
-fn delete_action(action: AdminAction) -> MethodRouter<AdminBackend> {
+/// Returns a DELETE route that takes its parameters from the query string.
+fn delete_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     delete(move |operator: OperatorAccess, backend, query| {
-        handle_change(action, operator, backend, parse_query_params(query))
+        handle_change(parse, operator, backend, parse_query_params(query))
     })
 }
 
-/// Performs `action` on behalf of an operator. Overwrites the `who` parameter with the operator's full
+/// Deserializes and applies an operator's change. Overwrites the `who` parameter with the operator's full
 /// identity.
 async fn handle_change(
-    action: AdminAction,
+    parse: RequestParser,
     operator: OperatorAccess,
-    State(backend): State<AdminBackend>,
+    State(backend): State<SharedBackend>,
     mut params: Map<String, Value>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ChangeResponse>, ApiError> {
     let actor = operator.actor(params.get("who").and_then(Value::as_str));
     params.insert("who".into(), actor.name.clone().into());
-    (backend.apply_change)(ChangeRequest { action, params: params.into() }, actor)
-        .await
-        .map(Json)
-        .map_err(ApiError::unprocessable_entity)
+    let mut audit = AuditContext { actor, params: params.into() };
+    match parse(&mut audit.params) {
+        Ok(request) => Ok(Json(backend.apply_change(request, audit).await?)),
+        Err(MalformedRequest { error, audit_action }) => {
+            if let Some(action) = audit_action {
+                backend.audit_malformed_change(action, audit, &error).await;
+            }
+            Err(error.into())
+        }
+    }
+}
+
+fn parse_reload(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "a reload", Some("reload")).map(ChangeRequest::Reload)
+}
+
+fn parse_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "an override", Some("override")).map(ChangeRequest::Override)
+}
+
+/// Converts the query to the equivalent POST body, from which lost overrides can be replayed.
+fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    let ClearOverrideRequest { target, here, who, why } =
+        deserialize(params, "an override", Some("override"))?;
+    *params = json!({ "target": target, "verdict": "clear", "why": why, "who": who, "here": here });
+    parse_override(params)
+}
+
+fn parse_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "a change of a challenge", None).map(ChangeRequest::Challenge)
+}
+
+fn parse_remove_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    params["stands"] = false.into();
+    parse_challenge(params)
+}
+
+fn parse_rollback(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "a rollback", Some("rollback")).map(ChangeRequest::Rollback)
+}
+
+fn parse_delete_records(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "a record query", None).map(ChangeRequest::DeleteRecords)
+}
+
+fn parse_remove_server(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "a server removal", Some("fleet")).map(ChangeRequest::RemoveServer)
+}
+
+fn parse_start_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    // A dry run is never audited.
+    let audit_action = (params["dry"] != true).then_some("drill");
+    deserialize(params, "a drill", audit_action).map(ChangeRequest::StartDrill)
+}
+
+fn parse_stop_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
+    deserialize(params, "a drill", Some("drill")).map(ChangeRequest::StopDrill)
+}
+
+/// Deserializes `params`. `expected` names the request in the error message.
+fn deserialize<T: DeserializeOwned>(
+    params: &Value,
+    expected: &str,
+    audit_action: Option<&'static str>,
+) -> Result<T, MalformedRequest> {
+    T::deserialize(params).map_err(|error| MalformedRequest {
+        error: AdminError::invalid(format!("not {expected}: {error}")),
+        audit_action,
+    })
 }
 
 /// Parses a URL query string into a JSON object.
@@ -80,5 +154,36 @@ impl<S: Send + Sync> FromRequest<S> for JsonParams {
         let invalid_json =
             |error| ApiError::new(StatusCode::BAD_REQUEST, format!("the body is no JSON object: {error}"));
         serde_json::from_str(&text).map(JsonParams).map_err(invalid_json)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reload_ignores_unknown_keys_and_values_of_the_wrong_type() {
+        let mut params = json!({ "accept_losses": "yes", "last_good": true, "why": 7, "ticket": "T-1" });
+        let Ok(ChangeRequest::Reload(request)) = parse_reload(&mut params) else { panic!("{params}") };
+        assert!(!request.accept_losses && request.last_good);
+    }
+
+    #[test]
+    fn cleared_override_is_audited_as_the_equivalent_post_body() {
+        let mut params = json!({ "target": "sin", "here": "true", "who": "ana", "ticket": "T-1" });
+        assert!(
+            matches!(parse_clear_override(&mut params), Ok(ChangeRequest::Override(request)) if request.here)
+        );
+        assert_eq!(
+            params,
+            json!({ "target": "sin", "verdict": "clear", "why": "", "who": "ana", "here": true })
+        );
+    }
+
+    #[test]
+    fn malformed_drill_is_audited_unless_it_is_a_dry_run() {
+        let audit_action = |mut params| parse_start_drill(&mut params).unwrap_err().audit_action;
+        assert_eq!(audit_action(json!({})), Some("drill"));
+        assert_eq!(audit_action(json!({ "dry": true })), None);
     }
 }

@@ -1,0 +1,69 @@
+//! The error type of admin requests.
+
+use std::fmt;
+
+/// Why an admin request failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdminError {
+    /// The cause, from which the route derives the HTTP status.
+    pub kind: AdminErrorKind,
+    /// The message for the operator and the audit log.
+    pub message: String,
+}
+
+/// The cause of an [`AdminError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdminErrorKind {
+    /// A parameter is missing or invalid.
+    Invalid,
+    /// The node, service, record, drill, commit or server that the request names does not exist.
+    NotFound,
+    /// The server's current state or configuration does not allow the request.
+    Conflict,
+    /// The server is starting or shutting down, or a peer did not respond. A retry may succeed.
+    Unavailable,
+    /// The server cannot read or write its own disk. A change may be active without being persisted.
+    Storage,
+    /// Any other failure of the server, such as a thread that cannot be started.
+    Internal,
+}
+
+impl AdminError {
+    /// Creates an error of kind [`AdminErrorKind::Invalid`].
+    pub fn invalid(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Invalid, message: message.into() }
+    }
+
+    /// Creates an error of kind [`AdminErrorKind::NotFound`].
+    pub fn not_found(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::NotFound, message: message.into() }
+    }
+
+    /// Creates an error of kind [`AdminErrorKind::Conflict`].
+    pub fn conflict(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Conflict, message: message.into() }
+    }
+
+    /// Creates an error of kind [`AdminErrorKind::Unavailable`].
+    pub fn unavailable(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Unavailable, message: message.into() }
+    }
+
+    /// Creates an error of kind [`AdminErrorKind::Storage`].
+    pub fn storage(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Storage, message: message.into() }
+    }
+
+    /// Creates an error of kind [`AdminErrorKind::Internal`].
+    pub fn internal(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Internal, message: message.into() }
+    }
+}
+
+impl fmt::Display for AdminError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for AdminError {}

@@ -1,0 +1,288 @@
+//! The requests of the admin API. Routes deserialize them, and CLI commands serialize them.
+//!
+//! The audit log records the parameters as they were sent, so a field that is omitted when unset must stay
+//! that way.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+use crate::observability::history::period::ReportPeriod;
+
+/// A change requested by an operator.
+#[derive(Clone, Debug)]
+pub enum ChangeRequest {
+    /// Reload the configuration.
+    Reload(ReloadRequest),
+    /// Set or clear an override.
+    Override(OverrideRequest),
+    /// Publish or remove an ACME challenge.
+    Challenge(ChallengeRequest),
+    /// Delete dynamic records.
+    DeleteRecords(RecordQuery),
+    /// Pin an earlier commit, or resume following the branch.
+    Rollback(RollbackRequest),
+    /// Start a drill.
+    StartDrill(DrillRequest),
+    /// Stop a drill.
+    StopDrill(StopDrillRequest),
+    /// Remove a server from the fleet.
+    RemoveServer(RemoveServerRequest),
+}
+
+/// The body of `POST /reload`. Unknown keys and values of the wrong type are ignored.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReloadRequest {
+    /// Whether the operator accepts emptied files and large removals. Takes precedence over `last_good`.
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
+    pub accept_losses: bool,
+    /// Whether to restore the last good configuration instead of reading the files on disk.
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
+    pub last_good: bool,
+    /// The operator's name.
+    #[serde(deserialize_with = "or_default")]
+    pub who: String,
+    /// The operator's reason, for the audit log.
+    #[serde(deserialize_with = "or_default")]
+    pub why: String,
+}
+
+/// A request from `steerdns drain`, `down`, `up` or `clear`, or from the API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OverrideRequest {
+    /// The nodes to override. See [`NodeSelector`](crate::health::overrides::NodeSelector).
+    pub target: String,
+    /// `drain`, `down`, `up`, or `clear`.
+    pub verdict: String,
+    /// The operator's reason. Required except for `clear`.
+    #[serde(default)]
+    pub why: String,
+    /// The operator's name.
+    #[serde(default)]
+    pub who: String,
+    /// How long the override lasts, in configuration file syntax. If empty, it lasts until cleared.
+    #[serde(default, rename = "for")]
+    pub length: String,
+    /// When the override starts, such as `2027-01-10 02:00`, in UTC unless an offset is given. If empty, it
+    /// starts now.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub at: String,
+    /// Whether the override applies only to this nameserver instead of the whole fleet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub here: bool,
+    /// Whether the operator confirms the override even if a service loses its last node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub yes: bool,
+}
+
+/// The query of `DELETE /overrides`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClearOverrideRequest {
+    /// The target of the override.
+    pub target: String,
+    /// Whether to clear only an override that applies to this nameserver alone.
+    #[serde(deserialize_with = "query_flag")]
+    pub here: bool,
+    /// The operator's name.
+    pub who: String,
+    /// The operator's reason, for the audit log.
+    pub why: String,
+}
+
+/// The body of `POST /challenges`, or the query of `DELETE /challenges`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChallengeRequest {
+    /// The certificate's name, with or without `*.`, or the `_acme-challenge` name below it.
+    pub name: String,
+    /// The challenge text. If empty, the request applies to all challenges of the name.
+    #[serde(default)]
+    pub text: String,
+    /// Whether to publish the challenge (the default) or remove it. Not serialized, because the HTTP method
+    /// implies it.
+    #[serde(default = "default_publish", rename = "stands", skip_serializing)]
+    pub publish: bool,
+    /// The operator's name.
+    #[serde(default)]
+    pub who: String,
+    /// The operator's reason, for the audit log.
+    #[serde(default)]
+    pub why: String,
+}
+
+/// The query of `GET /records`, which also selects the records for `DELETE /records`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecordQuery {
+    /// The owner name.
+    pub name: Option<String>,
+    /// Whether names below `name` also match.
+    #[serde(deserialize_with = "query_flag", skip_serializing_if = "std::ops::Not::not")]
+    pub below: bool,
+    /// The record type.
+    #[serde(rename = "type")]
+    pub rtype: Option<String>,
+    /// The writer: a cluster, `keys` or `acme`.
+    pub by: Option<String>,
+    /// The RDATA in zone file format.
+    pub data: Option<String>,
+}
+
+/// A request from `steerdns rollback` or the API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RollbackRequest {
+    /// The commit ID or a prefix of it. If empty, the good commit before the active one.
+    #[serde(default)]
+    pub commit: String,
+    /// Resume following the branch instead of pinning a commit.
+    #[serde(default)]
+    pub resume: bool,
+    /// The operator's reason.
+    #[serde(default)]
+    pub why: String,
+    /// The operator's name.
+    #[serde(default)]
+    pub who: String,
+    /// Whether the rollback applies only to this nameserver instead of the whole fleet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub here: bool,
+    /// Whether the operator accepts what the commit removes. Without this, a commit that empties files is
+    /// rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_losses: bool,
+}
+
+/// A request to start a drill, from `steerdns drill --real` or the API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DrillRequest {
+    /// The nodes to fail. See [`NodeSelector`](crate::health::overrides::NodeSelector).
+    pub kill: Vec<String>,
+    /// How long the drill lasts, in configuration file syntax. At most
+    /// [`MAX_DRILL_DURATION`](crate::health::drill::MAX_DRILL_DURATION).
+    #[serde(rename = "for")]
+    pub length: String,
+    /// The operator's name.
+    #[serde(default)]
+    pub who: String,
+    /// The operator's reason, for the audit log.
+    #[serde(default)]
+    pub why: String,
+    /// Start even if clients of a service would get no answer. Defaults to false.
+    #[serde(default)]
+    pub force: bool,
+    /// Report the effect without starting the drill. Defaults to false.
+    #[serde(default)]
+    pub dry: bool,
+}
+
+/// The query of `DELETE /drill`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StopDrillRequest {
+    /// The drill's ID, or `None` if it is missing or not a number.
+    #[serde(deserialize_with = "query_number")]
+    pub id: Option<u64>,
+    /// The operator's name.
+    pub who: String,
+}
+
+/// The body of `POST /fleet/remove`. Unknown keys and values of the wrong type are ignored.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoveServerRequest {
+    /// The name of the server to remove.
+    #[serde(deserialize_with = "or_default")]
+    pub server: String,
+    /// The operator's name.
+    #[serde(deserialize_with = "or_default")]
+    pub who: String,
+    /// The operator's reason, for the audit log.
+    #[serde(deserialize_with = "or_default")]
+    pub why: String,
+}
+
+/// Selects the service and record type of a world map.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MapRequest {
+    /// The service. `None` selects the one with the highest demand.
+    pub service: Option<String>,
+    /// `A` (the default) or `AAAA`.
+    pub rtype: Option<String>,
+}
+
+/// A request for a page of a server's history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryRequest {
+    /// The name of a fleet member, or `None` for this server.
+    pub server: Option<String>,
+    /// The period that the report covers.
+    pub period: ReportPeriod,
+    /// Where the page starts: 0, or the previous page's `next`.
+    pub cursor: u64,
+}
+
+/// A load report pushed by a node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PushedLoad {
+    /// The reporting node.
+    pub reporter: LoadReporter,
+    /// The fraction of the node's capacity that is in use.
+    pub utilization: f64,
+}
+
+/// How a load report identifies its node.
+#[derive(Clone, Debug, PartialEq)]
+pub enum LoadReporter {
+    /// By cluster key and node key.
+    Node {
+        /// The cluster's key.
+        cluster: String,
+        /// The node's key.
+        node: String,
+    },
+    /// By the device ID and IP address in an SRS heartbeat. The ID is matched as a node key, with or without
+    /// the cluster key; failing that, the address is matched.
+    SrsDevice(String, String),
+}
+
+/// Encodes a request as a URL query string. Fields that are `None` are omitted.
+pub fn to_query_string(request: &impl Serialize) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    let params = serde_json::to_value(request).unwrap_or_default();
+    for (key, value) in params.as_object().into_iter().flatten() {
+        match value {
+            Value::Null => continue,
+            Value::String(text) => query.append_pair(key, text),
+            other => query.append_pair(key, &other.to_string()),
+        };
+    }
+    query.finish()
+}
+
+/// Deserializes a field, and uses its default if the value has the wrong type.
+pub(super) fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: DeserializeOwned + Default,
+{
+    Ok(T::deserialize(Value::deserialize(deserializer)?).unwrap_or_default())
+}
+
+/// Deserializes a flag in a query string, which is set only by the value `true`.
+fn query_flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    Ok(String::deserialize(deserializer)? == "true")
+}
+
+/// Deserializes a number in a query string. Any other value counts as missing.
+fn query_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Ok(String::deserialize(deserializer)?.parse().ok())
+}
+
+fn default_publish() -> bool {
+    true
+}

@@ -1,0 +1,331 @@
+//! The server's implementation of [`AdminBackend`].
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use async_trait::async_trait;
+use serde_json::Value;
+
+use super::world_map::WorldMapBuilder;
+use crate::authority::impact::coverage_map::CoverageMap;
+use crate::authority::plan::Plan;
+use crate::base::metrics::Exposition;
+use crate::config::clusters::selectors::resolve_selector;
+use crate::config::server::ServerConfig;
+use crate::health::overrides::NodeSelector;
+use crate::io::admin::backend::{AdminBackend, AuditContext};
+use crate::io::admin::error::AdminError;
+use crate::io::admin::events::EventLog;
+use crate::io::admin::explain_request::ExplainRequest;
+use crate::io::admin::requests::{
+    ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
+};
+use crate::io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
+use crate::io::admin::token_auth::TokenAuthenticator;
+use crate::io::state::HistoryPage;
+use crate::observability::explain::AnswerExplanation;
+use crate::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
+use crate::server::context::ServerContext;
+use crate::server::fleet::histories::read_local_page;
+use crate::server::process;
+use crate::server::publishing::handle::ServerHandle;
+use crate::server::publishing::requests::{PublisherRequest, shutting_down};
+use crate::server::stats::status;
+use crate::server::traffic::balancer::{SharedQuality, lock_quality};
+use crate::server::traffic::drill_requests::{start_drill, stop_drill};
+use crate::steering::balance::input::UTILIZATION_MAX;
+use crate::topology::cluster::{Cluster, Inventory, Node};
+
+/// Connects the admin routes to the server's components.
+pub(in crate::server) struct ServerBackend {
+    context: ServerContext,
+    handle: ServerHandle,
+    world_map: Arc<WorldMapBuilder>,
+    /// The addresses of the DNS listeners.
+    addresses: Vec<SocketAddr>,
+    allowed_hosts: Vec<String>,
+    authenticator: TokenAuthenticator,
+}
+
+impl ServerBackend {
+    pub(in crate::server) fn new(
+        config: &ServerConfig,
+        handle: ServerHandle,
+        world_map: Arc<WorldMapBuilder>,
+        addresses: Vec<SocketAddr>,
+    ) -> ServerBackend {
+        let names = config.admin.iter().flat_map(|admin| admin.allowed_hosts.iter().cloned());
+        let nsid = config.nsid.iter().map(|nsid| nsid.to_ascii_lowercase());
+        let context = handle.context.clone();
+        let (snapshot_cell, audit_log) = (Arc::clone(&context.snapshot_cell), Arc::clone(&context.audit_log));
+        let authenticator = TokenAuthenticator::new(
+            move || Arc::clone(&snapshot_cell.load().plan.settings.access),
+            move |failures| audit_log.record_invalid_tokens(failures),
+        );
+        let allowed_hosts = names.chain(nsid).collect();
+        ServerBackend { context, handle, world_map, addresses, allowed_hosts, authenticator }
+    }
+
+    /// Passes a change request to its handler.
+    async fn dispatch_change(
+        &self,
+        request: ChangeRequest,
+        audit: AuditContext,
+    ) -> Result<ChangeResponse, AdminError> {
+        let handle = &self.handle;
+        let outcome = match request {
+            ChangeRequest::Reload(request) => handle.reload(&request, audit).await?,
+            ChangeRequest::Override(request) => handle.override_nodes(&request, audit).await?,
+            ChangeRequest::Challenge(request) => handle.updates.update_challenge(&request, audit).await?,
+            ChangeRequest::DeleteRecords(query) => handle.updates.delete_records(&query, audit).await?,
+            ChangeRequest::Rollback(request) => handle.roll_back(request, audit).await?,
+            ChangeRequest::RemoveServer(request) => handle.remove_server(&request, audit).await?,
+            ChangeRequest::StartDrill(request) => {
+                let description = start_drill(&request, audit, handle, &self.addresses).await?;
+                return Ok(ChangeResponse::DrillStarted(description));
+            }
+            ChangeRequest::StopDrill(request) => {
+                return stop_drill(&request, audit, handle).await.map(ChangeResponse::DrillStopped);
+            }
+        };
+        Ok(ChangeResponse::Outcome(ChangeOutcome { outcome }))
+    }
+}
+
+#[async_trait]
+impl AdminBackend for ServerBackend {
+    fn allowed_hosts(&self) -> &[String] {
+        &self.allowed_hosts
+    }
+
+    fn authenticator(&self) -> &TokenAuthenticator {
+        &self.authenticator
+    }
+
+    fn events(&self) -> &Arc<EventLog> {
+        self.context.stats.events()
+    }
+
+    fn metrics(&self) -> Exposition {
+        let mut text = self.context.stats.render_metrics(&self.context.snapshot_cell.load(), Instant::now());
+        if let Some(fleet) = self.handle.fleet.get() {
+            fleet.write_metrics(&mut text);
+        }
+        process::write_process_metrics(&mut text);
+        text
+    }
+
+    fn check_ready(&self) -> Result<(), AdminError> {
+        match self.context.snapshot_cell.load().is_warming_up {
+            true => Err(AdminError::unavailable("the first probes have not ended yet")),
+            false => Ok(()),
+        }
+    }
+
+    fn status(&self) -> ServerStatus {
+        let fleet = self.handle.fleet.status_json();
+        ServerStatus {
+            fleet,
+            ..self.context.stats.build_status(&self.context.snapshot_cell.load(), Instant::now())
+        }
+    }
+
+    fn overrides(&self) -> Vec<OverrideStatus> {
+        self.context.stats.override_statuses(&self.context.snapshot_cell.load(), Instant::now())
+    }
+
+    fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {
+        let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let resolve_target = |target| {
+            let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
+            resolve_selector(&target, &snapshot.plan.inventory)
+                .map_err(|error| AdminError::not_found(error.to_string()))
+        };
+        let selector = target.map(resolve_target).transpose()?;
+        Ok(status::target_statuses(&snapshot, selector.as_ref(), Instant::now()))
+    }
+
+    fn plan(&self) -> Value {
+        let snapshot = self.context.snapshot_cell.load();
+        snapshot.plan.to_json(snapshot.commit.as_ref())
+    }
+
+    fn explain(&self, request: &ExplainRequest) -> Result<AnswerExplanation, AdminError> {
+        let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let sources = self.context.stats.geo_sources();
+        let paths = self.context.stats.cluster_paths(&snapshot.plan);
+        request
+            .explain(&snapshot, |address| sources.lookup_vicinity(address), &paths, Instant::now())
+            .map_err(AdminError::not_found)
+    }
+
+    fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError> {
+        self.world_map.build_map(request)
+    }
+
+    fn dynamic_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
+        self.handle.updates.list_records(query)
+    }
+
+    fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError> {
+        self.context.audit_log.read_recent(count)
+    }
+
+    async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError> {
+        let HistoryRequest { server, period, cursor } = request;
+        match (server, self.handle.fleet.get()) {
+            (None, _) => read_local_page(&self.context.state_dir, period, cursor).await,
+            (Some(server), Some(fleet)) => {
+                fleet.fetch_history_page(&server, period, cursor).await.map_err(AdminError::unavailable)
+            }
+            (Some(_), None) => Err(AdminError::conflict("this server is in no fleet")),
+        }
+    }
+
+    async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
+        self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
+    }
+
+    async fn apply_change(
+        self: Arc<Self>,
+        request: ChangeRequest,
+        audit: AuditContext,
+    ) -> Result<ChangeResponse, AdminError> {
+        // Use a separate task so that the change completes and is audited even if the client disconnects.
+        let task = tokio::spawn(async move { self.dispatch_change(request, audit).await });
+        task.await.unwrap_or_else(|_| Err(shutting_down()))
+    }
+
+    async fn audit_malformed_change(&self, action: &'static str, audit: AuditContext, error: &AdminError) {
+        self.context.audit_log.record(action, audit.actor, audit.params, Err(error.to_string())).await;
+    }
+
+    fn report_load(&self, report: &PushedLoad) -> Result<(), AdminError> {
+        let (cluster, node) =
+            record_load_report(report, &self.context.snapshot_cell.load().plan, &self.context.quality)?;
+        if let Some(fleet) = self.handle.fleet.get() {
+            fleet.publish_load(&cluster, &node, report.utilization);
+        }
+        Ok(())
+    }
+}
+
+/// Validates and records a load report. Returns the keys of the reporting node's cluster and of the node.
+fn record_load_report(
+    report: &PushedLoad,
+    plan: &Plan,
+    quality: &SharedQuality,
+) -> Result<(Arc<str>, Arc<str>), AdminError> {
+    if !(0.0..=UTILIZATION_MAX).contains(&report.utilization) {
+        return Err(AdminError::invalid(format!(
+            "a load is from 0 to {UTILIZATION_MAX}: the used share of what the node can carry"
+        )));
+    }
+    let (cluster, node) = find_reporting_node(&report.reporter, &plan.inventory)?;
+    if plan.balance.is_none() {
+        return Err(AdminError::conflict(
+            "load is not balanced: see `[balance]` and `capacity` in clusters.toml",
+        ));
+    }
+    lock_quality(quality).record_pushed_load(
+        cluster.key.clone(),
+        node.key.clone(),
+        report.utilization,
+        Instant::now(),
+    );
+    Ok((cluster.key.clone(), node.key.clone()))
+}
+
+/// Finds the node that sent a load report. Node keys are only unique within a cluster, so a bare key or an
+/// address must match exactly one node.
+fn find_reporting_node<'p>(
+    reporter: &LoadReporter,
+    inventory: &'p Inventory,
+) -> Result<(&'p Cluster, &'p Node), AdminError> {
+    let all_nodes = || {
+        inventory.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)))
+    };
+    let find_by_key =
+        |cluster: &str, node: &str| all_nodes().find(|(c, n)| *c.key == *cluster && *n.key == *node);
+    let unknown = || AdminError::not_found("no node of this key or address");
+    let (device, ip) = match reporter {
+        LoadReporter::Node { cluster, node } => return find_by_key(cluster, node).ok_or_else(unknown),
+        LoadReporter::SrsDevice(device, ip) => (device, ip),
+    };
+    if let Some((cluster, node)) = device.split_once('/') {
+        return find_by_key(cluster, node).ok_or_else(unknown);
+    }
+    let by_key: Vec<_> = all_nodes().filter(|(_, node)| *node.key == **device).collect();
+    let ip: Option<IpAddr> = ip.parse().ok();
+    let has_ip = |node: &Node| {
+        node.addresses.iter().any(|address| Some(address.ip) == ip || Some(address.probe_ip) == ip)
+    };
+    let by_address: Vec<_> = all_nodes().filter(|(_, node)| has_ip(node)).collect();
+    match (&by_key[..], &by_address[..]) {
+        ([one], _) | ([], [one]) => Ok(*one),
+        ([], []) => Err(unknown()),
+        ([], _) => Err(AdminError::not_found(format!("{} nodes have this address", by_address.len()))),
+        (several, _) => {
+            let names: Vec<_> =
+                several.iter().map(|(cluster, node)| format!("{}/{}", cluster.key, node.key)).collect();
+            Err(AdminError::not_found(format!("say which `{device}`: {}", names.join(", "))))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+
+    use super::*;
+    use crate::config::read::FileSystem;
+    use crate::io::load::ConfigLoader;
+
+    #[test]
+    fn load_report_resolves_only_to_an_unambiguous_node() {
+        let clusters = r#"
+            [check.edge]
+            kind = "tcp"
+            port = 80
+            [cluster.sin]
+            place = [1.35, 103.82]
+            check = "edge"
+            node.a = ["192.0.2.11"]
+            node.sin-2 = ["192.0.2.12"]
+            [cluster.fra]
+            place = [50.11, 8.68]
+            check = "edge"
+            node.a = ["192.0.2.21"]
+            node.fra-2 = ["192.0.2.22"]
+        "#;
+        let files = [
+            ("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\nzones = \"zones\"\n"),
+            ("zones/clusters.toml", clusters),
+            ("zones/x.test.zone", "@ 300 SOA ns1 hostmaster 1 2 3 4 5\n@ 300 NS ns1\nns1 300 A 192.0.2.1\n"),
+        ];
+        let file = |path: &Path| {
+            let found = files.iter().find(|(name, _)| path == Path::new(name));
+            found.map(|(_, text)| text.as_bytes().to_vec()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        };
+        let names = |_: &Path| Ok(vec!["clusters.toml".to_owned(), "x.test.zone".to_owned()]);
+        let disk = FileSystem { read_file: &file, list_dir: &names };
+        let plan = ConfigLoader::from_file_system(disk, Path::new("steerdns.toml")).load().unwrap().plan;
+        let find_node = |device: &str, ip: &str| {
+            let reporter = LoadReporter::SrsDevice(device.into(), ip.into());
+            find_reporting_node(&reporter, &plan.inventory)
+                .map(|(cluster, node)| format!("{}/{}", cluster.key, node.key))
+                .ok()
+        };
+        assert_eq!(find_node("fra/a", "10.0.0.1").as_deref(), Some("fra/a"));
+        assert_eq!(find_node("a", "192.0.2.21"), None, "two are called so");
+        assert_eq!(
+            find_node("fra-2", "192.0.2.11").as_deref(),
+            Some("fra/fra-2"),
+            "the key before the address"
+        );
+        assert_eq!(find_node("", "192.0.2.12").as_deref(), Some("sin/sin-2"));
+        assert_eq!(find_node("srs", "198.51.100.1"), None);
+    }
+}
