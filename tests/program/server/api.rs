@@ -379,6 +379,25 @@ fn rejected_requests_are_audited_on_every_route() {
     }
 }
 
+#[test]
+fn a_disk_failure_is_a_server_error() {
+    let fixture = fixture_with_tokens();
+    let server = fixture.start_warm_server();
+    // A directory at the temporary path makes the write fail, as a full disk would.
+    std::fs::create_dir(fixture.path("state/overrides.json.new")).unwrap();
+    let drain = |target: &str| {
+        let body = format!(r#"{{"target": "{target}", "verdict": "drain", "why": "maintenance"}}"#);
+        admin_request(&server, "POST", "/overrides", Some(OPERATOR_TOKEN), &body)
+    };
+    let (status, body) = drain("sin/sin-1");
+    assert_eq!((status, &parse_json(&body)["status"]), (500, &500.into()), "{body}");
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"], "the override is active");
+    assert_eq!(drain("nowhere").0, 422, "an unknown target is still the client's error");
+
+    std::fs::remove_dir(fixture.path("state/overrides.json.new")).unwrap();
+    assert_eq!(drain("sin/sin-1").0, 200);
+}
+
 /// Runs a command in a pseudoterminal, types `keys` once `trigger` appears, and returns all output.
 fn run_in_terminal(server: &ServerProcess, command: &str, trigger: &str, keys: &str) -> String {
     let terminal = nix::pty::openpty(None, None).unwrap();
