@@ -34,11 +34,11 @@ fn fuzz_targets_pass_on_seeds_and_findings() {
 }
 
 /// Writes the seeds to `<directory>/<target>/`. `./check fuzz` passes its corpus directory in
-/// `STEERDNS_SEEDS`.
+/// `STEERDNS_FUZZ_CORPUS`.
 #[test]
 fn seeds_are_written() {
     let scratch = tempfile::tempdir().unwrap();
-    let directory = std::env::var_os("STEERDNS_SEEDS").map_or(scratch.path().to_owned(), PathBuf::from);
+    let directory = std::env::var_os("STEERDNS_FUZZ_CORPUS").map_or(scratch.path().to_owned(), PathBuf::from);
     for (target, _) in fuzz::TARGETS {
         let (target_dir, seeds) = (directory.join(target), fuzz::seed_inputs(target));
         fs::create_dir_all(&target_dir).unwrap();
