@@ -194,16 +194,13 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
     }
 }
 
-/// The full name of the following test, which reruns itself in a network namespace.
-const PARTITION_TEST: &str = "chaos::servers_never_report_healthy_during_uplink_loss_or_a_mass_outage";
-
 #[test]
 fn servers_never_report_healthy_during_uplink_loss_or_a_mass_outage() {
     if env::var("STEERDNS_REQUIRE_PEERS").is_err() {
         report_skipped("a part of `./check peers`");
         return;
     }
-    run_in_namespaces(PARTITION_TEST, |mode| {
+    run_in_namespaces(|mode| {
         // The two scenarios can run concurrently, because neither takes measurements.
         let evaluation = thread::scope(|scope| {
             let uplink = (mode == NetworkMode::Namespaces).then(|| scope.spawn(uplink::run_scenario));

@@ -32,7 +32,7 @@ fn run_scenario(scenario: &str, args: &[&str], required: &[&str]) {
 
 #[test]
 fn fleet_loses_no_acknowledged_update_under_faults() {
-    run_in_namespaces("dynamic::fleet_loses_no_acknowledged_update_under_faults", |mode| {
+    run_in_namespaces(|mode| {
         if mode == NetworkMode::Loopback {
             return;
         }

@@ -30,8 +30,6 @@ use client::{AnswerTracker, CLUSTERS, SERVICES, TTL_SECS, country_prefixes, spaw
 use nodes::{CERTIFICATE_NAME, FailureMode, NginxNode, ServicePorts};
 use report::{FailoverReport, RemovalMeasurement};
 
-/// The full name of the test, which reruns itself in a network namespace.
-const TEST_NAME: &str = "failover::failed_nodes_are_removed_in_time_and_no_answer_is_wrong_or_lost";
 /// The number of nodes per cluster.
 const NODES: usize = 2;
 /// The minimum number of queries.
@@ -59,7 +57,7 @@ impl TestLength {
 
 #[test]
 fn failed_nodes_are_removed_in_time_and_no_answer_is_wrong_or_lost() {
-    run_in_namespaces(TEST_NAME, run_failover_test);
+    run_in_namespaces(run_failover_test);
 }
 
 fn run_failover_test(mode: NetworkMode) {

@@ -31,7 +31,7 @@ fn is_long_run() -> bool {
 
 #[test]
 fn every_fault_and_recovery_of_a_real_server_is_detected_in_time() {
-    run_in_namespaces("faults::every_fault_and_recovery_of_a_real_server_is_detected_in_time", |mode| {
+    run_in_namespaces(|mode| {
         let netns = (mode == NetworkMode::Namespaces).then(|| NetNamespace::new(0));
         let Some(backends) = MediaBackends::start(netns) else { return };
         let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
@@ -52,7 +52,7 @@ fn every_fault_and_recovery_of_a_real_server_is_detected_in_time() {
 
 #[test]
 fn packets_lost_at_random_do_not_mark_healthy_addresses_down() {
-    run_in_namespaces("faults::packets_lost_at_random_do_not_mark_healthy_addresses_down", |mode| {
+    run_in_namespaces(|mode| {
         if mode == NetworkMode::Namespaces && nginx::is_installed() {
             loss::measure_false_positives(is_long_run());
         }

@@ -36,9 +36,6 @@ use crate::support::rng::SplitMix64;
 use crate::support::server_process::wait_until_with_details;
 use crate::support::stall_detector::StallDetector;
 
-/// The full names of the tests, which rerun themselves in a network namespace.
-const TEST_NAME: &str = "fleet::clients_get_working_nodes_and_overrides_propagate_under_network_faults";
-const MIXED_VERSION_TEST_NAME: &str = "fleet::mixed_version_fleet_passes_the_same_fault_scenario";
 /// The environment variable with the path of an earlier release's binary.
 const OLDER_BINARY_VAR: &str = "STEERDNS_OLDER";
 /// The minimum duration of each phase, with or without faults. It is longer than nameservers need to detect a
@@ -51,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[test]
 fn clients_get_working_nodes_and_overrides_propagate_under_network_faults() {
-    run_in_namespaces(TEST_NAME, |mode| {
+    run_in_namespaces(|mode| {
         if mode == NetworkMode::Namespaces {
             run_fleet_test(None);
         }
@@ -63,7 +60,7 @@ fn mixed_version_fleet_passes_the_same_fault_scenario() {
     let Some(older) = env::var_os(OLDER_BINARY_VAR) else {
         return report_skipped(&format!("{OLDER_BINARY_VAR} does not name the binary of an earlier release"));
     };
-    run_in_namespaces(MIXED_VERSION_TEST_NAME, |mode| {
+    run_in_namespaces(|mode| {
         if mode == NetworkMode::Namespaces {
             run_fleet_test(Some(older.into()));
         }

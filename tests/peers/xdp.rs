@@ -114,42 +114,33 @@ fn assert_engines_agree(veth: &VethPair, listen: &[&str], size: u16) -> (ServerF
 
 #[test]
 fn both_engines_send_identical_responses_and_other_traffic_reaches_the_kernel() {
-    run_with_veth(
-        "xdp::both_engines_send_identical_responses_and_other_traffic_reaches_the_kernel",
-        1,
-        |veth| {
-            let _served = assert_engines_agree(veth, &[SERVER_V4, SERVER_V6, ANYCAST[0], ANYCAST[1]], 1232);
-            veth.run_in_client_netns(|| TcpStream::connect(SERVER_V4).and(TcpStream::connect(SERVER_V6)))
-                .unwrap();
-            let other = veth.connect_client("10.97.0.1:54");
-            assert_eq!(
-                udp_exchange(&other, &[0; 12]).unwrap_err().kind(),
-                std::io::ErrorKind::ConnectionRefused
-            );
+    run_with_veth(1, |veth| {
+        let _served = assert_engines_agree(veth, &[SERVER_V4, SERVER_V6, ANYCAST[0], ANYCAST[1]], 1232);
+        veth.run_in_client_netns(|| TcpStream::connect(SERVER_V4).and(TcpStream::connect(SERVER_V6)))
+            .unwrap();
+        let other = veth.connect_client("10.97.0.1:54");
+        assert_eq!(udp_exchange(&other, &[0; 12]).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
 
-            // Until XDP has seen the new MTU, it sends frames that are too long for the link.
-            veth.set_mtu(1000);
-            let (client, long) = (
-                veth.connect_short_timeout_client(SERVER_V4),
-                TestQuery { edns: Some(1232), ..zone_query("t1100.", "TXT") }.to_bytes(),
-            );
-            wait_until("the kernel fragments the answer", || {
-                udp_exchange(&client, &long).is_ok_and(|answer| answer.len() > 1100)
-            });
-        },
-    );
+        // Until XDP has seen the new MTU, it sends frames that are too long for the link.
+        veth.set_mtu(1000);
+        let (client, long) = (
+            veth.connect_short_timeout_client(SERVER_V4),
+            TestQuery { edns: Some(1232), ..zone_query("t1100.", "TXT") }.to_bytes(),
+        );
+        wait_until("the kernel fragments the answer", || {
+            udp_exchange(&client, &long).is_ok_and(|answer| answer.len() > 1100)
+        });
+    });
 }
 
 #[test]
 fn responses_larger_than_a_frame_are_identical_and_come_from_the_queried_address() {
-    let test = "xdp::responses_larger_than_a_frame_are_identical_and_come_from_the_queried_address";
-    run_with_veth(test, 1, |veth| drop(assert_engines_agree(veth, &["0.0.0.0:53", "[::]:53"], 4096)));
+    run_with_veth(1, |veth| drop(assert_engines_agree(veth, &["0.0.0.0:53", "[::]:53"], 4096)));
 }
 
 #[test]
 fn responses_mirror_vlan_tags_and_mac_address_and_bad_frames_are_dropped() {
-    let test = "xdp::responses_mirror_vlan_tags_and_mac_address_and_bad_frames_are_dropped";
-    run_with_veth(test, 1, |veth| {
+    run_with_veth(1, |veth| {
         let fixture = xdp_fixture(&[SERVER_V4, SERVER_V6], "");
         let (served, packet_socket, query) =
             (fixture.start_warm_server(), veth.open_packet_socket(), zone_query("ns1.", "A").to_bytes());
@@ -189,7 +180,7 @@ fn responses_mirror_vlan_tags_and_mac_address_and_bad_frames_are_dropped() {
 
 #[test]
 fn all_queues_recycle_their_frames_and_count_overflows() {
-    run_with_veth("xdp::all_queues_recycle_their_frames_and_count_overflows", 3, |veth| {
+    run_with_veth(3, |veth| {
         let fixture = xdp_fixture(&[SERVER_V4, SERVER_V6], "[rrl]\nrate = 0\n");
         let (served, query) = (fixture.start_warm_server(), zone_query("ns1.", "A").to_bytes());
         assert_eq!(engine_status(&served)["xdp"], "on `near`: 3 queues, native mode, copying");
@@ -224,7 +215,7 @@ fn rate_limit_applies_and_dnstap_records_both_endpoints() {
     if !are_installed(&[capture, dnstap_ldns]) {
         return;
     }
-    run_with_veth("xdp::rate_limit_applies_and_dnstap_records_both_endpoints", 1, |veth| {
+    run_with_veth(1, |veth| {
         let fixture =
             xdp_fixture(&["0.0.0.0:53"], "[rrl]\nrate = 5\nslip = 1\n[dnstap]\nsocket = \"tap.sock\"\n");
         let [socket, file] = ["tap.sock", "queries.tap"].map(|name| fixture.path(name).display().to_string());
@@ -275,7 +266,7 @@ fn an_update_and_a_query_with_tsig_get_signed_answers() {
     if !are_installed(&["/usr/bin/nsupdate", "/usr/bin/dig"]) {
         return;
     }
-    run_with_veth("xdp::an_update_and_a_query_with_tsig_get_signed_answers", 1, |veth| {
+    run_with_veth(1, |veth| {
         let secret = "MTIzNDU2Nzg5MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTI=";
         let fixture = xdp_fixture(&[SERVER_V4], &format!("[key.acme]\nsecret = \"{secret}\"\n"));
         let challenge = "[challenge.play]\nkeys = [\"acme\"]\n";

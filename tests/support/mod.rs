@@ -77,6 +77,15 @@ pub fn proptest_config(default_cases: u32) -> ProptestConfig {
     ProptestConfig::with_cases(if long { 20 * default_cases } else { default_cases })
 }
 
+/// Returns the full name of the running test, for rerunning it with `--exact`. The test harness names each
+/// test's thread after the test. Panics on the main thread or an unnamed one, because a rerun that matches no
+/// test would pass.
+pub fn current_test_name() -> String {
+    let thread = std::thread::current();
+    let name = thread.name().filter(|name| *name != "main");
+    name.expect("cannot determine the test name: call this on the test's own thread").to_owned()
+}
+
 /// If this environment variable is 1, a missing program fails the test instead of skipping it.
 pub const REQUIRE_PEERS_VAR: &str = "STEERDNS_REQUIRE_PEERS";
 

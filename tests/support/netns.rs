@@ -9,7 +9,7 @@
 //!
 //! Packets are dropped on ingress, at both ends, so that the sender gets no error.
 
-use super::report_missing;
+use super::{current_test_name, report_missing};
 use std::env;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
@@ -30,21 +30,23 @@ pub(crate) enum NetworkMode {
     Loopback,
 }
 
-/// Runs `body` in new namespaces, by re-executing this test binary for the test named `test`.
+/// Runs `body` in new namespaces, by re-executing this test binary for the current test. Must be called
+/// on the test's own thread.
 ///
 /// If namespaces are unavailable, runs `body` on loopback and reports that on standard error. With
 /// `STEERDNS_REQUIRE_PEERS=1`, the test fails instead.
-pub(crate) fn run_in_namespaces(test: &str, body: impl FnOnce(NetworkMode)) {
+pub(crate) fn run_in_namespaces(body: impl FnOnce(NetworkMode)) {
     if env::var(NETWORK_MODE_VAR).as_deref() == Ok("namespaces") {
         run_checked(&["ip", "link", "set", "lo", "up"]);
         return body(NetworkMode::Namespaces);
     }
+    let test = current_test_name();
     let Some(unshare) = find_unshare_command() else {
         report_missing("a right to make network namespaces, so that cables are cut and packets lost,");
         return body(NetworkMode::Loopback);
     };
     let mut command = Command::new(unshare[0]);
-    command.args(&unshare[1..]).arg(env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]);
+    command.args(&unshare[1..]).arg(env::current_exe().unwrap()).args(["--exact", &test, "--nocapture"]);
     assert!(command.env(NETWORK_MODE_VAR, "namespaces").status().unwrap().success(), "see above");
 }
 

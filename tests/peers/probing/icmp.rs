@@ -1,7 +1,7 @@
 //! Tests ICMP probes in dedicated network namespaces: with and without permission to send echo requests, and
 //! with a firewall that drops them.
 
-use crate::support::report_missing;
+use crate::support::{current_test_name, report_missing};
 use std::net::SocketAddr;
 use std::process::Command;
 
@@ -27,10 +27,10 @@ fn parse_addr(text: &str) -> SocketAddr {
     text.parse().unwrap()
 }
 
-/// Returns `true` if the process is already inside the test's namespace. Otherwise reruns `test` in a new
+/// Returns `true` if the process is already inside the test's namespace. Otherwise reruns the test in a new
 /// namespace with loopback and returns `false`. There, the group range `ping_groups` may use unprivileged
 /// ICMP sockets, and CAP_NET_RAW is dropped unless `has_net_raw` is set.
-fn enter_test_namespace(test: &str, ping_groups: &str, has_net_raw: bool) -> bool {
+fn enter_test_namespace(ping_groups: &str, has_net_raw: bool) -> bool {
     if std::env::var_os(IN_NAMESPACE_VAR).is_some() {
         return true;
     }
@@ -39,6 +39,7 @@ fn enter_test_namespace(test: &str, ping_groups: &str, has_net_raw: bool) -> boo
         report_missing("a right to make network namespaces");
         return false;
     }
+    let test = current_test_name();
     let script = format!(
         "ip link set lo up && echo '{ping_groups}' >/proc/sys/net/ipv4/ping_group_range && \
          exec {} \"$0\" --exact {test} --nocapture",
@@ -68,7 +69,7 @@ fn drop_packets(rule: &str) {
 
 #[tokio::test]
 async fn echo_succeeds_over_a_raw_socket() {
-    if enter_test_namespace("probing::icmp::echo_succeeds_over_a_raw_socket", "1 0", true) {
+    if enter_test_namespace("1 0", true) {
         assert_eq!(probe_with_details(icmp_check(), parse_addr(V4), LONG_TIMEOUT).await.0, "succeeded");
         assert_eq!(probe_with_details(icmp_check(), parse_addr(V6), LONG_TIMEOUT).await.0, "succeeded");
     }
@@ -76,8 +77,7 @@ async fn echo_succeeds_over_a_raw_socket() {
 
 #[tokio::test]
 async fn echo_succeeds_over_an_unprivileged_socket() {
-    if enter_test_namespace("probing::icmp::echo_succeeds_over_an_unprivileged_socket", "0 2147483647", false)
-    {
+    if enter_test_namespace("0 2147483647", false) {
         assert_eq!(probe_with_details(icmp_check(), parse_addr(V4), LONG_TIMEOUT).await.0, "succeeded");
         assert_eq!(probe_with_details(icmp_check(), parse_addr(V6), LONG_TIMEOUT).await.0, "succeeded");
     }
@@ -85,7 +85,7 @@ async fn echo_succeeds_over_an_unprivileged_socket() {
 
 #[tokio::test]
 async fn missing_icmp_permission_is_a_local_error() {
-    if enter_test_namespace("probing::icmp::missing_icmp_permission_is_a_local_error", "1 0", false) {
+    if enter_test_namespace("1 0", false) {
         for addr in [V4, V6] {
             let result = probe_with_details(icmp_check(), parse_addr(addr), LONG_TIMEOUT).await.0;
             assert!(result.starts_with("Local(\"no permission to send echoes: "), "{result}");
@@ -95,8 +95,7 @@ async fn missing_icmp_permission_is_a_local_error() {
 
 #[tokio::test]
 async fn lost_echo_on_a_shared_socket_fails_only_its_own_target() {
-    let name = "probing::icmp::lost_echo_on_a_shared_socket_fails_only_its_own_target";
-    if !enter_test_namespace(name, "1 0", true) {
+    if !enter_test_namespace("1 0", true) {
         return;
     }
     drop_packets("ip daddr 127.0.0.13 icmp type echo-request");
@@ -119,7 +118,7 @@ async fn lost_echo_on_a_shared_socket_fails_only_its_own_target() {
 
 #[tokio::test]
 async fn answered_echo_fails_while_loss_exceeds_the_limit() {
-    if !enter_test_namespace("probing::icmp::answered_echo_fails_while_loss_exceeds_the_limit", "1 0", true) {
+    if !enter_test_namespace("1 0", true) {
         return;
     }
     let spec = probe_spec(
@@ -144,7 +143,7 @@ async fn answered_echo_fails_while_loss_exceeds_the_limit() {
 
 #[tokio::test]
 async fn canceled_echo_counts_as_lost() {
-    if !enter_test_namespace("probing::icmp::canceled_echo_counts_as_lost", "1 0", true) {
+    if !enter_test_namespace("1 0", true) {
         return;
     }
     let spec = probe_spec(

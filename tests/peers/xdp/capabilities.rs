@@ -59,7 +59,7 @@ fn is_answered_by_xdp(veth: &VethPair, server: &ServerProcess) -> bool {
 
 #[test]
 fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
-    run_with_veth("xdp::capabilities::all_threads_drop_capabilities_and_xdp_keeps_answering", 1, |veth| {
+    run_with_veth(1, |veth| {
         let fixture = readable_fixture();
         edit_config(&fixture, SERVER_V4, "0.0.0.0:53");
         let server = serve_as_service(&fixture, DOCUMENTED_CAPABILITIES, 8);
@@ -101,47 +101,43 @@ fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
 
 #[test]
 fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
-    run_with_veth(
-        "xdp::capabilities::server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable",
-        1,
-        |veth| {
-            let assert_fallback = |server: ServerProcess, reason: &str| {
-                assert!(
-                    server.wait_for_log(0, "sockets answer UDP, not XDP: ").starts_with(reason),
-                    "{:?}",
-                    server.log_messages()
-                );
-                let engine = engine_status(&server);
-                assert!(
-                    engine["engine"] == "mmsg" && engine["why_not_xdp"].as_str().unwrap().starts_with(reason)
-                );
-                assert!(!is_answered_by_xdp(veth, &server));
-                capability_sets(&server)
-            };
-            let lacking = serve_as_service(&readable_fixture(), "+net_bind_service,+net_raw", 8);
-            assert_eq!(
-                assert_fallback(lacking, "the process lacks CAP_NET_ADMIN, CAP_BPF"),
-                [CAP_NET_BIND_SERVICE]
+    run_with_veth(1, |veth| {
+        let assert_fallback = |server: ServerProcess, reason: &str| {
+            assert!(
+                server.wait_for_log(0, "sockets answer UDP, not XDP: ").starts_with(reason),
+                "{:?}",
+                server.log_messages()
             );
-            let limited = serve_as_service(&readable_fixture(), DOCUMENTED_CAPABILITIES, 1);
-            assert_eq!(
-                assert_fallback(limited, "the limit of locked memory has no room for 8 MiB"),
-                [CAP_NET_BIND_SERVICE]
+            let engine = engine_status(&server);
+            assert!(
+                engine["engine"] == "mmsg" && engine["why_not_xdp"].as_str().unwrap().starts_with(reason)
             );
-            assert!(server_link_info()["xdp"].is_null());
+            assert!(!is_answered_by_xdp(veth, &server));
+            capability_sets(&server)
+        };
+        let lacking = serve_as_service(&readable_fixture(), "+net_bind_service,+net_raw", 8);
+        assert_eq!(
+            assert_fallback(lacking, "the process lacks CAP_NET_ADMIN, CAP_BPF"),
+            [CAP_NET_BIND_SERVICE]
+        );
+        let limited = serve_as_service(&readable_fixture(), DOCUMENTED_CAPABILITIES, 1);
+        assert_eq!(
+            assert_fallback(limited, "the limit of locked memory has no room for 8 MiB"),
+            [CAP_NET_BIND_SERVICE]
+        );
+        assert!(server_link_info()["xdp"].is_null());
 
-            let first = xdp_fixture(&["10.97.0.1:5300"], "");
-            let (_first, fixture) = (first.start_server(), xdp_fixture(&[SERVER_V4], ""));
-            assert_fallback(fixture.start_server(), "another program uses XDP on `near`");
-            edit_config(&fixture, "\"near\"", "\"absent0\"");
-            assert_fallback(fixture.start_server(), "this machine has no interface `absent0`");
-        },
-    );
+        let first = xdp_fixture(&["10.97.0.1:5300"], "");
+        let (_first, fixture) = (first.start_server(), xdp_fixture(&[SERVER_V4], ""));
+        assert_fallback(fixture.start_server(), "another program uses XDP on `near`");
+        edit_config(&fixture, "\"near\"", "\"absent0\"");
+        assert_fallback(fixture.start_server(), "this machine has no interface `absent0`");
+    });
 }
 
 #[test]
 fn check_reports_which_engine_would_answer() {
-    run_with_veth("xdp::capabilities::check_reports_which_engine_would_answer", 2, |_| {
+    run_with_veth(2, |_| {
         for (old, new, passes, expected) in [
             ("", "", true, "XDP answers UDP on `near`: 2 queues, 16 MiB of locked memory"),
             (

@@ -37,8 +37,7 @@ fn wait_for_socket_fallback(server: &ServerProcess, reason: &str) {
 
 #[test]
 fn restart_and_sigkill_detach_xdp_and_add_at_most_one_second_of_outage() {
-    let test = "xdp::lifecycle::restart_and_sigkill_detach_xdp_and_add_at_most_one_second_of_outage";
-    run_with_veth(test, 2, |veth| {
+    run_with_veth(2, |veth| {
         let fixtures = [("mmsg", xdp_fixture(&[SERVER_V4], "")), ("xdp", xdp_fixture(&[SERVER_V4], ""))];
         edit_config(&fixtures[0].1, "\"xdp\"", "\"mmsg\"");
         let [sockets, xdp] = fixtures.map(|(name, fixture)| {
@@ -66,7 +65,7 @@ fn restart_and_sigkill_detach_xdp_and_add_at_most_one_second_of_outage() {
 
 #[test]
 fn attaching_waits_for_queues_that_are_still_busy() {
-    run_with_veth("xdp::lifecycle::attaching_waits_for_queues_that_are_still_busy", 2, |_| {
+    run_with_veth(2, |_| {
         // Without a configuration load in between, the kernel has rarely released the queues yet.
         for _ in 0..10 {
             steerdns::io::net::xdp::attach::XdpAttachment::attach(
@@ -81,8 +80,7 @@ fn attaching_waits_for_queues_that_are_still_busy() {
 
 #[test]
 fn xdp_survives_a_link_flap_and_sockets_take_over_on_a_recreated_interface() {
-    let test = "xdp::lifecycle::xdp_survives_a_link_flap_and_sockets_take_over_on_a_recreated_interface";
-    run_with_veth(test, 1, |veth| {
+    run_with_veth(1, |veth| {
         let fixture = xdp_fixture(&[SERVER_V4], "");
         let server = fixture.start_server();
         run_ip("link set near down");
@@ -102,28 +100,24 @@ fn xdp_survives_a_link_flap_and_sockets_take_over_on_a_recreated_interface() {
 
 #[test]
 fn sockets_take_over_after_the_interface_moves_between_namespaces() {
-    run_with_veth(
-        "xdp::lifecycle::sockets_take_over_after_the_interface_moves_between_namespaces",
-        1,
-        |veth| {
-            let fixture = xdp_fixture(&[SERVER_V4], "");
-            let server = fixture.start_server();
-            // The filter stays attached and the interface index is unchanged, but the queues' sockets are
-            // unbound.
-            server.send_signal("STOP");
-            veth.move_server_link_out_and_back();
-            run_ip("address add 10.97.0.1/24 dev near");
-            run_ip("link set near up");
-            let (outage, ()) = measure_outage(veth, || server.send_signal("CONT"));
-            wait_for_socket_fallback(&server, "`near` went away");
-            assert!(outage < MAX_EXTRA_OUTAGE, "{outage:?}");
-        },
-    );
+    run_with_veth(1, |veth| {
+        let fixture = xdp_fixture(&[SERVER_V4], "");
+        let server = fixture.start_server();
+        // The filter stays attached and the interface index is unchanged, but the queues' sockets are
+        // unbound.
+        server.send_signal("STOP");
+        veth.move_server_link_out_and_back();
+        run_ip("address add 10.97.0.1/24 dev near");
+        run_ip("link set near up");
+        let (outage, ()) = measure_outage(veth, || server.send_signal("CONT"));
+        wait_for_socket_fallback(&server, "`near` went away");
+        assert!(outage < MAX_EXTRA_OUTAGE, "{outage:?}");
+    });
 }
 
 #[test]
 fn sockets_take_over_when_the_hardware_address_changes() {
-    run_with_veth("xdp::lifecycle::sockets_take_over_when_the_hardware_address_changes", 1, |veth| {
+    run_with_veth(1, |veth| {
         let fixture = xdp_fixture(&[SERVER_V4], "");
         let server = fixture.start_server();
         let (outage, ()) = measure_outage(veth, || run_ip("link set near address 02:00:00:00:00:09"));
@@ -134,7 +128,7 @@ fn sockets_take_over_when_the_hardware_address_changes() {
 
 #[test]
 fn generic_mode_is_used_when_the_driver_rejects_the_filter() {
-    run_with_veth("xdp::lifecycle::generic_mode_is_used_when_the_driver_rejects_the_filter", 1, |veth| {
+    run_with_veth(1, |veth| {
         // veth has no native XDP for frames larger than a page.
         veth.set_mtu(65_000);
         let fixture = xdp_fixture(&[SERVER_V4], "");

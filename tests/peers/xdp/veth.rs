@@ -31,10 +31,10 @@ pub(super) const SERVER_V6: &str = "[fd97::1]:53";
 /// A MAC address that no interface has.
 pub(super) const UNKNOWN_MAC: [u8; 6] = [2, 0, 0, 0, 0, 0x77];
 
-/// Reruns the test named `test` in its own namespaces, and calls `body` with a veth pair that has `queues`
+/// Reruns the current test in its own namespaces, and calls `body` with a veth pair that has `queues`
 /// queues. Skips the test if the kernel does not allow XDP.
-pub(super) fn run_with_veth(test: &str, queues: u8, body: impl FnOnce(&VethPair)) {
-    run_in_namespaces(test, |mode| {
+pub(super) fn run_with_veth(queues: u8, body: impl FnOnce(&VethPair)) {
+    run_in_namespaces(|mode| {
         // Try to create an XSKMAP with one entry.
         let allowed = Socket::new(Domain::from(libc::AF_XDP), Type::RAW, None)
             .and_then(|_| bpf_syscall(0, &mut [17, 4, 4, 1]));

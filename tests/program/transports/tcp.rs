@@ -9,6 +9,7 @@ use std::{env, thread};
 use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, build_query, wait_until};
+use crate::support::current_test_name;
 use steerdns::authority::answer::counters::QueryEvent;
 use steerdns::io::net::stream::ConnectionLimits;
 
@@ -365,11 +366,12 @@ fn shutdown_drains_pending_queries() {
 fn running_out_of_file_descriptors_evicts_the_longest_idle_connection() {
     const CHILD_ENV_VAR: &str = "STEERDNS_TEST_FEW_FILES";
     if env::var_os(CHILD_ENV_VAR).is_none() {
-        let script = "ulimit -n 64 && exec \"$0\" --exact transports::tcp::running_out_of_file_descriptors_evicts_the_longest_idle_connection";
+        let script = "ulimit -n 64 && exec \"$0\" --exact \"$1\"";
         let mut child = std::process::Command::new("sh");
         let output = child
             .args(["-c", script])
             .arg(env::current_exe().unwrap())
+            .arg(current_test_name())
             .env(CHILD_ENV_VAR, "1")
             .output()
             .unwrap();
