@@ -44,7 +44,7 @@ use crate::support::mock_webhook::MockWebhook;
 use crate::support::netns::{NetworkMode, run_in_namespaces};
 use crate::support::ports::free_port;
 use crate::support::report_skipped;
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
 
 /// The location of each cluster, and a country whose viewers are nearest to it.
@@ -78,7 +78,7 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
     }
     let seconds = if env::var("STEERDNS_LONG").as_deref() == Ok("1") { 600 } else { 130 };
     let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let events = generate_schedule(Duration::from_secs(seconds), &mut SplitMix64(seed));
+    let events = generate_schedule(Duration::from_secs(seconds), &mut SeededRng::from_state(seed));
     let backends = MockBackends::start(free_port().port());
     let dir = tempfile::tempdir().unwrap();
     let hook = MockWebhook::start(&[]);

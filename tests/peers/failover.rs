@@ -23,7 +23,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::netns::{NetworkMode, run_in_namespaces};
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::{ServerProcess, wait_until};
 use crate::support::stall_detector::StallDetector;
 use client::{AnswerTracker, CLUSTERS, SERVICES, TTL_SECS, country_prefixes, spawn_query_threads};
@@ -66,7 +66,7 @@ fn run_failover_test(mode: NetworkMode) {
     }
     let length = TestLength::from_env();
     let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut rng = SplitMix64(seed);
+    let mut rng = SeededRng::from_state(seed);
     let ports = ServicePorts::allocate();
     let count = (CLUSTERS.len() * NODES) as u8;
     let nodes: Vec<_> = (0..count).map(|number| NginxNode::start(number, mode, ports)).collect();
@@ -96,12 +96,10 @@ fn run_failover_test(mode: NetworkMode) {
     let mut picker = FailureModePicker { remaining: Vec::new(), mode };
     for round in 0..length.rounds {
         // Every fourth round fails an entire cluster; the others fail one node per cluster.
-        let failed_cluster = (round % 4 == 3).then(|| rng.next_below(CLUSTERS.len() as u64) as usize);
+        let failed_cluster = (round % 4 == 3).then(|| rng.next_below(CLUSTERS.len()));
         let victims: Vec<_> = match failed_cluster {
             Some(cluster) => (0..NODES).map(|node| cluster * NODES + node).collect(),
-            None => (0..CLUSTERS.len())
-                .map(|cluster| cluster * NODES + rng.next_below(NODES as u64) as usize)
-                .collect(),
+            None => (0..CLUSTERS.len()).map(|cluster| cluster * NODES + rng.next_below(NODES)).collect(),
         };
         let victims = victims.into_iter().map(|node| (node, picker.pick_next(&mut rng))).collect();
         fixture.run_round(victims, failed_cluster, &mut rng);
@@ -134,7 +132,7 @@ struct FailureModePicker {
 }
 
 impl FailureModePicker {
-    fn pick_next(&mut self, rng: &mut SplitMix64) -> FailureMode {
+    fn pick_next(&mut self, rng: &mut SeededRng) -> FailureMode {
         if self.remaining.is_empty() {
             let possible = if self.mode == NetworkMode::Namespaces { 4 } else { 2 };
             self.remaining = FailureMode::ALL[..possible].to_vec();
@@ -160,11 +158,11 @@ impl FailoverFixture {
         &mut self,
         victims: Vec<(usize, FailureMode)>,
         failed_cluster: Option<usize>,
-        rng: &mut SplitMix64,
+        rng: &mut SeededRng,
     ) {
         let mut schedule: Vec<_> = victims
             .into_iter()
-            .map(|victim| (Duration::from_micros(rng.next_below(1_000_000)), victim))
+            .map(|victim| (Duration::from_micros(rng.next_u64_below(1_000_000)), victim))
             .collect();
         schedule.sort_unstable();
         let set_cluster_down = |tracker: &AnswerTracker, is_down| {

@@ -19,7 +19,7 @@ use crate::support::nginx;
 use std::env;
 
 use crate::support::netns::{NetNamespace, NetworkMode, run_in_namespaces};
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 use backends::MediaBackends;
 use fault::FaultKind;
 use injector::FaultInjector;
@@ -35,7 +35,7 @@ fn every_fault_and_recovery_of_a_real_server_is_detected_in_time() {
         let netns = (mode == NetworkMode::Namespaces).then(|| NetNamespace::new(0));
         let Some(backends) = MediaBackends::start(netns) else { return };
         let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
-        let mut injector = FaultInjector::new(backends, SplitMix64(seed));
+        let mut injector = FaultInjector::new(backends, SeededRng::from_state(seed));
         injector.wait_for_baseline();
         for _ in 0..if is_long_run() { 5 } else { 1 } {
             for fault in FaultKind::ALL {

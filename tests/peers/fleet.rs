@@ -32,7 +32,7 @@ use servers::{FleetServer, client_network, start_fleet};
 
 use crate::support::netns::{NetworkMode, run_in_namespaces};
 use crate::support::report_skipped;
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::wait_until_with_details;
 use crate::support::stall_detector::StallDetector;
 
@@ -71,7 +71,7 @@ fn mixed_version_fleet_passes_the_same_fault_scenario() {
 fn run_fleet_test(older: Option<PathBuf>) {
     let start = Instant::now();
     let seed: u64 = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut rng = SplitMix64(seed);
+    let mut rng = SeededRng::from_state(seed);
     let dir = tempfile::tempdir().unwrap();
     let network = FleetNetwork::new(rng.fork());
     let older = older.map(|binary| ((seed % SERVERS.len() as u64) as usize, binary));
@@ -142,7 +142,7 @@ struct FleetScenario<'d> {
     servers: Vec<FleetServer>,
     history: &'d Mutex<StateHistory>,
     clients: &'d SimulatedClients<'d>,
-    rng: SplitMix64,
+    rng: SeededRng,
     stall_detector: StallDetector,
     /// How long each override took to become active everywhere.
     propagation_times: Vec<Duration>,
@@ -375,7 +375,7 @@ impl FleetScenario<'_> {
     }
 
     fn random_below(&mut self, count: usize) -> usize {
-        self.rng.next_below(count as u64) as usize
+        self.rng.next_below(count)
     }
 
     /// Returns two distinct random numbers below `count`.

@@ -22,7 +22,6 @@ pub mod peers;
 pub mod ports;
 pub mod probing;
 pub mod programs;
-pub mod rng;
 pub mod sample_queries;
 pub mod scenario;
 pub mod schema;

@@ -76,7 +76,7 @@ pub fn health_conditions(
         if let Some(ClusterOutage { kind, summary, since }) = outage {
             let labels = vec![
                 (AlertLabel::Cluster, Arc::clone(&affected.cluster)),
-                (AlertLabel::Family, family_label(pool.family).into()),
+                (AlertLabel::Family, pool.family.label().into()),
                 (AlertLabel::Check, Arc::clone(pool.check_key())),
             ];
             conditions.push(AlertCondition {
@@ -315,10 +315,7 @@ fn all_down_condition(snapshot: &Snapshot, group: &ServiceGroup, since: Duration
         )),
         identity: AlertKey {
             kind: AlertKind::AllDown,
-            labels: vec![
-                (AlertLabel::Service, service.into()),
-                (AlertLabel::Family, family_label(family).into()),
-            ],
+            labels: vec![(AlertLabel::Service, service.into()), (AlertLabel::Family, family.label().into())],
         },
         since,
         place: None,
@@ -436,12 +433,4 @@ fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
             && state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
     };
     if targets.iter().any(in_drill) { ": this is a drill" } else { "" }
-}
-
-/// Returns the value of the `family` label: `ipv4` or `ipv6`.
-fn family_label(family: IpFamily) -> &'static str {
-    match family {
-        IpFamily::V4 => "ipv4",
-        IpFamily::V6 => "ipv6",
-    }
 }

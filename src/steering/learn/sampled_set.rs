@@ -1,5 +1,7 @@
 //! A bounded set that downsamples by hash, so that its contents do not depend on insertion order.
 
+use crate::steering::slots::splitmix64;
+
 /// An item of a [`SampledSet`] set.
 pub(super) trait SampledItem: Copy + Ord {
     /// Returns whether this item makes the item `greater`, which sorts after it, redundant.
@@ -58,14 +60,8 @@ impl<T: SampledItem> SampledSet<T> {
     }
 }
 
-/// Returns whether a key is still in the sample after the rate was halved `halvings` times.
+/// Returns whether a key is still in the sample after the rate was halved `halvings` times. The hash is
+/// fixed, so that the same logs give the same table.
 fn is_sampled(key: u64, halvings: u32) -> bool {
     splitmix64(key).trailing_zeros() >= halvings
-}
-
-/// Hashes with the output function of SplitMix64. It is fixed, so that the same logs give the same table.
-pub(super) fn splitmix64(z: u64) -> u64 {
-    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

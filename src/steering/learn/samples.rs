@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::sampled_set::{SampledItem, SampledSet, splitmix64};
+use super::sampled_set::{SampledItem, SampledSet};
 use crate::steering::client::unwrap_embedded_ipv4;
+use crate::steering::slots::splitmix64;
 use crate::topology::cluster::{CLUSTERS_MAX, ClusterId};
 
 /// The number of bits for the cluster in a [`RouteKey`].

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::backends::{CLUSTERS, NODES, NodeState};
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 
 /// An event that the test injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,14 +41,14 @@ fn secs(seconds: f64) -> Duration {
 }
 
 /// Generates the events of a run of the given `length`, sorted by time. All nodes are healthy at the end.
-pub(crate) fn generate_schedule(length: Duration, rng: &mut SplitMix64) -> Vec<(Duration, ChaosEvent)> {
+pub(crate) fn generate_schedule(length: Duration, rng: &mut SeededRng) -> Vec<(Duration, ChaosEvent)> {
     let mut events = Vec::new();
     let mut clusters: Vec<usize> = (0..CLUSTERS).filter(|cluster| *cluster != FLAPPING_CLUSTER).collect();
     rng.shuffle(&mut clusters);
     // All kinds are equally frequent.
     let mut kinds = Vec::new();
     for lane in 0..MAX_CONCURRENT_INCIDENTS {
-        let mut time = secs(rng.next_below(3000) as f64 / 1000.0);
+        let mut time = secs(rng.next_u64_below(3000) as f64 / 1000.0);
         for cluster in clusters.iter().skip(lane).step_by(MAX_CONCURRENT_INCIDENTS).cycle() {
             if kinds.is_empty() {
                 kinds = (0..9).collect();
@@ -82,9 +82,9 @@ pub(crate) fn generate_schedule(length: Duration, rng: &mut SplitMix64) -> Vec<(
 fn generate_incident(
     kind: u64,
     cluster: usize,
-    rng: &mut SplitMix64,
+    rng: &mut SeededRng,
 ) -> (Vec<(Duration, ChaosEvent)>, Duration) {
-    let node = rng.next_below(NODES as u64) as usize;
+    let node = rng.next_below(NODES);
     let fail_node = |node, state, from: f64, duration_secs: f64| {
         [
             (secs(from), ChaosEvent::SetState(cluster, node, state)),
@@ -110,7 +110,7 @@ fn generate_incident(
                 (0..4).flat_map(|round| fail_node(node, NodeState::Down, 9.0 * f64::from(round), 2.0));
             (failures.collect(), secs(40.0))
         }
-        _ => match rng.next_below(2) {
+        _ => match rng.next_u64_below(2) {
             // The cluster's link fails twice.
             0 => {
                 let cut = |from| (0..NODES).flat_map(move |node| fail_node(node, NodeState::Hung, from, 6.0));

@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::support::dns_client::{TestQuery, TestResponse};
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::{connect_udp, udp_exchange};
 
 /// The services and their common TTL.
@@ -127,7 +127,7 @@ impl AnswerTracker {
     }
 
     /// Sends queries until stopped.
-    fn run_query_loop(&self, server: SocketAddr, mut rng: SplitMix64) {
+    fn run_query_loop(&self, server: SocketAddr, mut rng: SeededRng) {
         let sockets: Vec<_> = (0..SOCKETS).map(|_| connect_udp(server)).collect();
         for socket in &sockets {
             socket.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
@@ -137,9 +137,9 @@ impl AnswerTracker {
             for _ in 0..BURST_SIZE {
                 let case = QueryCase::random(&mut rng, ipv6);
                 let mut query = case.question.to_bytes();
-                query[..2].copy_from_slice(&(rng.next_below(65_536) as u16).to_be_bytes());
+                query[..2].copy_from_slice(&(rng.next_u64_below(65_536) as u16).to_be_bytes());
                 let was_down = self.is_cluster_down(case.cluster);
-                let socket = &sockets[rng.next_below(SOCKETS as u64) as usize];
+                let socket = &sockets[rng.next_below(SOCKETS)];
                 self.sent.fetch_add(1, Ordering::Relaxed);
                 match udp_exchange(socket, &query) {
                     Ok(response) => {
@@ -230,7 +230,7 @@ impl AnswerTracker {
 pub(crate) fn spawn_query_threads(
     tracker: &Arc<AnswerTracker>,
     server: SocketAddr,
-    rng: &mut SplitMix64,
+    rng: &mut SeededRng,
 ) -> Vec<JoinHandle<()>> {
     let spawn_thread = |_| {
         let (tracker, rng) = (Arc::clone(tracker), rng.fork());
@@ -241,9 +241,9 @@ pub(crate) fn spawn_query_threads(
 
 impl QueryCase {
     /// Returns a query with a random service, address family, country and subnet.
-    fn random(rng: &mut SplitMix64, ipv6: bool) -> QueryCase {
-        let (service, cluster) = (rng.next_below(3) as usize, rng.next_below(3) as usize);
-        let (qtype, type_name) = if ipv6 && rng.next_below(2) == 1 { (28, "AAAA") } else { (1, "A") };
+    fn random(rng: &mut SeededRng, ipv6: bool) -> QueryCase {
+        let (service, cluster) = (rng.next_below(3), rng.next_below(3));
+        let (qtype, type_name) = if ipv6 && rng.next_u64_below(2) == 1 { (28, "AAAA") } else { (1, "A") };
         let name = format!("{}.live.example.com.", SERVICES[service]);
         let question = TestQuery::new(&name, type_name).with_subnet(&random_client_subnet(cluster, rng));
         QueryCase { service, cluster, qtype, question }
@@ -257,9 +257,9 @@ pub(crate) fn country_prefixes(cluster: usize) -> [String; 2] {
 }
 
 /// Returns a random /24 or /56 in the country of `cluster`.
-fn random_client_subnet(cluster: usize, rng: &mut SplitMix64) -> String {
-    let low = rng.next_below(1 << 12) as u32;
-    if rng.next_below(4) == 0 {
+fn random_client_subnet(cluster: usize, rng: &mut SeededRng) -> String {
+    let low = rng.next_u64_below(1 << 12) as u32;
+    if rng.next_u64_below(4) == 0 {
         return format!("{}/56", Ipv6Addr::new(0x2a0c, cluster as u16, low as u16, 0, 0, 0, 0, 0));
     }
     let network = 11 << 24 | (16 * cluster as u32) << 16 | low << 8;

@@ -10,7 +10,7 @@ use super::fault::{FaultKind, ProbeCase, probe_cases};
 use super::observer::{ProberObserver, default_check};
 use super::relay::{FaultRelay, RelayMode};
 use super::report::{DetectionReport, FaultMeasurement};
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 use crate::support::stall_detector::StallDetector;
 
 /// The maximum time to wait for a verdict.
@@ -32,7 +32,7 @@ pub(crate) struct FaultInjector {
     relays: Vec<FaultRelay>,
     observer: ProberObserver,
     stall_detector: StallDetector,
-    rng: SplitMix64,
+    rng: SeededRng,
     /// The expected number of transitions to down, per target.
     expected_downs: Vec<u64>,
     pub(crate) report: DetectionReport,
@@ -48,7 +48,7 @@ enum FaultSite {
 }
 
 impl FaultInjector {
-    pub(crate) fn new(backends: MediaBackends, rng: SplitMix64) -> FaultInjector {
+    pub(crate) fn new(backends: MediaBackends, rng: SeededRng) -> FaultInjector {
         let relay_runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let cases = probe_cases(&backends.addrs);
@@ -95,8 +95,11 @@ impl FaultInjector {
             self.add_relay_latency();
         }
         let mut affected: Vec<(usize, Instant)> = Vec::new();
-        let mut schedule: Vec<_> =
-            self.fault_sites(fault).into_iter().map(|site| (self.rng.next_below(1_000_000), site)).collect();
+        let mut schedule: Vec<_> = self
+            .fault_sites(fault)
+            .into_iter()
+            .map(|site| (self.rng.next_u64_below(1_000_000), site))
+            .collect();
         schedule.sort_unstable_by_key(|(delay_us, _)| *delay_us);
         let start = Instant::now();
         for (delay_us, site) in &schedule {

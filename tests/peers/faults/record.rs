@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::netns::run_checked;
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 
 /// The time between numbered packets, which is the duration of one bit.
 const PACKET_INTERVAL: Duration = Duration::from_millis(2);
@@ -81,10 +81,10 @@ fn measure_loss_pattern(rule: &str, with_cross_traffic: bool) -> Vec<u8> {
 
 /// Sends bursts of cross traffic to `to` until `stop` is set.
 fn send_cross_traffic(to: std::net::SocketAddr, stop: &AtomicBool) {
-    let (sender, mut rng) = (UdpSocket::bind("127.0.0.1:0").unwrap(), SplitMix64(1));
+    let (sender, mut rng) = (UdpSocket::bind("127.0.0.1:0").unwrap(), SeededRng::from_state(1));
     while !stop.load(Ordering::Relaxed) {
-        thread::sleep(Duration::from_millis(500 + rng.next_below(1500)));
-        let until = Instant::now() + Duration::from_millis(50 + rng.next_below(350));
+        thread::sleep(Duration::from_millis(500 + rng.next_u64_below(1500)));
+        let until = Instant::now() + Duration::from_millis(50 + rng.next_u64_below(350));
         while Instant::now() < until {
             (0..4).for_each(|_| drop(sender.send_to(b"crowd", to)));
             thread::sleep(Duration::from_millis(1));

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 
 /// The maximum number of bytes forwarded at once.
 const CHUNK_SIZE: usize = 16 * 1024;
@@ -136,20 +136,20 @@ async fn copy_delayed(
 /// Computes the delivery times for one direction.
 struct DelaySchedule {
     mode: RelayMode,
-    rng: SplitMix64,
+    rng: SeededRng,
     last: Instant,
 }
 
 impl DelaySchedule {
     fn new(mode: RelayMode) -> DelaySchedule {
-        DelaySchedule { mode, rng: SplitMix64(next_seed()), last: Instant::now() }
+        DelaySchedule { mode, rng: SeededRng::from_state(next_seed()), last: Instant::now() }
     }
 
     /// Returns the delivery time of the next chunk, which is never before that of the previous chunk.
     fn next_delivery(&mut self) -> Instant {
         let wait = match self.mode {
             RelayMode::Delayed { min, jitter } => {
-                min + Duration::from_micros(self.rng.next_below(jitter.as_micros() as u64 + 1))
+                min + Duration::from_micros(self.rng.next_u64_below(jitter.as_micros() as u64 + 1))
             }
             _ => Duration::ZERO,
         };
@@ -160,8 +160,8 @@ impl DelaySchedule {
 
 /// Returns a new seed on each call, so that each direction has its own.
 fn next_seed() -> u64 {
-    static NEXT: Mutex<SplitMix64> = Mutex::new(SplitMix64(1));
-    NEXT.lock().unwrap().next_below(u64::MAX)
+    static NEXT: Mutex<SeededRng> = Mutex::new(SeededRng::from_state(1));
+    NEXT.lock().unwrap().next_u64_below(u64::MAX)
 }
 
 /// Receives datagrams from clients, and drops, answers or forwards each according to `mode`.

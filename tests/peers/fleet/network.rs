@@ -14,7 +14,7 @@ use std::thread;
 use super::model::{CLUSTERS, FleetFault, FleetState, NODES, NetworkEndpoint, SERVERS, cluster_region};
 use super::wan;
 use crate::support::netns::{NetNamespace, run_checked};
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 
 /// The port on which nodes listen.
 pub(crate) const NODE_PORT: u16 = 8080;
@@ -60,7 +60,7 @@ pub(crate) fn find_node(address: Ipv4Addr) -> Option<(usize, usize)> {
 
 impl FleetNetwork {
     /// Connects all namespaces, and starts the nodes.
-    pub(crate) fn new(rng: SplitMix64) -> FleetNetwork {
+    pub(crate) fn new(rng: SeededRng) -> FleetNetwork {
         let sysctls =
             ["ip_forward=1", "conf.all.rp_filter=0", "conf.default.rp_filter=0", "conf.all.send_redirects=0"];
         for setting in sysctls {

@@ -16,7 +16,7 @@ use super::model::REGIONS;
 use super::network::region_prefix;
 use crate::support::netns::{NetNamespace, run_checked};
 use crate::support::report_missing;
-use crate::support::rng::SplitMix64;
+use crate::support::seeded_rng::SeededRng;
 
 /// The number of the gateway's network namespace.
 const GATEWAY: u8 = 90;
@@ -34,7 +34,7 @@ const LOSS_ONE_IN: u64 = 20;
 
 /// Delays and drops packets between regions until this process exits. Returns the gateway namespace, which
 /// must be kept alive that long. Returns `None` if the kernel lacks VXLAN; packets are then not delayed.
-pub(crate) fn start_wan_emulation(mut rng: SplitMix64) -> Option<NetNamespace> {
+pub(crate) fn start_wan_emulation(mut rng: SeededRng) -> Option<NetNamespace> {
     let gateway = NetNamespace::new(GATEWAY);
     let [near, far] = [1, 2].map(|end| format!("10.99.{GATEWAY}.{end}"));
     let device = format!("n{GATEWAY}");
@@ -70,7 +70,7 @@ pub(crate) fn start_wan_emulation(mut rng: SplitMix64) -> Option<NetNamespace> {
         // An error is an ICMP message about an earlier packet.
         loop {
             let Ok(len) = relay.recv(&mut bytes) else { continue };
-            if rng.next_below(LOSS_ONE_IN) > 0 {
+            if rng.next_u64_below(LOSS_ONE_IN) > 0 {
                 let _ = sender.send((Instant::now() + LATENCY, reflect_packet(&bytes[..len])));
             }
         }
