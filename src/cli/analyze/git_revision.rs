@@ -38,14 +38,14 @@ impl GitRevision {
         let revision = format!("{name}^{{commit}}");
         let args = ["rev-parse", "--verify", "--quiet", "--end-of-options", &revision];
         let commit = run_git(&root, &args).map_err(|error| match error {
-            GitError::Exited(stderr, _) if stderr.starts_with(DUBIOUS_OWNERSHIP) => {
+            GitError::Exited { stderr: Some(stderr), .. } if stderr.starts_with(DUBIOUS_OWNERSHIP) => {
                 let root = root.display();
                 format!(
                     "`{root}` belongs to another user, and git runs commands that its settings name: if you trust that user, \
                      `git config --global --add safe.directory {root}`"
                 )
             }
-            GitError::Exited(..) => unknown_revision_error(&root, name),
+            GitError::Exited { .. } => unknown_revision_error(&root, name),
             error => error.to_string(),
         })?;
         let cat_file =

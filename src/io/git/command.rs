@@ -52,8 +52,17 @@ pub enum GitError {
     TimedOut(Duration),
     /// Git was canceled through [`GitLimits::cancel`].
     Canceled,
-    /// Git exited with this error message and exit code.
-    Exited(String, Option<i32>),
+    /// Git exited unsuccessfully.
+    Exited {
+        /// The most relevant line of git's standard error, or `None` if git printed nothing.
+        stderr: Option<String>,
+        /// Git's exit status.
+        status: ExitStatus,
+    },
+    /// A commit ID is malformed, unknown or ambiguous. Holds the message.
+    InvalidCommitId(String),
+    /// A commit's signature is missing, untrusted or cannot be verified. Holds the message.
+    UnverifiedSignature(String),
     /// An I/O error prevented git from running.
     Io(io::Error),
 }
@@ -64,11 +73,16 @@ impl std::fmt::Display for GitError {
             GitError::NotInstalled => f.write_str("there is no `git` on this machine"),
             GitError::TimedOut(timeout) => write!(f, "git did not end within {} s", timeout.as_secs()),
             GitError::Canceled => f.write_str("git was interrupted"),
-            GitError::Exited(message, _) => f.write_str(message),
+            GitError::Exited { stderr: None, status } => write!(f, "git ends with {status}"),
+            GitError::Exited { stderr: Some(message), .. }
+            | GitError::InvalidCommitId(message)
+            | GitError::UnverifiedSignature(message) => f.write_str(message),
             GitError::Io(error) => write!(f, "git cannot be run: {error}"),
         }
     }
 }
+
+impl std::error::Error for GitError {}
 
 /// The user that git runs as: the one that the server switches to when it drops root privileges.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,7 +170,7 @@ impl GitCommand {
         drop(group);
         match status.success() {
             true => Ok(output),
-            false => Err(GitError::Exited(extract_error_line(&stderr, status), status.code())),
+            false => Err(GitError::Exited { stderr: extract_error_line(&stderr), status }),
         }
     }
 
@@ -253,13 +267,17 @@ impl OutputCollector {
 }
 
 /// Reduces git's stderr to one line: the first `fatal:` or `error:` line, or else the last line.
-fn extract_error_line(stderr: &[u8], status: ExitStatus) -> String {
+fn extract_error_line(stderr: &[u8]) -> Option<String> {
     let stderr = String::from_utf8_lossy(stderr);
     let lines = || stderr.lines().map(str::trim).filter(|line| !line.is_empty());
     let errors = lines().filter_map(|line| line.strip_prefix("fatal: ").or(line.strip_prefix("error: ")));
-    let line = errors.chain(lines().rev()).next().map(str::to_owned);
-    let line = line.unwrap_or_else(|| format!("git ends with {status}"));
-    line.chars().map(|character| if character.is_control() { ' ' } else { character }).take(300).collect()
+    let line = errors.chain(lines().rev()).next()?;
+    Some(
+        line.chars()
+            .map(|character| if character.is_control() { ' ' } else { character })
+            .take(300)
+            .collect(),
+    )
 }
 
 #[cfg(test)]

@@ -128,8 +128,8 @@ impl GitMirror {
             ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--"];
         let fetched = self.git_command().args(args).args([&**repository, &refspec]).run(limits);
         let tip = fetched.and_then(|_| self.branch_tip(limits));
-        if let Err(GitError::Exited(message, _)) = &tip
-            && CORRUPTION_MARKERS.iter().any(|marker| message.contains(marker))
+        if let Err(GitError::Exited { stderr: Some(stderr), .. }) = &tip
+            && CORRUPTION_MARKERS.iter().any(|marker| stderr.contains(marker))
             && !self.is_intact(limits)
         {
             let _ = fs::remove_dir_all(&bare);
@@ -151,7 +151,7 @@ impl GitMirror {
     fn is_intact(&self, limits: GitLimits<'_>) -> bool {
         !matches!(
             self.git_command().args(["fsck", "--connectivity-only"]).run(limits),
-            Err(GitError::Exited(..))
+            Err(GitError::Exited { .. })
         )
     }
 
@@ -163,19 +163,18 @@ impl GitMirror {
         let is_id = id_prefix.len() >= 4 && id_prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_id {
             let message = format!("`{id_prefix}` is no commit ID: write at least 4 hexadecimal digits");
-            return Err(GitError::Exited(message, None));
+            return Err(GitError::InvalidCommitId(message));
         }
         let found = self
             .git_command()
             .args(["rev-parse", "--verify", "--quiet", &format!("{id_prefix}^{{commit}}")])
             .run_for_line(limits);
         found.map_err(|error| match error {
-            GitError::Exited(..) => {
+            GitError::Exited { .. } => {
                 let branch = &self.settings.branch;
-                GitError::Exited(
-                    format!("`{id_prefix}` matches no commit of branch `{branch}`, or several"),
-                    None,
-                )
+                GitError::InvalidCommitId(format!(
+                    "`{id_prefix}` matches no commit of branch `{branch}`, or several"
+                ))
             }
             error => error,
         })
@@ -192,7 +191,10 @@ impl GitMirror {
         let mut git = self.git_command();
         if let Some(file) = &self.settings.allowed_signers {
             if let Err(error) = File::open(file) {
-                return Err(GitError::Exited(format!("`{}` cannot be read: {error}", file.display()), None));
+                return Err(GitError::UnverifiedSignature(format!(
+                    "`{}` cannot be read: {error}",
+                    file.display()
+                )));
             }
             let mut signers = OsString::from("gpg.ssh.allowedSignersFile=");
             signers.push(file);
@@ -208,11 +210,10 @@ impl GitMirror {
             ]);
         }
         git.args(["verify-commit", commit_id]).run(limits).map(drop).map_err(|error| match error {
-            GitError::Exited(message, status) => {
+            GitError::Exited { stderr, .. } => {
                 // Git prints nothing for an unsigned commit.
-                let message =
-                    if message.starts_with("git ends with") { String::new() } else { format!(": {message}") };
-                GitError::Exited(format!("it has no signature of a trusted signer{message}"), status)
+                let detail = stderr.map(|stderr| format!(": {stderr}")).unwrap_or_default();
+                GitError::UnverifiedSignature(format!("it has no signature of a trusted signer{detail}"))
             }
             error => error,
         })
@@ -230,7 +231,7 @@ impl GitMirror {
     ) -> Result<bool, GitError> {
         match self.git_command().args(["merge-base", "--is-ancestor", ancestor, commit_id]).run(limits) {
             Ok(_) => Ok(true),
-            Err(GitError::Exited(_, Some(1))) => Ok(false),
+            Err(GitError::Exited { status, .. }) if status.code() == Some(1) => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -26,7 +26,7 @@ pub fn head_commit<'r>(
     let git = || GitCommand::new_trusted(&root, &root).with_user(user);
     let id = match git().args(["rev-parse", "--verify", "--quiet", "HEAD^{commit}"]).run_for_line(limits) {
         // There is no commit yet.
-        Err(GitError::Exited(_, Some(1))) => return Ok(None),
+        Err(GitError::Exited { status, .. }) if status.code() == Some(1) => return Ok(None),
         id => id.map_err(describe_error)?,
     };
     let status = ["status", "--porcelain=v1", "-z", "--no-renames", "--untracked-files=all"];
