@@ -401,16 +401,10 @@ impl ProbeSimulation {
     fn to_probe_result(&self, result: SimResult) -> ProbeResult {
         match result {
             SimResult::Succeeded(elapsed) => ProbeResult::Succeeded(elapsed),
-            SimResult::Refused => {
-                ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() })
-            }
-            SimResult::Unanswered => {
-                ProbeResult::Failed(FailureCause { layer: "connect", message: "no answer".into() })
-            }
-            SimResult::Error => ProbeResult::Failed(FailureCause { layer: "status", message: "503".into() }),
-            SimResult::Hung => {
-                ProbeResult::Failed(FailureCause { layer: "request", message: "no answer".into() })
-            }
+            SimResult::Refused => ProbeResult::Failed(FailureCause::refused("connect")),
+            SimResult::Unanswered => ProbeResult::Failed(FailureCause::new("connect", "no answer")),
+            SimResult::Error => ProbeResult::Failed(FailureCause::new("status", "503")),
+            SimResult::Hung => ProbeResult::Failed(FailureCause::new("request", "no answer")),
         }
     }
 

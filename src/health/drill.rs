@@ -27,7 +27,7 @@ impl DrilledNodes {
     /// Creates a drill in which `nodes` fail until `until`. `description` names the drill and its operator in
     /// failure causes.
     pub fn new(nodes: BTreeSet<(Arc<str>, Arc<str>)>, until: Instant, description: &str) -> DrilledNodes {
-        DrilledNodes { nodes, until, cause: FailureCause { layer: DRILL_LAYER, message: description.into() } }
+        DrilledNodes { nodes, until, cause: FailureCause::new(DRILL_LAYER, description) }
     }
 
     /// Returns a copy of this drill with a different end time.

@@ -110,7 +110,7 @@ impl PartialFailureTracker {
                 )
             }
         };
-        FailureCause { layer: PARTIAL_LAYER, message: message.into() }
+        FailureCause::new(PARTIAL_LAYER, message)
     }
 
     /// Records a regular probe. `last_success` is when the last successful probe of any kind ended.

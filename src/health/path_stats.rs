@@ -242,7 +242,7 @@ mod tests {
         }
 
         fn record_failure(&mut self, started_ms: u64, after_ms: u64) {
-            let cause = FailureCause { layer: "connect", message: "what was seen".into() };
+            let cause = FailureCause::new("connect", "what was seen");
             self.record_result(started_ms, started_ms + after_ms, ProbeResult::Failed(cause));
         }
 

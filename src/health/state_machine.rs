@@ -364,7 +364,7 @@ impl VerdictTracker {
     /// unknown.
     fn handle_local_error(&mut self, message: &Arc<str>) {
         if self.raw.verdict == Verdict::Unknown {
-            self.raw.cause = Some(FailureCause { layer: LOCAL_LAYER, message: Arc::clone(message) });
+            self.raw.cause = Some(FailureCause::new(LOCAL_LAYER, Arc::clone(message)));
         }
     }
 
@@ -374,11 +374,11 @@ impl VerdictTracker {
             return;
         }
         let waited = timed.timestamp.saturating_duration_since(timed.started).as_millis();
-        let message: Arc<str> = format!("no answer after {waited} ms").into();
+        let message = format!("no answer after {waited} ms");
         self.raw = DatedVerdict {
             verdict: Verdict::Suspect { until: timed.decision_deadline },
             since: timed.timestamp,
-            cause: Some(FailureCause { layer: "late", message }),
+            cause: Some(FailureCause::new("late", message)),
         };
     }
 

@@ -141,7 +141,7 @@ impl StoredVerdict {
         let verdict = if self.is_up || self.is_passing { Verdict::Up } else { Verdict::Down };
         let cause = self.cause.as_ref().and_then(|(layer, message)| {
             let layer = FAILURE_LAYERS.iter().find(|candidate| **candidate == *layer)?;
-            Some(FailureCause { layer, message: message.as_str().into() })
+            Some(FailureCause::from_stored(layer, message))
         });
         // An `Instant` cannot be earlier than the machine's boot.
         let ago = |age: Duration| now.checked_sub(age).unwrap_or(now);

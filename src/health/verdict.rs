@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::base::io_error::REFUSED;
+
 /// The health status of a target, which is an address under a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -162,6 +164,28 @@ pub struct FailureCause {
     pub layer: &'static str,
     /// The failure, in one line: `refused`, `no answer within 750 ms`, `503`, …
     pub message: Arc<str>,
+    /// Whether the target refused the connection, which shows that its host is reachable.
+    pub is_refused: bool,
+}
+
+impl FailureCause {
+    /// Creates a failure other than a refused connection.
+    pub fn new(layer: &'static str, message: impl Into<Arc<str>>) -> FailureCause {
+        FailureCause { layer, message: message.into(), is_refused: false }
+    }
+
+    /// Creates the failure for a refused connection.
+    pub fn refused(layer: &'static str) -> FailureCause {
+        FailureCause { layer, message: REFUSED.into(), is_refused: true }
+    }
+
+    /// Restores a failure from the state file, which stores only the layer and the message.
+    pub fn from_stored(layer: &'static str, message: &str) -> FailureCause {
+        match message {
+            REFUSED => FailureCause::refused(layer),
+            _ => FailureCause::new(layer, message),
+        }
+    }
 }
 
 impl fmt::Display for FailureCause {

@@ -266,9 +266,7 @@ fn apply_event(sim: &mut SimServer, event: &TargetEvent) {
     let target = event.target.get(&plan.targets);
     let result = match event.kind {
         TargetEventKind::Success => ProbeResult::Succeeded(Duration::from_millis(8)),
-        TargetEventKind::Failure => {
-            ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() })
-        }
+        TargetEventKind::Failure => ProbeResult::Failed(FailureCause::refused("connect")),
         TargetEventKind::Late => ProbeResult::Late,
         TargetEventKind::LocalError => ProbeResult::LocalError("no descriptor".into()),
         TargetEventKind::Reload => return sim.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&plan))),

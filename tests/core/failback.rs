@@ -150,7 +150,7 @@ fn hold_back_ends_when_a_reload_removes_manual_failback() {
 fn drill_does_not_hold_a_cluster_back() {
     let mut sim = healthy_server();
     for target in sim.select_targets("sin", None) {
-        let cause = FailureCause { layer: DRILL_LAYER, message: "a drill by ana".into() };
+        let cause = FailureCause::new(DRILL_LAYER, "a drill by ana");
         for _ in 0..target.spec.check.fall {
             sim.record_result(&target, ProbeResult::Failed(cause.clone()), sim.now + Duration::from_secs(3));
         }
@@ -161,7 +161,7 @@ fn drill_does_not_hold_a_cluster_back() {
     // A real failure during the drill still counts as a failure.
     mark_down(&mut sim, "sin/sin-1");
     let sin_2 = sim.select_targets("sin/sin-2", None);
-    let cause = FailureCause { layer: DRILL_LAYER, message: "a drill by ana".into() };
+    let cause = FailureCause::new(DRILL_LAYER, "a drill by ana");
     for _ in 0..2 {
         sim.record_result(&sin_2[0], ProbeResult::Failed(cause.clone()), sim.now + Duration::from_secs(3));
     }

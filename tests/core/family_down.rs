@@ -52,18 +52,15 @@ fn node_and_canary_targets(sim: &SimServer, family: IpFamily) -> Vec<ProbeTarget
     canaries.filter(|canary| canary.family() == family).chain(node_targets(sim, family)).collect()
 }
 
-fn fail_targets(sim: &mut SimServer, targets: &[ProbeTarget], reason: &str) {
+fn fail_targets(sim: &mut SimServer, targets: &[ProbeTarget], cause: &FailureCause) {
     for _ in 0..targets.iter().map(|target| target.spec.check.fall).max().unwrap() {
-        sim.record_result_for_all(
-            targets,
-            &ProbeResult::Failed(FailureCause { layer: "connect", message: reason.into() }),
-        );
+        sim.record_result_for_all(targets, &ProbeResult::Failed(cause.clone()));
         sim.advance(Duration::from_secs(1));
     }
 }
 
 fn time_out_targets(sim: &mut SimServer, targets: &[ProbeTarget]) {
-    fail_targets(sim, targets, "no answer within 1000 ms");
+    fail_targets(sim, targets, &FailureCause::new("connect", "no answer within 1000 ms"));
 }
 
 /// Returns whether the AAAA response has addresses, and whether the server reports that its own network may
@@ -103,7 +100,7 @@ fn ipv6_stays_in_dns_if_all_clusters_go_silent_and_there_is_no_ipv6_canary() {
         time_out_targets(&mut sim, &targets);
         assert_eq!(has_aaaa_and_isolation_alert(&sim), (true, true), "{health}");
         // A refused connection proves that the network works.
-        fail_targets(&mut sim, &targets[..1], "refused");
+        fail_targets(&mut sim, &targets[..1], &FailureCause::refused("connect"));
         assert_eq!(has_aaaa_and_isolation_alert(&sim), (false, false), "{health}");
     }
 }
@@ -121,7 +118,7 @@ fn ipv4_fails_open_while_the_health_of_ipv6_is_only_assumed() {
     let mut sim = healthy_server(BOTH_CANARIES);
     let (ipv6, ipv4) = (node_and_canary_targets(&sim, IpFamily::V6), node_targets(&sim, IpFamily::V4));
     time_out_targets(&mut sim, &ipv6);
-    fail_targets(&mut sim, &ipv4, "refused");
+    fail_targets(&mut sim, &ipv4, &FailureCause::refused("connect"));
     assert!(response_lines(&sim, &TestQuery::new(PLAY, "A"), 0)[1].contains(" A "));
 }
 
@@ -130,7 +127,7 @@ fn status_and_explain_report_that_only_one_family_works() {
     for (family, impact) in [(IpFamily::V6, ViewerImpact::Ipv4Only), (IpFamily::V4, ViewerImpact::Ipv6Only)] {
         let mut sim = healthy_server("");
         let targets = node_targets(&sim, family);
-        fail_targets(&mut sim, &targets, "refused");
+        fail_targets(&mut sim, &targets, &FailureCause::refused("connect"));
         let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
         let summary = ProblemSummary::new(&sim.snapshot, &conditions, &Default::default());
         let first = &summary.problems[0];
@@ -162,6 +159,6 @@ fn srv_answers_leave_out_the_addresses_of_a_family_that_is_down() {
     };
     assert_eq!(has_types(&sim), [true, true]);
     let targets = node_targets(&sim, IpFamily::V6);
-    fail_targets(&mut sim, &targets, "refused");
+    fail_targets(&mut sim, &targets, &FailureCause::refused("connect"));
     assert_eq!(has_types(&sim), [true, false]);
 }

@@ -292,7 +292,7 @@ fn ten_thousand_failed_nodes_fit_in_a_tenth_of_the_history_and_a_short_report() 
     recorded.advance_secs(1);
     report_all(
         &mut recorded.sim,
-        ProbeResult::Failed(FailureCause { layer: "connect", message: "no answer within 750 ms".into() }),
+        ProbeResult::Failed(FailureCause::new("connect", "no answer within 750 ms")),
     );
     recorded.advance_secs(20);
     report_all(&mut recorded.sim, ProbeResult::Succeeded(secs(0)));

@@ -224,7 +224,7 @@ impl PathSimulation {
                     }
                     SimulatedProbe::Timeout => {
                         let timeout_ms = target.spec.check.timeout.as_secs_f64() * 1000.0;
-                        let cause = FailureCause { layer: "connect", message: "no answer".into() };
+                        let cause = FailureCause::new("connect", "no answer");
                         self.report_probe(&target, timeout_ms, ProbeResult::Failed(cause));
                     }
                 }

@@ -350,7 +350,7 @@ impl SimServer {
 
     /// Records one failed probe. If the target becomes suspect, its status is due in 3 s.
     pub fn record_failure(&mut self, target: &ProbeTarget) {
-        let cause = FailureCause { layer: "connect", message: "refused".into() };
+        let cause = FailureCause::refused("connect");
         self.record_result(target, ProbeResult::Failed(cause), self.now + Duration::from_secs(3));
     }
 
@@ -364,7 +364,7 @@ impl SimServer {
     pub fn simulate_partial_failure(&mut self, target: &ProbeTarget, failures_in_four: u32) {
         let spec = target.spec.clone();
         let mut tracker = self.scheduler.tracker(&spec).expect("it is probed").clone();
-        let cause = FailureCause { layer: "status", message: "503".into() };
+        let cause = FailureCause::new("status", "503");
         let (failed, succeeded) =
             (ProbeResult::Failed(cause), ProbeResult::Succeeded(Duration::from_millis(10)));
         for second in 0..60 {

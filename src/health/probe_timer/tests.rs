@@ -78,7 +78,7 @@ impl TimerFixture {
 }
 
 fn connect_failure() -> ProbeResult {
-    ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() })
+    ProbeResult::Failed(FailureCause::refused("connect"))
 }
 
 fn success_in_ms(ms: u64) -> ProbeResult {

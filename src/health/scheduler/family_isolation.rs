@@ -9,7 +9,6 @@
 use std::collections::HashSet;
 
 use super::{ProbeScheduler, ScheduledTarget};
-use crate::base::io_error::REFUSED;
 use crate::health::check::CheckKind;
 use crate::health::verdict::{DRILL_LAYER, PARTIAL_LAYER, Verdict};
 use crate::topology::cluster::IpFamily;
@@ -101,8 +100,8 @@ impl ScheduledTarget {
         );
         tracker.dated_verdict().cause.is_some_and(|cause| match cause.layer {
             DRILL_LAYER | PARTIAL_LAYER => true,
-            "late" | "connect" => &*cause.message == REFUSED,
-            _ => !is_connectionless || &*cause.message == REFUSED,
+            "late" | "connect" => cause.is_refused,
+            _ => !is_connectionless || cause.is_refused,
         })
     }
 }

@@ -72,7 +72,7 @@ impl ReplayFixture {
 }
 
 fn connect_failure() -> ProbeResult {
-    ProbeResult::Failed(FailureCause { layer: "connect", message: "refused".into() })
+    ProbeResult::Failed(FailureCause::refused("connect"))
 }
 
 const SUCCESS: ProbeResult = ProbeResult::Succeeded(Duration::from_millis(10));

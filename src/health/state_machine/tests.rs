@@ -8,7 +8,7 @@ fn make_check(fall: u32, rise: u32) -> HealthCheck {
 }
 
 fn connect_failure(message: &str) -> ProbeResult {
-    ProbeResult::Failed(FailureCause { layer: "connect", message: message.into() })
+    ProbeResult::Failed(FailureCause::new("connect", message))
 }
 
 const SUCCESS: ProbeResult = ProbeResult::Succeeded(Duration::from_millis(3));
@@ -243,7 +243,7 @@ fn failure_during_a_drill_is_not_a_flap() {
     let mut fixture = TrackerFixture::new(1, 1);
     fixture.2.hold_down = HoldDown { initial: Duration::from_secs(100), max: Duration::from_secs(1000) };
     fixture.apply_result(SUCCESS);
-    let drill = || ProbeResult::Failed(FailureCause { layer: DRILL_LAYER, message: "a drill".into() });
+    let drill = || ProbeResult::Failed(FailureCause::new(DRILL_LAYER, "a drill"));
     for _ in 0..3 {
         assert_eq!(fixture.apply_result(drill()), "down");
         assert_eq!(fixture.apply_result(SUCCESS), "up", "at once, each time");
@@ -259,7 +259,7 @@ fn drill_during_hold_down_does_not_exempt_a_later_flap() {
     fixture.apply_result(SUCCESS);
     fail_and_recover(&mut fixture, 5);
     fixture.apply_result(connect_failure("refused"));
-    let drill = ProbeResult::Failed(FailureCause { layer: DRILL_LAYER, message: "a drill".into() });
+    let drill = ProbeResult::Failed(FailureCause::new(DRILL_LAYER, "a drill"));
     for result in [SUCCESS, drill, SUCCESS, connect_failure("refused")] {
         assert_eq!(fixture.apply_result(result), "down", "the hold of the first relapse lasts");
     }

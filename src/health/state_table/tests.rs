@@ -125,7 +125,7 @@ fn a_new_cause_changes_displays_and_a_new_verdict_changes_answers() {
     let now = Instant::now();
     let mut table = make_table(now);
     let down = |message: &str| {
-        let cause = FailureCause { layer: "connect", message: message.into() };
+        let cause = FailureCause::new("connect", message);
         TargetVerdict::from_tracker(VerdictTracker::from_verdict(Verdict::Down, now, Some(cause)))
     };
     let mut update = |status: TargetVerdict| table.update_status(TargetId(0), &status);
@@ -139,7 +139,7 @@ fn verdicts_are_restored_with_age_and_cause_even_after_renaming() {
     let start = Instant::now();
     let at = |second| start + Duration::from_secs(second);
     let mut old = make_table(start);
-    let cause = FailureCause { layer: "connect", message: "refused".into() };
+    let cause = FailureCause::refused("connect");
     let restored_status = |verdict, since, cause, observed| {
         TargetVerdict::from_tracker(
             VerdictTracker::from_verdict(verdict, at(since), cause).into_unconfirmed(at(observed), None),

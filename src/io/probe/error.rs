@@ -24,10 +24,20 @@ impl ProbeError {
     /// Creates a target failure at `layer`. `message` may contain text from the target: it is sanitized, and
     /// query strings are redacted.
     pub(super) fn at_layer(layer: &'static str, message: impl AsRef<str>) -> ProbeError {
-        ProbeError::Target(FailureCause {
-            layer,
-            message: sanitize_line(&redact_query_strings(message.as_ref())),
-        })
+        ProbeError::Target(FailureCause::new(layer, sanitize_line(&redact_query_strings(message.as_ref()))))
+    }
+
+    /// Creates the target failure for a refused connection.
+    pub(super) fn refused(layer: &'static str) -> ProbeError {
+        ProbeError::Target(FailureCause::refused(layer))
+    }
+
+    /// Converts an I/O error that is known to be the target's fault.
+    pub(super) fn from_target_io(layer: &'static str, error: &io::Error) -> ProbeError {
+        match error.kind() {
+            io::ErrorKind::ConnectionRefused => ProbeError::refused(layer),
+            _ => ProbeError::at_layer(layer, io_error::describe_error(error)),
+        }
     }
 
     /// Converts an I/O error on an established connection. Running out of buffers or memory is a local error;
@@ -35,7 +45,7 @@ impl ProbeError {
     pub(super) fn from_io(layer: &'static str, error: &io::Error) -> ProbeError {
         match error.raw_os_error() {
             Some(libc::ENOBUFS | libc::ENOMEM) => ProbeError::Local(sanitize_line(&error.to_string())),
-            _ => ProbeError::at_layer(layer, io_error::describe_error(error)),
+            _ => ProbeError::from_target_io(layer, error),
         }
     }
 }

@@ -21,7 +21,6 @@ use tokio::task::JoinSet;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::{ProbeContext, tcp, tls, uri_reference};
-use crate::base::io_error;
 use crate::base::lock::lock_ignore_poison;
 use crate::health::check::{HttpVersion, ProxyProtocol};
 use crate::health::probe_details::ProbeDetail;
@@ -275,7 +274,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor
 /// Converts a hyper error into a target failure at `layer`, with a message for the operator.
 pub(super) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> ProbeError {
     if let Some(io) = error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
-        return ProbeError::at_layer(layer, io_error::describe_error(io));
+        return ProbeError::from_target_io(layer, io);
     }
     if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
         return ProbeError::at_layer(layer, "closed before the end of the answer");

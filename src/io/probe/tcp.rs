@@ -10,7 +10,6 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use crate::base::io_error;
 use crate::health::check::ProxyProtocol;
 
 const LAYER: &str = "connect";
@@ -68,7 +67,7 @@ async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> R
     let stream = socket.connect(address).await.map_err(|error| classify_socket_error(&error, address))?;
     // Detect a self-connection: the probed local port is closed, and the kernel chose it as our source port.
     match stream.local_addr() {
-        Ok(local) if local == address => Err(ProbeError::at_layer(LAYER, "refused")),
+        Ok(local) if local == address => Err(ProbeError::refused(LAYER)),
         _ => Ok(stream),
     }
 }
@@ -94,7 +93,7 @@ pub(super) fn classify_socket_error(error: &io::Error, address: SocketAddr) -> P
     };
     match is_unsent {
         true => ProbeError::Unsent(message()),
-        false => ProbeError::at_layer(LAYER, io_error::describe_error(error)),
+        false => ProbeError::from_target_io(LAYER, error),
     }
 }
 

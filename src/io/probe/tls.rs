@@ -86,9 +86,8 @@ pub(super) async fn probe_tls(
     let mut stream = handshake(stream, config, name, deadline, details).await?;
     let has_alpn = stream.get_ref().1.alpn_protocol().is_some();
     // A clean shutdown keeps errors out of the server's log. It does not affect the result.
-    let shutdown = async {
-        stream.shutdown().await.map_err(|error| ProbeError::at_layer("tls", io_error::describe_error(&error)))
-    };
+    let shutdown =
+        async { stream.shutdown().await.map_err(|error| ProbeError::from_target_io("tls", &error)) };
     let _ = deadline.run_step("tls", shutdown).await;
     let is_tls13 = stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
     if is_tls13 && spec.check.secrets.client_identity.is_some() {
@@ -112,7 +111,7 @@ async fn wait_for_rejection(
     let wait = deadline.elapsed().max(MIN_REJECTION_WAIT).min(deadline.remaining() / 2);
     match tokio::time::timeout(wait, stream.read(&mut [0])).await {
         Ok(Err(error)) if matches!(downcast_rustls_error(&error), Some(Error::AlertReceived(_))) => {
-            Err(ProbeError::at_layer("tls", io_error::describe_error(&error)))
+            Err(ProbeError::from_target_io("tls", &error))
         }
         _ => Ok(()),
     }

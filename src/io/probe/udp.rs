@@ -37,7 +37,7 @@ pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeErr
     // The kernel may have chosen the probed local port as our source port, in which case we would receive our
     // own packets.
     match socket.local_addr() {
-        Ok(local) if local == peer => Err(ProbeError::at_layer("connect", "refused")),
+        Ok(local) if local == peer => Err(ProbeError::refused("connect")),
         _ => Ok(UdpProbeSocket { socket, peer }),
     }
 }
