@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::assignment::{ClientAssignment, assign_slot};
 use super::client_locations::{AreaPopulation, ClientLocations};
@@ -19,7 +19,6 @@ use crate::topology::geo::location::Country;
 
 /// A cluster with a smaller share of all clients is considered unused.
 const UNUSED_THRESHOLD: f64 = 0.001;
-const OTHERS_ARE_BETTER: &str = "other clusters are better for nearly all clients";
 
 /// Which clusters serve which clients, for one service in one family. All shares are 0..=1.
 #[derive(Clone, Debug, Serialize)]
@@ -56,7 +55,57 @@ pub struct ClusterCoverage {
     /// The cluster's share of all clients.
     pub clients: f64,
     /// Why the cluster has almost no clients, or `None` if it has some.
-    pub unused: Option<&'static str>,
+    pub unused: Option<UnusedReason>,
+}
+
+/// Why a cluster has almost no clients. Serialized as its description.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnusedReason {
+    /// It awaits a manual failback.
+    FailbackPending,
+    /// Load balancing or slow start diverts its clients.
+    Diverted,
+    /// Other clusters rank higher for nearly all clients.
+    Outranked,
+    /// Like `Outranked`, while clients are located only by country.
+    OutrankedByCountry,
+    /// Fewer than `min_nodes` nodes are up.
+    BelowMinNodes,
+    /// Its nodes have no verdict yet.
+    NotProbed,
+    /// All healthy nodes are drained.
+    Drained,
+    /// All nodes are down.
+    Down,
+    /// All addresses are withdrawn.
+    Withdrawn,
+}
+
+impl UnusedReason {
+    /// Returns the reason as a phrase for operators.
+    pub fn description(self) -> &'static str {
+        match self {
+            UnusedReason::FailbackPending => "it has failed, and its clients wait for `steerdns clear`",
+            UnusedReason::Diverted => {
+                "its clients are sent elsewhere, because of load or since it has just come back"
+            }
+            UnusedReason::Outranked => "other clusters are better for nearly all clients",
+            UnusedReason::OutrankedByCountry => {
+                "other clusters are better for nearly all clients, whose country alone is known: set `[geoip] builtin = \"regions\"`"
+            }
+            UnusedReason::BelowMinNodes => "fewer nodes are up than its `min_nodes`",
+            UnusedReason::NotProbed => "its nodes have not been probed yet",
+            UnusedReason::Drained => "all of its nodes that are up are drained",
+            UnusedReason::Down => "all of its nodes are down",
+            UnusedReason::Withdrawn => "it has no address that may be answered",
+        }
+    }
+}
+
+impl Serialize for UnusedReason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.description())
+    }
 }
 
 /// The clients and queries of a country or grid cell.
@@ -134,8 +183,8 @@ impl CoverageMap {
     /// Adds a hint that clients are located only by country, which may be why a cluster is unused.
     pub fn with_country_only_hint(mut self) -> CoverageMap {
         let unused = self.clusters.iter_mut().filter_map(|served| served.unused.as_mut());
-        unused.filter(|reason| **reason == OTHERS_ARE_BETTER).for_each(|reason| {
-            *reason = "other clusters are better for nearly all clients, whose country alone is known: set `[geoip] builtin = \"regions\"`";
+        unused.filter(|reason| **reason == UnusedReason::Outranked).for_each(|reason| {
+            *reason = UnusedReason::OutrankedByCountry;
         });
         self
     }
@@ -241,20 +290,16 @@ impl CoverageMap {
 }
 
 /// Explains why a cluster has almost no clients. `is_best` is whether some clients rank it first.
-fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> &'static str {
+fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
     match pool.pool.status {
-        PoolStatus::Up if pool.failback_pending.is_some() => {
-            "it has failed, and its clients wait for `steerdns clear`"
-        }
-        PoolStatus::Up if is_best => {
-            "its clients are sent elsewhere, because of load or since it has just come back"
-        }
-        PoolStatus::Up => OTHERS_ARE_BETTER,
-        PoolStatus::BelowMinNodes => "fewer nodes are up than its `min_nodes`",
-        PoolStatus::Unknown => "its nodes have not been probed yet",
-        PoolStatus::Drained => "all of its nodes that are up are drained",
-        PoolStatus::Down => "all of its nodes are down",
-        PoolStatus::Withdrawn => "it has no address that may be answered",
+        PoolStatus::Up if pool.failback_pending.is_some() => UnusedReason::FailbackPending,
+        PoolStatus::Up if is_best => UnusedReason::Diverted,
+        PoolStatus::Up => UnusedReason::Outranked,
+        PoolStatus::BelowMinNodes => UnusedReason::BelowMinNodes,
+        PoolStatus::Unknown => UnusedReason::NotProbed,
+        PoolStatus::Drained => UnusedReason::Drained,
+        PoolStatus::Down => UnusedReason::Down,
+        PoolStatus::Withdrawn => UnusedReason::Withdrawn,
     }
 }
 

@@ -18,16 +18,16 @@ const MAX_LISTED: usize = 6;
 pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     let is_answered =
         |rule: &ImportedRule| rule.site_indexes().any(|index| !service.sites[index].nodes.is_empty());
+    let is_catch_all = |rule: &ImportedRule| rule.clients == ClientMatch::default();
+    let has_catch_all =
+        service.rules.is_empty() || service.rules.iter().any(|rule| is_catch_all(rule) && is_answered(rule));
     let mut unanswered: Vec<String> = service
         .rules
         .iter()
-        .filter(|rule| !is_answered(rule))
+        .filter(|rule| !is_answered(rule) && (has_catch_all || !is_catch_all(rule)))
         .map(|rule| describe_clients(&rule.clients))
         .collect();
-    let has_catch_all = service.rules.is_empty()
-        || service.rules.iter().any(|rule| rule.clients == ClientMatch::default() && is_answered(rule));
     if !has_catch_all {
-        unanswered.retain(|description| description != ELSEWHERE);
         unanswered.push(ELSEWHERE.into());
     }
     if unanswered.is_empty() {

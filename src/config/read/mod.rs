@@ -96,8 +96,6 @@ pub fn read_config_with_parsers(
     (validated, reader.diagnostics)
 }
 
-/// The error message for a missing file.
-const NOT_FOUND_MESSAGE: &str = "does not exist";
 const NO_CONFIG_HINT: &str = "`--config FILE` names another; `steerdns demo` shows an example without any";
 const NO_COMMIT_HINT: &str =
     "`steerdns serve` fetches it when it starts, `steerdns check --tree DIR` reads a working copy";
@@ -118,14 +116,7 @@ impl ConfigReader<'_> {
     /// Parses steerdns.toml and every file that it refers to. Returns `None` if steerdns.toml, the working
     /// copy or the zone directory is unavailable.
     fn parse_config(&mut self, config_path: &Path) -> Option<ParsedConfig> {
-        let source = self.read_toml(config_path, None).or_else(|| {
-            let missing = self
-                .diagnostics
-                .last_mut()
-                .filter(|diagnostic| diagnostic.message.ends_with(NOT_FOUND_MESSAGE));
-            missing.into_iter().for_each(|diagnostic| diagnostic.hint = Some(NO_CONFIG_HINT.into()));
-            None
-        })?;
+        let source = self.read_server_toml(config_path)?;
         let mut server = server::parse_server_config(&source, &mut self.diagnostics);
         let tree = match (self.working_copy, &server.git) {
             (WorkingCopy::Active(_), None) => None,
@@ -349,7 +340,25 @@ impl ConfigReader<'_> {
 
     /// Reads a TOML file as UTF-8 text, enforcing the size limit.
     fn read_toml(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
-        let source = self.read_utf8(path, reference_span)?;
+        let bytes = self.read_bytes(path, reference_span)?;
+        self.decode_toml(path, bytes)
+    }
+
+    /// Reads steerdns.toml, with a hint on how to proceed if it does not exist.
+    fn read_server_toml(&mut self, path: &Path) -> Option<Arc<SourceFile>> {
+        match (self.fs.read_file)(path) {
+            Ok(bytes) => self.decode_toml(path, bytes),
+            Err(error) => {
+                let hint = (error.kind() == io::ErrorKind::NotFound).then(|| NO_CONFIG_HINT.into());
+                self.diagnostics.push(Diagnostic { hint, ..self.unreadable_file_error(path, &error) });
+                None
+            }
+        }
+    }
+
+    /// Decodes a TOML file as UTF-8 text, enforcing the size limit.
+    fn decode_toml(&mut self, path: &Path, bytes: Vec<u8>) -> Option<Arc<SourceFile>> {
+        let source = self.decode_utf8(path, bytes)?;
         if source.text.len() > TOML_BYTES_MAX {
             let message =
                 format!("`{}` is larger than {} MiB", format_value(&source.path), TOML_BYTES_MAX >> 20);
@@ -394,10 +403,8 @@ impl ConfigReader<'_> {
         result.map_err(|error| self.report_unreadable(path, reference_span.cloned(), &error)).ok()
     }
 
-    /// Reads a file as UTF-8 text, reporting a read failure at `reference_span`, where another file refers to
-    /// it.
-    fn read_utf8(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
-        let bytes = self.read_bytes(path, reference_span)?;
+    /// Decodes a file as UTF-8 text, reporting the first invalid byte.
+    fn decode_utf8(&mut self, path: &Path, bytes: Vec<u8>) -> Option<Arc<SourceFile>> {
         let display_path: Arc<str> = path.to_string_lossy().into();
         match String::from_utf8(bytes) {
             Ok(text) => Some(Arc::new(SourceFile { path: display_path, text })),
@@ -416,16 +423,20 @@ impl ConfigReader<'_> {
     }
 
     fn report_unreadable(&mut self, path: &Path, reference_span: Option<SourceSpan>, error: &io::Error) {
+        self.diagnostics.push(Diagnostic { span: reference_span, ..self.unreadable_file_error(path, error) });
+    }
+
+    fn unreadable_file_error(&self, path: &Path, error: &io::Error) -> Diagnostic {
         // The working copy's path means nothing to an operator, so show the path within the commit.
         let relative = self.checkout_dir.as_ref().and_then(|commit| path.strip_prefix(commit).ok());
         let (path, suffix) = relative.map_or((path, ""), |relative| (relative, " in the commit"));
         let path = format_value(&path.to_string_lossy());
         let message = match error.kind() {
-            io::ErrorKind::NotFound => format!("`{path}` {NOT_FOUND_MESSAGE}{suffix}"),
+            io::ErrorKind::NotFound => format!("`{path}` does not exist{suffix}"),
             io::ErrorKind::PermissionDenied => format!("`{path}` may not be read by this user"),
             _ => format!("`{path}` cannot be read: {error}"),
         };
-        self.diagnostics.push(Diagnostic { span: reference_span, ..Diagnostic::global_error(message) });
+        Diagnostic::global_error(message)
     }
 
     /// Reports an error about a whole file, without a span.

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use super::notification::Alert;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::snapshot::Snapshot;
 use crate::health::verdict::Verdict;
-use crate::topology::cluster::OverrideKind;
+use crate::topology::cluster::{IpFamily, OverrideKind};
 
 /// One current problem. Conditions that differ only in address, family or check are merged into one problem.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -195,7 +196,7 @@ impl SummaryContext<'_> {
         let Some(worst) = unserved().map(|problem| problem.viewers).max() else {
             return "Viewers are served".into();
         };
-        let mut names: BTreeSet<String> = BTreeSet::new();
+        let mut names: BTreeSet<AffectedName> = BTreeSet::new();
         for problem in unserved().filter(|problem| problem.viewers == worst) {
             if problem.alert == AlertKind::AllDown.name() {
                 names.extend(self.down_services(|group| self.analyzer.group_impact(group) == worst));
@@ -215,13 +216,13 @@ impl SummaryContext<'_> {
                     format_names_subject(groups.iter().copied().filter(|group| group.route.family == family))
                         .0
                 };
-                names.extend(family.map(format_names));
+                names.extend(family.map(format_names).map(AffectedName::new));
             } else {
                 names.extend(
                     problem
                         .labels
                         .get(AlertLabel::Zone.name())
-                        .map(|zone| strip_trailing_dot(zone).to_owned()),
+                        .map(|zone| AffectedName::new(strip_trailing_dot(zone).to_owned())),
                 );
             }
         }
@@ -229,12 +230,9 @@ impl SummaryContext<'_> {
             0 => String::new(),
             // The sentence names the family that works.
             1 if matches!(worst, ViewerImpact::Ipv4Only | ViewerImpact::Ipv6Only) => {
-                format!(
-                    " of {}",
-                    names.first().and_then(|name| name.split(" over ").next()).unwrap_or_default()
-                )
+                format!(" of {}", names.first().map_or("", |affected| &affected.name))
             }
-            1 => format!(" of {}", names.into_iter().next().unwrap_or_default()),
+            1 => format!(" of {}", names.first().map(ToString::to_string).unwrap_or_default()),
             count if worst == ViewerImpact::DnssecBogus => format!(" of {count} zones"),
             count => format!(" of {count} services"),
         };
@@ -242,8 +240,8 @@ impl SummaryContext<'_> {
     }
 
     /// Returns the names of the services with no healthy node, among the groups whose index `include_group`
-    /// accepts. A name gets a suffix such as " over IPv4" if only one family is down.
-    fn down_services(&self, include_group: impl Fn(usize) -> bool) -> BTreeSet<String> {
+    /// accepts.
+    fn down_services(&self, include_group: impl Fn(usize) -> bool) -> BTreeSet<AffectedName> {
         let plan = &self.snapshot.plan;
         let mut families: BTreeMap<u32, [Option<bool>; 2]> = BTreeMap::new();
         for (index, group) in plan.groups.iter().enumerate() {
@@ -253,17 +251,17 @@ impl SummaryContext<'_> {
                 families.entry(id.0).or_default()[family as usize] = Some(is_down);
             }
         }
-        let format_name = |(id, families): (u32, [Option<bool>; 2])| {
+        let affected_name = |(id, families): (u32, [Option<bool>; 2])| {
             let owner = plan.services[id as usize].owner.to_string();
-            let suffix = match families {
-                [Some(true), Some(false)] => " over IPv4",
-                [Some(false), Some(true)] => " over IPv6",
-                _ if families.contains(&Some(true)) => "",
+            let only_family = match families {
+                [Some(true), Some(false)] => Some(IpFamily::V4),
+                [Some(false), Some(true)] => Some(IpFamily::V6),
+                _ if families.contains(&Some(true)) => None,
                 _ => return None,
             };
-            Some(format!("{}{suffix}", strip_trailing_dot(&owner)))
+            Some(AffectedName { name: strip_trailing_dot(&owner).to_owned(), only_family })
         };
-        families.into_iter().filter_map(format_name).collect()
+        families.into_iter().filter_map(affected_name).collect()
     }
 
     /// Returns a sentence that names the most severe problem and counts the others.
@@ -308,7 +306,7 @@ impl SummaryContext<'_> {
     fn format_all_down(&self) -> String {
         let down = self.down_services(|_| true);
         let services = match down.first() {
-            Some(name) if down.len() == 1 => name.clone(),
+            Some(name) if down.len() == 1 => name.to_string(),
             _ => format!("{} services", down.len()),
         };
         match self.problems.iter().find(|name| is_all_forced_down(name)) {
@@ -384,4 +382,25 @@ impl SummaryContext<'_> {
 
 fn strip_trailing_dot(name: &str) -> &str {
     name.strip_suffix('.').unwrap_or(name)
+}
+
+/// A service or zone that a summary names.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct AffectedName {
+    name: String,
+    /// The family that is down, if the other one works.
+    only_family: Option<IpFamily>,
+}
+
+impl AffectedName {
+    fn new(name: String) -> AffectedName {
+        AffectedName { name, only_family: None }
+    }
+}
+
+impl fmt::Display for AffectedName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        self.only_family.map_or(Ok(()), |family| write!(f, " over {}", family.name()))
+    }
 }

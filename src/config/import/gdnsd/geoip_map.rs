@@ -1,5 +1,6 @@
 //! Converts gdnsd geoip maps, which assign lists of datacenters to locations and networks, into rules.
 
+use std::fmt;
 use std::net::IpAddr;
 
 use crate::config::diagnostic::Diagnostic;
@@ -17,6 +18,26 @@ const AUTO_KEYWORD: &str = "auto";
 const PSEUDO_COUNTRY_CODES: [&str; 5] = ["AP", "EU", "A1", "A2", "O1"];
 /// The countries for which GeoIP 1 used ISO 3166-2 subdivisions. It used FIPS 10-4 everywhere else.
 const ISO_REGION_COUNTRIES: [&str; 2] = ["US", "CA"];
+
+/// Why a key of the map is skipped.
+#[derive(Debug)]
+enum MapKeyError {
+    /// One of [`PSEUDO_COUNTRY_CODES`]. No client can match it, so it needs no warning.
+    PseudoCountry,
+    /// The key is unknown, or has no equivalent in rules.
+    Unsupported { message: String, hint: &'static str },
+}
+
+impl fmt::Display for MapKeyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MapKeyError::PseudoCountry => f.write_str("obsolete pseudo-country code"),
+            MapKeyError::Unsupported { message, .. } => f.write_str(message),
+        }
+    }
+}
+
+impl std::error::Error for MapKeyError {}
 
 /// The geographic area that a level of the map represents.
 #[derive(Clone, Copy)]
@@ -123,8 +144,8 @@ impl GeoMapRuleBuilder<'_> {
                     self.add_level_rules(&entry.value, child)
                 }
                 Ok(child) => self.add_rule(&entry.value, child),
-                Err(None) => {}
-                Err(Some((message, hint))) => {
+                Err(MapKeyError::PseudoCountry) => {}
+                Err(MapKeyError::Unsupported { message, hint }) => {
                     self.diagnostics
                         .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
                 }
@@ -136,31 +157,23 @@ impl GeoMapRuleBuilder<'_> {
     }
 
     /// Parses `key` as an area inside `level`.
-    ///
-    /// The error is the message and hint for skipping the key, or `None` if no client can be there and no
-    /// warning is needed.
-    fn parse_child_level(
-        &self,
-        level: GeoMapLevel,
-        key: &str,
-    ) -> Result<GeoMapLevel, Option<(String, &'static str)>> {
+    fn parse_child_level(&self, level: GeoMapLevel, key: &str) -> Result<GeoMapLevel, MapKeyError> {
         match level {
             GeoMapLevel::World => {
-                let unknown = || {
-                    Some((format!("`{}` is no continent", format_value(key)), "left out: no client is there"))
+                let unknown = || MapKeyError::Unsupported {
+                    message: format!("`{}` is no continent", format_value(key)),
+                    hint: "left out: no client is there",
                 };
                 Continent::parse(key).map(GeoMapLevel::Continent).ok_or_else(unknown)
             }
             GeoMapLevel::Continent(_) if PSEUDO_COUNTRY_CODES.contains(&&*key.to_ascii_uppercase()) => {
-                Err(None)
+                Err(MapKeyError::PseudoCountry)
             }
             GeoMapLevel::Continent(continent) => {
                 let country = Country::parse(key).filter(countries::is_known_country);
-                let unknown = || {
-                    Some((
-                        format!("no country has the code `{}`", format_value(key)),
-                        "left out: no client is there",
-                    ))
+                let unknown = || MapKeyError::Unsupported {
+                    message: format!("no country has the code `{}`", format_value(key)),
+                    hint: "left out: no client is there",
                 };
                 country.map(|country| GeoMapLevel::Country(continent, country)).ok_or_else(unknown)
             }
@@ -173,16 +186,16 @@ impl GeoMapRuleBuilder<'_> {
                         "`{}` of {country} is a region of FIPS 10-4, as the databases of gdnsd 2 have them",
                         format_value(key)
                     );
-                    return Err(Some((
+                    return Err(MapKeyError::Unsupported {
                         message,
-                        "left out, its clients get what the country gets: write the code of ISO 3166-2",
-                    )));
+                        hint: "left out, its clients get what the country gets: write the code of ISO 3166-2",
+                    });
                 }
                 subdivision
                     .map(|subdivision| GeoMapLevel::Subdivision(continent, subdivision))
-                    .ok_or_else(|| unsupported_city_warning(key))
+                    .ok_or_else(|| unsupported_city_error(key))
             }
-            GeoMapLevel::Subdivision(..) => Err(unsupported_city_warning(key)),
+            GeoMapLevel::Subdivision(..) => Err(unsupported_city_error(key)),
         }
     }
 
@@ -245,12 +258,12 @@ impl GeoMapRuleBuilder<'_> {
 }
 
 /// Returns the message and hint for a map key that names a city or district, which rules cannot match.
-fn unsupported_city_warning(key: &str) -> Option<(String, &'static str)> {
+fn unsupported_city_error(key: &str) -> MapKeyError {
     let message = format!("the map's `{}` is a city or a district", format_value(key));
-    Some((
+    MapKeyError::Unsupported {
         message,
-        "left out, its clients get what is around it: rules know continents, countries, subdivisions and prefixes",
-    ))
+        hint: "left out, its clients get what is around it: rules know continents, countries, subdivisions and prefixes",
+    }
 }
 
 /// Converts an IPv4 network written as `::192.0.2.0/120` to `192.0.2.0/24`.

@@ -101,7 +101,7 @@ pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) 
                         }
                         // Only a cluster that is up needs a reason for having no viewers.
                         @if let Some(reason) = coverage.and_then(|(coverage, _)| coverage.unused).filter(|_| health == DisplayState::Up) {
-                            span.unused { "No viewers: " (reason) }
+                            span.unused { "No viewers: " (reason.description()) }
                         }
                     }
                     (render_node_table(cluster))
