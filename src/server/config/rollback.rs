@@ -41,6 +41,7 @@ impl GitSync {
         self.status.pin =
             Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: unix_now() });
         let branch = &self.status.branch;
+        // Keep the commit ID as the second word: `recover_pin_from_audit` parses it from the audit log.
         let reply = format!(
             "commit {} is in force and pinned; `steerdns rollback --resume` follows branch {branch} again{warnings}",
             short_commit_id(&id)

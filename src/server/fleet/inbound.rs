@@ -132,6 +132,7 @@ impl Fleet {
         self.publish_command(&signed);
         let actor = AuditActor {
             name: envelope.who.clone(),
+            // Do not reword: incident reports parse `server NAME` from stored history.
             origin: format!("server {}", envelope.author),
             token_name: None,
         };

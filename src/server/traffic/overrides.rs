@@ -214,6 +214,7 @@ pub(crate) fn prepare_change(
                     format_time_remaining(delay)
                 )
             });
+            // Keep the prefix `TARGET (`: `replay_overrides` parses it from the audit log.
             let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
             let simulate = |is_applied: bool| {
                 publisher.simulate_failure(
@@ -255,6 +256,7 @@ pub(crate) fn prepare_change(
                     let is_match =
                         |entry: &&Arc<RuntimeOverride>| is_in_scope(entry) && entry.target == *target;
                     let is_active = overrides.active_overrides().any(|entry| is_match(&entry));
+                    // Keep the prefix `TARGET: `: `replay_overrides` parses it from the audit log.
                     let cleared =
                         is_active.then(|| format!("{target}: override cleared, probes decide again"));
                     let canceled = overrides.scheduled_overrides().filter(is_match).map(|entry| {
