@@ -11,7 +11,7 @@ use crate::support::fixture::{
 };
 use crate::support::server_process::{ServerProcess, wait_until};
 use serde_json::{Value, json};
-use steerdns::authority::impact::coverage_map::{ClusterCoverage, CoverageMap};
+use steerdns::authority::impact::coverage_map::{ClusterCoverage, CoverageMap, UnusedReason};
 use steerdns::io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
 use steerdns::observability::status::ServerStatus;
 
@@ -317,7 +317,7 @@ fn healthy_cluster_without_clients_shows_the_reason() {
         clients,
         unused,
     };
-    let reason = Some("other clusters are better for nearly all clients");
+    let reason = Some(UnusedReason::Outranked);
     let map = CoverageMap {
         clusters: vec![cluster_share("sin", 1.0, None), cluster_share("pdx", 0.0, reason)],
         ..empty_map()

@@ -209,7 +209,7 @@ impl<'d> ConfigValue<'d> {
         let is_in_range = (*min..=*max).contains(&number) && !excluded.contains(&number);
         if !is_in_range {
             let range = value_type.describe();
-            let diagnostic = self.invalid_value_error(&if range.starts_with("more") {
+            let diagnostic = self.invalid_value_error(&if excluded.contains(min) {
                 range
             } else {
                 format!("from {range}")
