@@ -47,6 +47,7 @@ pub fn parse_expectations(
     .0
 }
 
+/// Parses the `expect` list of `zones/<origin>.expect.toml`, skipping entries that cannot be parsed.
 fn parse_root_table(
     mut table: TableReader<'_>,
     origin: &Name,
@@ -61,6 +62,8 @@ fn parse_root_table(
     elements.iter().filter_map(|value| parse_expectation(value, origin, diagnostics)).collect()
 }
 
+/// Parses one `[[expect]]` entry: a name in the zone `origin`, the clients that query it, what is assumed to
+/// be down, and the expected clusters or addresses.
 fn parse_expectation(
     value: &ConfigValue<'_>,
     origin: &Name,

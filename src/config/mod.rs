@@ -2,15 +2,16 @@
 //! This is the only module that handles TOML. It does no disk I/O.
 //!
 //! ```text
-//! read           which files are read, in order: steerdns.toml first, the linked configuration last
+//! read           which files are read, in order: steerdns.toml first, validation last
 //!   document     a TOML file, read key by key against the schema
 //!     server       steerdns.toml
 //!     clusters     zones/clusters.toml
 //!     zone_config  zones/<origin>.toml
 //!     expect       zones/<origin>.expect.toml
-//!   zone         master files
+//!   zonefile     master files
 //!   tables       geofeeds and RTT tables (CSV)
-//!   link         resolves references between files to IDs
+//!   validate     resolves references between files to IDs
+//! schema         the range, default and description of every TOML key
 //! diagnostic     errors, warnings and notes, and their formatting
 //! text           value parsers and text helpers shared by these modules
 //! import         converts another server's configuration

@@ -113,6 +113,8 @@ pub fn missing_clusters_config() -> ClustersConfig {
     ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
 }
 
+/// Parses the top level of clusters.toml. Reports names that differ only in case, and too many checks,
+/// clusters or vantage points.
 fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
     let checks = table.take_named_entries("check", diagnostics, parse_check);
     let clusters = table.take_named_entries("cluster", diagnostics, parse_cluster);

@@ -59,6 +59,7 @@ pub(super) fn parse_node(
     ))
 }
 
+/// Parses a list of IP addresses, reporting and skipping invalid ones.
 fn parse_addresses(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Vec<SpannedValue<IpAddr>> {
     let elements = value.parse_list(diagnostics);
     elements.iter().filter_map(|element| parse_address(element, diagnostics)).collect()

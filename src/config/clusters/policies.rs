@@ -168,6 +168,7 @@ pub(in crate::config) fn parse_cluster_list(
     value.with_span(reject_duplicates(clusters, diagnostics))
 }
 
+/// Takes a policy's `spread` table: the IPv4 and IPv6 prefix lengths, or their defaults.
 fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SpreadPrefixLen {
     let mut table = policy.take_table_or_default("spread", diagnostics);
     let spread = SpreadPrefixLen {
@@ -178,6 +179,8 @@ fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>)
     spread
 }
 
+/// Parses one policy rule: the clients it matches, its cluster order and its traffic shares. Returns `None`
+/// only if `value` is not a table.
 fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawRule> {
     let mut table = value.parse_table("a rule", diagnostics)?;
     let span = table.span().clone();

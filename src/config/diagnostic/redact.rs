@@ -294,6 +294,7 @@ fn split_bare_key(text: &str) -> (&str, &str) {
     text.split_at(text.find(|character| !is_bare_key_char(character)).unwrap_or(text.len()))
 }
 
+/// Returns whether `character` is allowed in an unquoted TOML key.
 fn is_bare_key_char(character: char) -> bool {
     character.is_ascii_alphanumeric() || "-_".contains(character)
 }

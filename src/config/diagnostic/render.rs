@@ -79,6 +79,7 @@ pub fn format_counts(diagnostics: &[Diagnostic]) -> String {
 
 /// Sorts diagnostics by file and position, and removes duplicates. Those without a location come first.
 fn sort_and_dedup(diagnostics: &[Diagnostic]) -> Vec<&Diagnostic> {
+    /// Orders diagnostics by file, byte offset, message and hint. Those without a location come first.
     fn sort_key(diagnostic: &Diagnostic) -> (Option<(&str, usize)>, &str, Option<&str>) {
         let position = diagnostic.span.as_ref().map(|span| (&*span.source.path, span.range.start));
         (position, &diagnostic.message, diagnostic.hint.as_deref())
@@ -97,10 +98,12 @@ struct SpanLocator<'i> {
 }
 
 impl<'i> SpanLocator<'i> {
+    /// Returns the line index of `source`, building it on first use.
     fn line_index(&mut self, source: &'i Arc<SourceFile>) -> &LineIndex<'i> {
         self.lines.entry(Arc::as_ptr(source)).or_insert_with(|| LineIndex::new(&source.text))
     }
 
+    /// Returns the spans of the secrets in `source`, scanning the file on first use.
     fn secret_spans(&mut self, source: &Arc<SourceFile>) -> &SecretSpans {
         self.secrets.entry(Arc::as_ptr(source)).or_insert_with(|| SecretSpans::scan(source))
     }
@@ -109,6 +112,7 @@ impl<'i> SpanLocator<'i> {
         self.line_index(&span.source).position(span.range.start)
     }
 
+    /// Returns the line and column of the span's exclusive end, which is never before its start.
     fn end_position(&mut self, span: &'i SourceSpan) -> LineColumn {
         self.line_index(&span.source).position(span.range.end.max(span.range.start))
     }
@@ -122,6 +126,8 @@ fn severity_label(severity: Severity) -> &'static str {
     }
 }
 
+/// Appends one line to `out`: `file:line:column: severity: message (hint)`. The location and hint are
+/// optional.
 fn render_short<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, out: &mut String) {
     if let Some(span) = &diagnostic.span {
         let LineColumn { line, column } = locator.start_position(span);
@@ -164,6 +170,7 @@ struct JsonSpan<'i> {
     end_column: usize,
 }
 
+/// Appends the diagnostic to `out` as a JSON object on one line.
 fn render_json<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, out: &mut String) {
     let mut to_json_span = |span: &'i SourceSpan| {
         let (start, end) = (locator.start_position(span), locator.end_position(span));

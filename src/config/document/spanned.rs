@@ -41,6 +41,7 @@ pub(super) struct DocumentContext<'d> {
 }
 
 impl DocumentContext<'_> {
+    /// Converts a byte range in this document to a span that includes the source file.
     pub(super) fn source_span(self, span: Range<usize>) -> SourceSpan {
         SourceSpan { source: self.source.clone(), range: span }
     }

@@ -76,6 +76,7 @@ impl SyntaxReport {
     }
 }
 
+/// Returns the byte offset at which a TOML error starts, or 0 if it has no location.
 fn error_offset(error: &Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
@@ -312,6 +313,7 @@ fn visit_key_spans(table: &DeTable<'_>, callback: &mut impl FnMut(Range<usize>))
     }
 }
 
+/// Calls `callback` with the span of every key in the tables within `value`, including those in arrays.
 fn visit_nested_key_spans(value: &DeValue<'_>, callback: &mut impl FnMut(Range<usize>)) {
     match value {
         DeValue::Table(table) => visit_key_spans(table, callback),

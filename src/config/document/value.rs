@@ -38,6 +38,7 @@ const ANY_NUMBER: ValueType = ValueType::Number(f64::MIN, f64::MAX, &[]);
 const SCHEMA_MISMATCH: &str = "a key is read as what its line in config/schema/ says";
 
 impl<'d> ConfigValue<'d> {
+    /// Wraps a TOML value with its key, the source spans of both, and its type in the schema.
     pub(super) fn new(
         document: DocumentContext<'d>,
         key: &'d Spanned<Cow<'d, str>>,

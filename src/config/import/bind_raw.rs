@@ -25,6 +25,7 @@ const MAP_FORMAT_MESSAGE: &str =
 pub(super) struct BindByteReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> BindByteReader<'a> {
+    /// Consumes the next `len` bytes. Returns `None` and consumes nothing if fewer remain.
     pub(super) fn read_bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         self.0.split_off(..len)
     }

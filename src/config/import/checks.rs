@@ -113,6 +113,7 @@ impl OutputChecks {
         }]
     }
 
+    /// Returns whether a probe check or a combined check already has the name `key`.
     fn is_key_taken(&self, key: &str) -> bool {
         self.probes.iter().map(|(_, check)| check).chain(&self.combined).any(|check| check.key == key)
     }

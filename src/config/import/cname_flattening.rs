@@ -51,6 +51,7 @@ pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<
     }
 }
 
+/// Returns whether any node of `site` has a host name instead of addresses.
 fn has_target(site: &ImportedSite) -> bool {
     site.target().is_some()
 }
@@ -73,6 +74,7 @@ struct FlatteningIndex {
 }
 
 impl FlatteningIndex {
+    /// Indexes the addresses, CNAME targets, services and delegations of all `zones` by owner name.
     fn from_zones(zones: &[ImportedZone]) -> FlatteningIndex {
         let mut names: BTreeMap<Name, NameRecords> = BTreeMap::new();
         let origins: BTreeSet<Name> = zones.iter().map(|zone| zone.origin.clone()).collect();

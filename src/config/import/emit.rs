@@ -97,6 +97,7 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
     out + "# /metrics for Prometheus, /status for people and scripts.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
 }
 
+/// Renders a `[check.…]` table as TOML, preceded by its comment.
 fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
     let mut out = format!("# {comment}\n[check.{key}]\n");
     let check = match body {
@@ -127,6 +128,7 @@ fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
     out + &render_timing(check) + "\n"
 }
 
+/// Renders the `interval`, `timeout`, `fall` and `rise` lines of a check's TOML table.
 fn render_timing(check: &HealthCheck) -> String {
     let (interval, timeout) = (format_duration(check.interval), format_duration(check.timeout));
     format!(
@@ -135,6 +137,7 @@ fn render_timing(check: &HealthCheck) -> String {
     )
 }
 
+/// Renders the TOML lines for an HTTP check's request and expected response.
 fn render_http_settings(http: &HttpCheck) -> String {
     let mut out = String::new();
     if http.method == HttpMethod::Head {
@@ -162,6 +165,7 @@ fn render_http_settings(http: &HttpCheck) -> String {
     out
 }
 
+/// Renders the `sni` and `verify` lines of a check's TOML table, omitting defaults.
 fn render_tls_settings(tls: &CheckTlsConfig) -> String {
     let mut out = String::new();
     if let Some(sni) = &tls.sni {
@@ -173,6 +177,7 @@ fn render_tls_settings(tls: &CheckTlsConfig) -> String {
     out
 }
 
+/// Renders a `[cluster.…]` table as TOML, with its nodes or its host name target.
 fn render_cluster(cluster: &OutputCluster) -> String {
     let OutputCluster { key, region, location, location_comment: comment, check, min_nodes, nodes, .. } =
         cluster;
@@ -209,6 +214,8 @@ fn render_cluster(cluster: &OutputCluster) -> String {
     out + "\n"
 }
 
+/// Renders one line of `[cluster.….node]`: an address list, or an inline table if the node has an override or
+/// a weight other than 1.
 fn render_node(node: &ImportedNode) -> String {
     let addresses = node.addresses.iter().map(|address: &IpAddr| render_string(&address.to_string()));
     let addresses = format!("[{}]", addresses.collect::<Vec<_>>().join(", "));
@@ -226,6 +233,7 @@ fn render_override(node: &ImportedNode) -> Option<String> {
     Some(format!("{{ verdict = {}, why = {} }}", render_string(verdict), render_string(reason)))
 }
 
+/// Renders a `[policy.…]` table and its rules as TOML. The policy's cluster indices refer to `all_clusters`.
 fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> String {
     let display_name = |index: usize| match &all_clusters[index].region {
         Some(region) if policy.is_shared => render_string(region),
@@ -278,6 +286,7 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
     out + "\n"
 }
 
+/// Renders the value of a rule's `from` as an inline TOML table, omitting empty lists.
 fn render_client_match(clients: &ClientMatch) -> String {
     let texts =
         |texts: Vec<String>| -> Vec<String> { texts.iter().map(|text| render_string(text)).collect() };
@@ -313,6 +322,7 @@ fn render_list(values: Vec<String>, column: usize) -> String {
     out + "\n]"
 }
 
+/// Appends the line `key = value` to `out`. `value` must already be formatted as TOML.
 fn write_key_value(out: &mut String, key: &str, value: &str) {
     writeln!(out, "{key} = {value}").expect("a String takes all");
 }

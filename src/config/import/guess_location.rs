@@ -113,6 +113,7 @@ fn population_center(continent: Continent) -> GeoPoint {
     }
 }
 
+/// Creates a point from a latitude and longitude. Panics if either is out of range.
 fn point_from_degrees(lat: f64, lon: f64) -> GeoPoint {
     GeoPoint::new(lat, lon).expect("on the globe")
 }

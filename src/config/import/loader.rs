@@ -30,6 +30,7 @@ pub(super) struct ImportFileLoader<'a> {
 }
 
 impl<'a> ImportFileLoader<'a> {
+    /// Creates a loader that reads from `fs`. `root` is the directory that represents `/` on the old machine.
     pub(super) fn new(fs: FileSystem<'a>, root: Option<PathBuf>) -> ImportFileLoader<'a> {
         ImportFileLoader {
             fs,

@@ -280,6 +280,7 @@ impl OutputConfig {
         }
     }
 
+    /// Adds one warning that lists the clusters whose location was guessed, if there are any.
     fn warn_guessed_locations(&self, span: SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
         let guessed: Vec<&str> =
             self.clusters.iter().filter(|cluster| cluster.is_guessed).map(|cluster| &*cluster.key).collect();

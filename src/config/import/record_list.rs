@@ -21,6 +21,7 @@ pub(super) struct ImportedZoneBuilder {
 }
 
 impl ImportedZoneBuilder {
+    /// Starts an empty zone in which names in record data are treated as fully qualified.
     pub(super) fn new(origin: Name, span: SourceSpan) -> ImportedZoneBuilder {
         // Providers treat names in record data as fully qualified, with or without a trailing dot.
         let lines = vec![("$ORIGIN .".into(), span.clone())];

@@ -34,6 +34,7 @@ pub(super) struct PathRelocator {
 }
 
 impl PathRelocator {
+    /// Creates a relocator. `root` is the directory that represents `/` on the old machine (`--root`).
     pub(super) fn new(root: Option<PathBuf>) -> PathRelocator {
         PathRelocator { root, ..PathRelocator::default() }
     }

@@ -46,6 +46,7 @@ struct VscfParser<'a> {
 }
 
 impl VscfParser<'_> {
+    /// Returns the next byte without consuming it, or `None` at the end of the file.
     fn peek(&self) -> Option<u8> {
         self.source.text.as_bytes().get(self.pos).copied()
     }
@@ -108,6 +109,7 @@ impl VscfParser<'_> {
         }
     }
 
+    /// Parses one `key => value` or `key = value` entry of a hash at nesting level `depth`.
     fn parse_entry(&mut self, depth: usize) -> Result<SourceEntry, Diagnostic> {
         let key = self.parse_scalar()?;
         self.skip_whitespace();
@@ -123,6 +125,7 @@ impl VscfParser<'_> {
         Ok(SourceEntry { key: key.0, key_span: key.1, value })
     }
 
+    /// Skips whitespace and then one comma, if there is one.
     fn skip_comma(&mut self) {
         self.skip_whitespace();
         if self.peek() == Some(b',') {
@@ -130,6 +133,8 @@ impl VscfParser<'_> {
         }
     }
 
+    /// Parses a hash, an array, a scalar or an include of exactly one file. Fails if `depth` exceeds the
+    /// nesting limit.
     fn parse_value(&mut self, depth: usize) -> Result<SourceValue, Diagnostic> {
         self.skip_whitespace();
         let start = self.span_at_cursor(1);

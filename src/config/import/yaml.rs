@@ -209,6 +209,7 @@ impl<'s> YamlParser<'s> {
         Ok(entries)
     }
 
+    /// Consumes the next YAML event. A syntax error or the end of the input becomes a diagnostic.
     fn next_event(&mut self, events: &mut YamlEvents<'s>) -> Result<(Event<'s>, Span), Diagnostic> {
         match events.next_event() {
             Some(event) => event.map_err(|error| self.spans.convert_error(&error)),
@@ -225,6 +226,7 @@ struct YamlSpanMapper<'s> {
 }
 
 impl<'s> YamlSpanMapper<'s> {
+    /// Creates a mapper, recording the byte offset of each character unless `source` is all ASCII.
     fn new(source: &'s Arc<SourceFile>) -> YamlSpanMapper<'s> {
         let text = &source.text;
         let char_offsets = if text.is_ascii() {
@@ -235,6 +237,7 @@ impl<'s> YamlSpanMapper<'s> {
         YamlSpanMapper { source, char_offsets }
     }
 
+    /// Converts a character index to a byte offset, clamped to the end of the file.
     fn byte_offset(&self, char_index: usize) -> usize {
         let len = self.source.text.len();
         if self.char_offsets.is_empty() {
@@ -244,6 +247,7 @@ impl<'s> YamlSpanMapper<'s> {
         }
     }
 
+    /// Converts a YAML parser span, which counts characters, to a source span, which counts bytes.
     fn convert_span(&self, parser_span: Span) -> SourceSpan {
         let start = self.byte_offset(parser_span.start.index());
         SourceSpan {
@@ -252,15 +256,18 @@ impl<'s> YamlSpanMapper<'s> {
         }
     }
 
+    /// Returns an empty span at the start of the file.
     fn start_span(&self) -> SourceSpan {
         SourceSpan { source: self.source.clone(), range: 0..0 }
     }
 
+    /// Returns an empty span at the end of the file.
     fn end_span(&self) -> SourceSpan {
         let end = self.source.text.len();
         SourceSpan { source: self.source.clone(), range: end..end }
     }
 
+    /// Converts a YAML syntax error to a diagnostic at the same position.
     fn convert_error(&self, error: &ScanError) -> Diagnostic {
         let offset = self.byte_offset(error.marker().index());
         let message = format!("this is neither YAML nor JSON: {}", format_value(error.info()));

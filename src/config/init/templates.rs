@@ -30,6 +30,7 @@ impl InitConfig {
         self.render_nameserver_records("")
     }
 
+    /// Returns the comments for the generated files in the selected language.
     fn comments(&self) -> &'static TemplateComments {
         match self.language {
             CommentLanguage::English => &ENGLISH,
@@ -37,6 +38,7 @@ impl InitConfig {
         }
     }
 
+    /// Renders the contents of steerdns.toml.
     fn render_server_config(&self) -> String {
         let comments = self.comments();
         let lines = [
@@ -57,6 +59,7 @@ impl InitConfig {
         lines.join("\n")
     }
 
+    /// Renders the contents of zones/clusters.toml: the services' health checks and the clusters.
     fn render_clusters_config(&self) -> String {
         let comments = self.comments();
         let mut text = format!("# {}\n", comments.clusters);
@@ -116,6 +119,7 @@ impl InitConfig {
         ports.all(|port| port.and_then(kind_for_port) == Some(kind)).then_some((kind, first))
     }
 
+    /// Renders a `[cluster.…]` table as TOML, with nodes named `<key>-1`, `<key>-2` and so on.
     fn render_cluster(&self, InitCluster { key, location, nodes }: &InitCluster) -> String {
         let coordinates_comment = self.comments().location;
         let (location, comment) = match (location, self.language) {
@@ -147,6 +151,7 @@ impl InitConfig {
         text
     }
 
+    /// Renders the contents of `zones/<origin>.toml`, with one table per service.
     fn render_services_config(&self) -> String {
         let comments = self.comments();
         let has_ipv6 = |cluster: &InitCluster| {
@@ -166,6 +171,7 @@ impl InitConfig {
         text
     }
 
+    /// Renders the contents of `zones/<origin>.zone`: the SOA record and the nameservers' records.
     fn render_zone_file(&self) -> String {
         let (comments, zone) = (self.comments(), &self.zone);
         let (primary, _) = &self.nameserver_hosts()[0];
@@ -231,6 +237,7 @@ fn format_toml_string(text: impl Display) -> String {
     serde_json::Value::from(text.to_string()).to_string()
 }
 
+/// Formats `items` as a TOML array of strings on one line.
 fn format_toml_list(items: &[impl Display]) -> String {
     format!("[{}]", items.iter().map(format_toml_string).collect::<Vec<_>>().join(", "))
 }

@@ -422,6 +422,8 @@ impl ConfigReader<'_> {
         }
     }
 
+    /// Reports that `path` cannot be read. `reference_span` is where the configuration refers to it, if
+    /// anywhere.
     fn report_unreadable(&mut self, path: &Path, reference_span: Option<SourceSpan>, error: &io::Error) {
         self.diagnostics.push(Diagnostic { span: reference_span, ..self.unreadable_file_error(path, error) });
     }

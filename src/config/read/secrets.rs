@@ -171,6 +171,8 @@ fn parse_single_line(bytes: &[u8]) -> Result<&str, String> {
     if text.contains(char::is_control) { Err("holds more than one line".into()) } else { Ok(text) }
 }
 
+/// Decodes a DNS cookie secret. Returns `None` unless `digits` is exactly two hex digits per byte of the
+/// secret.
 fn decode_hex_secret(digits: &str) -> Option<[u8; COOKIE_SECRET_LEN]> {
     let digits = digits.as_bytes();
     let mut bytes = [0; COOKIE_SECRET_LEN];

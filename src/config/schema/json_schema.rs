@@ -25,6 +25,8 @@ pub fn all_json_schemas() -> Value {
     FILES.iter().map(|file| (file.name.to_owned(), file_json_schema(file))).collect::<Map<_, _>>().into()
 }
 
+/// Builds the JSON Schema of a TOML table, including required keys and keys that depend on `kind`. The schema
+/// rejects unknown keys.
 fn table_json_schema(table: &TableSchema) -> Value {
     let mut properties = Map::new();
     let mut dependencies = Map::new();
@@ -99,6 +101,7 @@ fn union_json_schema<'f>(value_types: impl Iterator<Item = &'f ValueType>) -> Va
     if all.len() == 1 { all.remove(0) } else { json!({ "anyOf": all }) }
 }
 
+/// Builds the JSON Schema of a value type, in a form that is valid in both draft 4 and draft 7.
 fn value_json_schema(value_type: &ValueType) -> Value {
     match value_type {
         ValueType::Boolean => json!({ "type": "boolean" }),

@@ -71,6 +71,7 @@ fn render_files(files: &[FileSchema]) -> String {
     markdown
 }
 
+/// Returns the section that documents `table`, comparing tables by address.
 fn find_section<'s>(
     sections: &[&'s ReferenceSection],
     table: &'static TableSchema,
@@ -180,6 +181,7 @@ fn format_type_with_link(value_type: &'static ValueType, sections: &[&ReferenceS
     }
 }
 
+/// Returns the first table schema in `value_type`, searching through lists, maps and alternatives.
 fn find_nested_table(value_type: &'static ValueType) -> Option<&'static TableSchema> {
     match value_type {
         ValueType::Table(table) => Some(table),

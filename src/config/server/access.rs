@@ -41,6 +41,8 @@ pub(super) fn parse_admin_access(
     RawAdminAccess { tokens, read_auth_span: read.filter(|_| read_requires_token).map(|value| value.span) }
 }
 
+/// Parses a named admin token's `file` and `role`, without reading the file. Returns `None` if either is
+/// missing or invalid.
 fn parse_admin_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAdminToken> {
     let name = value.parse_key_as_label("token", diagnostics).value;
     let mut table = value.parse_named_table("token", diagnostics)?;

@@ -35,6 +35,7 @@ pub struct RawVantage {
     pub location_span: SourceSpan,
 }
 
+/// Parses a `[vantage.…]` table of clusters.toml. Returns `None` if it has no valid `place`.
 pub(in crate::config) fn parse_vantage(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -48,6 +49,7 @@ pub(in crate::config) fn parse_vantage(
     location.map(|(location, location_span)| RawVantage { key, location, location_span })
 }
 
+/// Parses `[fleet]`. Warns if it has neither `listen` nor `peers`.
 pub(super) fn parse_fleet(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

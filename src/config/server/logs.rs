@@ -138,6 +138,7 @@ pub(super) fn parse_log(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagno
     log
 }
 
+/// Parses the query log settings: the sampling rate, the rate limit and whether addresses are truncated.
 fn parse_query_log(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> QueryLogConfig {
     let queries = QueryLogConfig {
         sample: table.take_number("sample", diagnostics),

@@ -261,6 +261,8 @@ pub fn extract_state_dir(source: &SourceFile) -> Option<PathBuf> {
     })
 }
 
+/// Parses the top level of steerdns.toml. Paths are relative to the directory of `source`, except that with
+/// `[git]`, `zones` is relative to the repository root.
 fn parse_root_table(
     source: &Arc<SourceFile>,
     mut table: TableReader<'_>,
@@ -358,6 +360,7 @@ fn parse_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
     Some(value.with_span(RunAsUser { user: user.into(), group: group.map(str::to_owned) }))
 }
 
+/// Parses `[tcp]`. Reports an explicit `per_client` that exceeds `connections`.
 fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> TcpConfig {
     let per_client = table.peek("per_client");
     let tcp = TcpConfig {
@@ -378,6 +381,7 @@ fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> T
     tcp
 }
 
+/// Parses `[reload]`. Warns if `settle` is set while `watch` is off.
 fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ReloadConfig {
     let (watch, settle) = (table.peek("watch"), table.peek("settle"));
     let reload = ReloadConfig {
@@ -394,6 +398,7 @@ fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -
     reload
 }
 
+/// Parses `[edns]` and returns its UDP payload size in bytes.
 fn parse_edns_size(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> u16 {
     let size = table.take_integer("size", diagnostics);
     table.finish(diagnostics);
@@ -468,6 +473,8 @@ fn parse_health(
     )
 }
 
+/// Parses the nameserver identifier (RFC 5001). Reports an error and returns `None` if it is empty or too
+/// long.
 fn parse_nsid(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
     let text = value.parse_non_empty_string(diagnostics)?;
     if text.len() > NSID_BYTES_MAX {
@@ -477,6 +484,7 @@ fn parse_nsid(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
     Some(text.into())
 }
 
+/// Parses a list of socket addresses, reporting invalid ones and duplicates.
 fn parse_listen_addresses(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -188,6 +188,7 @@ pub(in crate::config) fn parse_nameserver_address(
     address
 }
 
+/// Parses a string value as a TSIG key name: a domain name, with an optional trailing dot.
 pub(in crate::config) fn parse_tsig_key_name(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -70,6 +70,7 @@ const ENGINES: [(&str, Option<UdpEngine>); 5] = [
     ("xdp", None),
 ];
 
+/// Parses `[udp]`. XDP is enabled only with both `engine = "xdp"` and a valid `interface`.
 pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> UdpConfig {
     let raw_engine = table.peek("engine");
     let (threads, engine) =

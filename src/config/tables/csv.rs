@@ -250,6 +250,7 @@ impl<'s> CsvDiagnostics<'s> {
         self.diagnostics
     }
 
+    /// Converts a byte range in the CSV file to a span that includes the source file.
     fn source_span(&self, span: Range<usize>) -> SourceSpan {
         SourceSpan { source: Arc::clone(self.source), range: span }
     }

@@ -175,6 +175,7 @@ enum RttOriginKey {
 }
 
 impl RttOriginKey {
+    /// Converts the source of an RTT row to a key, storing coordinates as bit patterns for exact comparison.
     fn new(from: RttSource) -> RttOriginKey {
         match from {
             RttSource::Prefix(prefix) => RttOriginKey::Prefix(prefix),
@@ -353,6 +354,7 @@ fn parse_milliseconds(text: &str, separator: u8) -> Option<f64> {
     normalized.parse().ok().filter(|ms: &f64| ms.is_finite() && *ms >= 0.0)
 }
 
+/// Returns whether `text` consists of one or more ASCII digits.
 fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }

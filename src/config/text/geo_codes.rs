@@ -89,10 +89,13 @@ pub fn parse_asn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     value.parse_integer(diagnostics)
 }
 
+/// Returns whether `country` is in the built-in list of assigned country codes.
 fn is_assigned_country(country: Country) -> bool {
     COUNTRIES.split(' ').any(|code| code == country.code())
 }
 
+/// Builds the error for the unknown country code `text`. For a common mistake, the hint gives the correct
+/// code.
 fn unassigned_country_error(value: &ConfigValue<'_>, text: &str) -> Diagnostic {
     let diagnostic =
         Diagnostic::error(value.span.clone(), format!("no country has the code `{}`", format_value(text)));

@@ -254,6 +254,7 @@ fn find_conflicting_names(
     taken
 }
 
+/// Builds an A, AAAA or CNAME record, depending on `data`.
 fn build_record(owner: Name, ttl_secs: u32, data: ExposedRecord) -> Record {
     let (rtype, rdata) = match data {
         ExposedRecord::Address(IpAddr::V4(v4)) => (rtype::A, v4.octets().into()),

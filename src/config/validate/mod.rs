@@ -1,9 +1,11 @@
 //! Validates the parsed files against each other, and resolves every cross-file name to a dense ID.
 //!
 //! ```text
+//! parsed_config     the input: the parsed files, before references are resolved
 //! expose            cluster and node names, as services and records
 //! ids               cluster and check keys -> IDs
 //! checks            names of sub-checks -> IDs
+//! check_secrets     the secrets of health checks, from the contents of their files
 //! policies          cluster keys in rules -> IDs; deduplicates policies
 //! services          policy, check, fallback -> IDs; conflicts with records
 //! shares            cluster names in shares -> IDs

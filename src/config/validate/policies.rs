@@ -247,6 +247,7 @@ fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
     PolicyRule { order, distance_groups: nearest, ..rule.clone() }
 }
 
+/// Returns whether two policies are identical apart from their names.
 fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
     let Policy {
         key: _,

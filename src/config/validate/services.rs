@@ -206,6 +206,7 @@ pub(super) struct RecordConflictIndex<'z> {
 }
 
 impl<'z> RecordConflictIndex<'z> {
+    /// Indexes the span of the first record of each RRset, delegation and DNAME in `zone`.
     pub(super) fn new(zone: &'z RawZone) -> RecordConflictIndex<'z> {
         let (mut rrsets, mut delegations, mut dnames) = (HashMap::new(), HashMap::new(), HashMap::new());
         for (record, span) in zone.records.iter().zip(&zone.record_spans) {

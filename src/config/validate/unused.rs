@@ -38,6 +38,7 @@ pub(super) fn check_unused(
     );
 }
 
+/// Warns about each named policy that no service uses.
 fn warn_unused_policies(
     policies: &PolicyTable<'_>,
     services: &[ResolvedService<'_>],
@@ -57,6 +58,7 @@ fn warn_unused_policies(
     }
 }
 
+/// Warns about each check that no cluster, service or composite check refers to.
 fn warn_unused_checks(
     config: &ParsedConfig,
     services: &[ResolvedService<'_>],
@@ -74,6 +76,7 @@ fn warn_unused_checks(
     }
 }
 
+/// Warns about each cluster that no policy can select and no service uses as its fallback.
 fn warn_unreachable_clusters(
     config: &ParsedConfig,
     policies: &PolicyTable<'_>,

@@ -144,6 +144,8 @@ const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
     ("challenge", "an ACME client writes its proof here like any record, with a key of `[dynamic]`"),
 ];
 
+/// Parses the top level of `zones/<origin>.toml`. In a dynamic zone, rejects keys that apply only to static
+/// zones.
 fn parse_root_table(
     mut table: TableReader<'_>,
     origin: &Name,
@@ -214,6 +216,7 @@ fn parse_dnssec(
     })
 }
 
+/// Parses a `[service.…]` table, whose key is the service's name in the zone `origin`.
 fn parse_service(
     value: &ConfigValue<'_>,
     origin: &Name,
@@ -295,6 +298,8 @@ fn reject_nested_tables(
     }
 }
 
+/// Parses `all_down`: `"serve-all"`, `"servfail"` or `{ fallback = "cluster" }`. Reports any other value and
+/// returns `None`.
 fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAllDown> {
     if value.is_table() {
         let mut table = value.parse_table("`all_down`", diagnostics)?;

@@ -96,6 +96,8 @@ struct TargetLinter<'a> {
 }
 
 impl<'a> TargetLinter<'a> {
+    /// Indexes the names in `zone`, including empty non-terminals. `is_steered` returns whether a name
+    /// belongs to a service.
     fn new(zone: &'a ZoneFile, is_steered: &'a dyn Fn(&Name) -> bool) -> TargetLinter<'a> {
         let mut owners: HashMap<&[u8], OwnerInfo> = HashMap::with_capacity(zone.records.len());
         let mut existing_names = HashSet::with_capacity(zone.records.len());
@@ -256,6 +258,8 @@ impl<'a> TargetLinter<'a> {
 }
 
 impl OwnerInfo {
+    /// Returns the result of a lookup that ends at this owner: its CNAME if it has one, or else whether it
+    /// has an address.
     fn to_lookup_result(&self) -> TargetLookup {
         match self.cname {
             Some(cname) => TargetLookup::Alias(cname),

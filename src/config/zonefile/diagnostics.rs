@@ -38,6 +38,7 @@ pub(super) struct DiagnosticCollector<'a> {
 }
 
 impl<'a> DiagnosticCollector<'a> {
+    /// Creates a collector that appends to `diagnostics`. Existing entries do not count toward its limits.
     pub(super) fn new(diagnostics: &'a mut Vec<Diagnostic>) -> DiagnosticCollector<'a> {
         DiagnosticCollector { diagnostics, counts: [0; SEVERITIES.len()], causes: Vec::new() }
     }

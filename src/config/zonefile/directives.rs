@@ -188,6 +188,7 @@ fn require_argument(
     })
 }
 
+/// Fails at the first token beyond `max_tokens`, a count that includes the directive itself.
 fn reject_extra_tokens(
     source_text: &SourceText<'_>,
     tokens: &[ZoneToken],

@@ -120,6 +120,7 @@ fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_
     remove_indices(&mut zone.spans, &duplicates);
 }
 
+/// Removes the items at `indices`, which are positions before any removal. Preserves the order of the rest.
 fn remove_indices<T>(items: &mut Vec<T>, indices: &HashSet<usize>) {
     let mut index = 0;
     items.retain(|_| {

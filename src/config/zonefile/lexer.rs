@@ -84,6 +84,7 @@ pub(in crate::config) struct ZoneSyntaxError {
 }
 
 impl ZoneSyntaxError {
+    /// Creates an error without a hint, located at the byte range `range` of the zone file text.
     pub(super) fn new(range: Range<usize>, message: impl Into<String>) -> ZoneSyntaxError {
         ZoneSyntaxError { range, message: message.into(), hint: None, cause: None }
     }
@@ -182,6 +183,7 @@ impl<'a> ZoneLexer<'a> {
         (!tokens.is_empty()).then_some(Ok(indented))
     }
 
+    /// Returns whether the next byte is a space or a tab. Line breaks do not count.
     fn is_at_whitespace(&self) -> bool {
         matches!(self.text.as_bytes().get(self.pos), Some(b' ' | b'\t'))
     }

@@ -113,6 +113,7 @@ fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxEr
     (!is_prose).then(|| confusable_error(token, character, kind))
 }
 
+/// Builds the error for a `token` that contains the confusable `character`, with the hint for its `kind`.
 fn confusable_error(token: ZoneToken, character: char, kind: ConfusableChar) -> ZoneSyntaxError {
     ZoneSyntaxError::new(token.range(), format!("{} stands here", kind.describe(character)))
         .with_hint(kind.hint())

@@ -101,6 +101,7 @@ struct ZoneNormalizer<'a> {
 }
 
 impl ZoneNormalizer<'_> {
+    /// Returns the token's source text, without decoding escapes.
     fn token_text(&self, token: &ZoneToken) -> &str {
         token.raw_text(&self.source.text)
     }

@@ -7,6 +7,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::wire::query::rcode;
 use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
+/// Parses the keys specific to a DNS check. `answers` defaults to 0 if `rcode` is not NOERROR.
 pub(super) fn parse_dns_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> DnsCheck {
     let name = table.take_required("name", diagnostics);
     let name = name.and_then(|value| parse_domain_name(&value, diagnostics)).unwrap_or_else(Name::root);

@@ -8,6 +8,7 @@ use crate::health::check::{EXEC_VARIABLES, ExecCheck};
 /// Maximum number of elements in `command`, including the program.
 const ARGS_MAX: usize = 64;
 
+/// Parses the keys specific to an `exec` check. The command is empty if `command` is missing.
 pub(super) fn parse_exec_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> ExecCheck {
     let command = table
         .take_required("command", diagnostics)

@@ -4,6 +4,7 @@ use crate::config::diagnostic::Diagnostic;
 use crate::config::document::TableReader;
 use crate::health::check::{IcmpCheck, IcmpLossLimit};
 
+/// Parses the optional packet loss limit of an ICMP check. Reports a `window` without `loss_max`.
 pub(super) fn parse_icmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> IcmpCheck {
     let raw_loss_max = table.take("loss_max");
     let max = raw_loss_max.as_ref().and_then(|value| value.parse_number(diagnostics));

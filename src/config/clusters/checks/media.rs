@@ -16,6 +16,7 @@ const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 /// Output parameter for the path of a check's root certificate file.
 type RootsPath = Option<SpannedValue<PathBuf>>;
 
+/// Parses the keys specific to an HLS check. Reports a `max_age` with `live = false`.
 pub(super) fn parse_hls_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -33,6 +34,7 @@ pub(super) fn parse_hls_check(
     HlsCheck { resource, live, max_age }
 }
 
+/// Parses the keys specific to an HTTP-FLV check: the HTTP request and the minimum number of tags.
 pub(super) fn parse_flv_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -45,6 +47,7 @@ pub(super) fn parse_flv_check(
     }
 }
 
+/// Parses the keys specific to a WHIP check: the HTTP request, `post` and the bearer token.
 pub(super) fn parse_whip_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -57,6 +60,7 @@ pub(super) fn parse_whip_check(
     WhipCheck { resource, post, token }
 }
 
+/// Parses the keys specific to a gRPC check. The request path is fixed, and `service` defaults to empty.
 pub(super) fn parse_grpc_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -67,6 +71,8 @@ pub(super) fn parse_grpc_check(
     GrpcCheck { resource, service: service.into() }
 }
 
+/// Takes `path` as a percent-encoded request path. Reports a missing or invalid one and returns an empty
+/// string.
 fn parse_required_path(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> String {
     table
         .take_required("path", diagnostics)

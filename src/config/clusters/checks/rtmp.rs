@@ -6,6 +6,8 @@ use crate::config::diagnostic::Diagnostic;
 use crate::config::document::TableReader;
 use crate::health::check::RtmpCheck;
 
+/// Parses the keys specific to an RTMP check. Reports `play` together with `publish`, and keys that have no
+/// effect with `connect = false`.
 pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RtmpCheck {
     let connects = table.take_bool("connect", diagnostics);
     if !connects {

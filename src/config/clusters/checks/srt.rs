@@ -5,6 +5,8 @@ use crate::config::diagnostic::Diagnostic;
 use crate::config::document::{ConfigValue, TableReader};
 use crate::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtCheck, SrtRejectPolicy};
 
+/// Parses the keys specific to an SRT check. With `publish` or `passphrase_file`, a rejected connection fails
+/// the check by default.
 pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SrtCheck {
     let (raw_streamid, raw_publish) = (table.take("streamid"), table.take("publish"));
     let streamid =

@@ -43,6 +43,8 @@ pub(super) struct GdnsdResolver<'a> {
 }
 
 impl<'a> GdnsdResolver<'a> {
+    /// Creates a resolver for `root`, the parsed contents of the file `config`, and loads gdnsd's admin
+    /// state.
     pub(super) fn new(
         root: &'a SourceValue,
         config: &Path,
@@ -222,6 +224,7 @@ impl<'a> GdnsdResolver<'a> {
         self.plugins?.get(plugin)?.get("resources")?.get(resource)?.get_str("map")
     }
 
+    /// Returns a site parser that borrows this resolver's plugins, service types and admin state.
     fn site_parser<'r>(&'r self, diagnostics: &'r mut Vec<Diagnostic>) -> GdnsdSiteParser<'r, 'r> {
         GdnsdSiteParser {
             plugins: self.plugins,

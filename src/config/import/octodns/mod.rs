@@ -139,6 +139,7 @@ impl OctoDnsConfig<'_> {
         names
     }
 
+    /// Returns the provider's `directory`, resolved relative to the directory of the configuration file.
     fn provider_directory(&self, provider: &SourceValue) -> PathBuf {
         resolve_relative_to(self.file, provider.get_str("directory").unwrap_or_default())
     }

@@ -33,6 +33,7 @@ struct OctoDnsRecord<'v> {
 }
 
 impl OctoDnsRecord<'_> {
+    /// Returns the record's `type` as written, or an empty string if it has none.
     fn record_type(&self) -> &str {
         self.value.get_str("type").unwrap_or_default()
     }

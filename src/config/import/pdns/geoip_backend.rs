@@ -101,6 +101,7 @@ struct RawGeoipRecord<'v> {
 }
 
 impl RawGeoipRecord<'_> {
+    /// Returns the record's data as an IP address, or `None` if it is not one.
     fn address(&self) -> Option<IpAddr> {
         self.data.parse().ok()
     }
@@ -320,6 +321,7 @@ fn qualify_names(data: &str) -> String {
     tokens.collect::<Vec<_>>().join(" ")
 }
 
+/// Returns whether at least one of the records has an explicit weight.
 fn has_weights(records: &[RawGeoipRecord<'_>]) -> bool {
     records.iter().any(|record| record.weight.is_some())
 }

@@ -70,6 +70,8 @@ impl LuaToken {
 
 const SYMBOLS: [&str; 12] = ["==", "{", "}", "(", ")", "[", "]", ",", ";", "=", ":", "."];
 
+/// Splits Lua source into tokens, skipping `--` comments. Does not interpret escapes in strings. The error
+/// describes the text that is not a valid token.
 fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
@@ -120,6 +122,7 @@ struct LuaParser {
 }
 
 impl LuaParser {
+    /// Returns the next token without consuming it, or `None` at the end of the input.
     fn peek(&self) -> Option<&LuaToken> {
         self.tokens.get(self.pos)
     }
@@ -208,6 +211,7 @@ impl LuaParser {
         }
     }
 
+    /// Parses a full expression: one or more operands joined by `or`, which has the lowest precedence.
     fn parse_expr(&mut self) -> Result<LuaExpr, String> {
         let mut expr = self.parse_and()?;
         let mut chain_len = 0;
@@ -218,6 +222,7 @@ impl LuaParser {
         Ok(expr)
     }
 
+    /// Parses one or more comparisons or primary expressions joined by `and`.
     fn parse_and(&mut self) -> Result<LuaExpr, String> {
         let mut expr = self.parse_equality()?;
         let mut chain_len = 0;
@@ -228,6 +233,7 @@ impl LuaParser {
         Ok(expr)
     }
 
+    /// Parses a primary expression, optionally followed by `==` and a second one.
     fn parse_equality(&mut self) -> Result<LuaExpr, String> {
         let expr = self.parse_primary()?;
         if self.consume_if("==") {

@@ -162,6 +162,7 @@ fn find_list<'v>(root: &'v SourceValue, (key, element_key): (&str, &str)) -> Opt
     root.get(key).or_else(bare_list).map(SourceValue::elements)
 }
 
+/// Parses the record's `Name`, which may contain octal escapes. Returns `None` if it is missing or invalid.
 fn record_owner(record: &SourceValue) -> Option<Name> {
     Name::parse(&octal_escapes_to_decimal(record.get_str("Name")?), Some(&Name::root())).ok()
 }

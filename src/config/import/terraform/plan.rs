@@ -318,6 +318,8 @@ impl UnknownValueFiller<'_> {
     }
 }
 
+/// Returns whether this part of a plan's `after_unknown` marks any value, at any depth, as known only after
+/// `apply`.
 fn has_unknown(unknown: &Json) -> bool {
     match unknown {
         Json::Array(elements) => elements.iter().any(has_unknown),

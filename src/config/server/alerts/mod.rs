@@ -64,6 +64,8 @@ pub fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic
     RawAlertConfig { timing, database_age, measurements_age, runbook, receivers }
 }
 
+/// Parses `runbook`, a link template that may contain the alert placeholder. Reports an error and returns
+/// `None` if it is empty, too long or invalid.
 fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RunbookLink> {
     let text = value.parse_non_empty_string(diagnostics)?;
     if text.len() > RUNBOOK_BYTES_MAX {

@@ -179,6 +179,7 @@ fn read_root_certificates(
     Some(pem.into())
 }
 
+/// Reads a file with `read_file`. On failure, reports an error at the span of `path` and returns `None`.
 fn read_file_bytes(
     path: &SpannedValue<PathBuf>,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,

@@ -143,6 +143,7 @@ fn parse_param_key(text: &str) -> Option<u16> {
     parse_decimal(text.strip_prefix("key")?).and_then(|key| u16::try_from(key).ok())
 }
 
+/// Formats an SvcParamKey as its name, or as `key123` if it has none.
 fn format_param_key(key: u16) -> String {
     KEYS.iter()
         .find(|(_, known)| *known == key)
@@ -198,6 +199,8 @@ fn encode_param_value(key: u16, unescaped: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
+/// Returns whether `wire` is a valid wire-format value for the SvcParamKey `key`. Unknown keys accept any
+/// value.
 fn is_valid_param_value(key: u16, wire: &[u8]) -> bool {
     match key {
         MANDATORY => {

@@ -53,6 +53,7 @@ fn profile_fqdn(profile: &TerraformResource) -> Option<String> {
 }
 
 impl<'s> TrafficManagers<'s> {
+    /// Indexes the Traffic Manager profiles in `state` by domain name, and their endpoints by profile.
     pub(in crate::config::import::terraform) fn new(state: &'s TerraformState) -> TrafficManagers<'s> {
         let by_name = state
             .managed_resources(&PROFILE_TYPES)
