@@ -302,6 +302,7 @@ fn write_sample(text: &mut String, name: &str, labels: &[(&str, &str)], value: M
     }
 }
 
+/// Appends `args` to `text`. Unlike `write!`, it returns no `Result` to handle.
 fn append_formatted(text: &mut String, args: std::fmt::Arguments) {
     text.write_fmt(args).expect("a String takes all that is written");
 }

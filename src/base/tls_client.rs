@@ -130,12 +130,14 @@ struct TrustedRoots {
 }
 
 impl TrustedRoots {
+    /// Loads the public root certificates that are compiled into the binary.
     fn load_built_in() -> TrustedRoots {
         let mut anchors = RootCertStore::empty();
         anchors.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
         TrustedRoots { anchors, listed: Vec::new() }
     }
 
+    /// Parses a PEM file of trusted certificates. Fails if it has none, or if one is malformed.
     fn parse(pem: &[u8]) -> Result<TrustedRoots, String> {
         let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
         let listed = listed.map_err(|error| error.to_string())?;
@@ -227,6 +229,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
+/// Extracts the SubjectPublicKeyInfo from a DER certificate.
 fn extract_public_key<'c>(certificate: &'c [u8]) -> Result<SubjectPublicKeyInfoDer<'c>, CertificateError> {
     let fields = CertificateFields::parse(certificate).ok_or(CertificateError::BadEncoding)?;
     Ok(fields.public_key.into())
@@ -277,6 +280,7 @@ fn matches_server_name(presented: &SubjectName<'_>, expected: &ServerName<'_>) -
     }
 }
 
+/// Formats a name or IP address from a certificate. Returns `None` for invalid UTF-8 or address lengths.
 fn format_subject_name(name: &SubjectName<'_>) -> Option<String> {
     match *name {
         SubjectName::Dns(text) | SubjectName::Common(text) => str::from_utf8(text).ok().map(String::from),

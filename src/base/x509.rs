@@ -60,6 +60,7 @@ impl<'c> CertificateFields<'c> {
         if names.is_empty() { self.common_names() } else { Some(names) }
     }
 
+    /// Returns the DNS names and IP addresses in subjectAltName, or `None` if the DER is malformed.
     fn alternative_names(&self) -> Option<Vec<SubjectName<'c>>> {
         let mut names = Vec::new();
         let Some(extensions) = self.extensions else { return Some(names) };
@@ -76,6 +77,7 @@ impl<'c> CertificateFields<'c> {
         Some(names)
     }
 
+    /// Returns the subject's common names (CN), or `None` if the DER is malformed.
     fn common_names(&self) -> Option<Vec<SubjectName<'c>>> {
         let mut names = Vec::new();
         for set in der_children(self.subject)? {

@@ -131,6 +131,7 @@ impl PathBaseline {
         self.bucket_start_secs = Some(now_secs);
     }
 
+    /// Returns the fraction of probes lost in the current bucket, or 0 if it has no probes.
     fn open_bucket_loss(&self) -> f32 {
         self.lost as f32 / self.probes.max(1) as f32
     }

@@ -60,6 +60,7 @@ struct SeriesParser<'t> {
 }
 
 impl SeriesParser<'_> {
+    /// Consumes a metric name and optional labels, as in `name{a="b"}`. Returns `None` on a syntax error.
     fn parse_series(&mut self) -> Option<PrometheusSeries> {
         let name = self.parse_identifier(|c| c.is_ascii_alphanumeric() || c == '_' || c == ':')?;
         let mut labels = Vec::new();

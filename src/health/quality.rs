@@ -234,6 +234,7 @@ impl QualityMonitor {
 }
 
 impl TargetMeasurements {
+    /// Starts measuring the target of `spec`, with no path samples and no load report.
     fn new(spec: &Arc<ProbeSpec>) -> TargetMeasurements {
         TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None }
     }

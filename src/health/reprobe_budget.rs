@@ -39,6 +39,7 @@ impl ReprobeBudget {
         self.tokens = self.tokens.saturating_add(unused).min(MAX_REPROBE_BURST);
     }
 
+    /// Adds the tokens earned since the last refill, at `REPROBES_PER_SECOND`, up to the burst limit.
     fn refill(&mut self, now: Instant) {
         let token_interval = Duration::from_secs(1) / REPROBES_PER_SECOND;
         let elapsed = now.saturating_duration_since(self.last_refill);

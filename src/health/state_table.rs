@@ -456,6 +456,7 @@ impl HealthTable {
         }
     }
 
+    /// Returns the entry of a target. `id` must come from this table's plan.
     fn entry(&self, id: TargetId) -> &HealthTableEntry {
         &self.entries[id.0 as usize]
     }

@@ -106,6 +106,7 @@ impl PolicyMap {
     }
 }
 
+/// Reads a ranked list: length, clusters, costs, allowed clusters and flag. Returns `None` if truncated.
 fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     let len = reader.read_u16()?;
     let clusters = (0..len).map(|_| reader.read_u16().map(ClusterId)).collect::<Option<_>>()?;
@@ -118,6 +119,7 @@ fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     Some(RankedList { clusters, costs_ms, allowed, is_unlocated: reader.read_u8()? != 0 })
 }
 
+/// Writes the prefix length, the address length in bytes (4 or 16), and the address.
 fn encode_prefix(prefix: Prefix, out: &mut BinaryWriter) {
     out.write_u8(prefix.prefix_len());
     match prefix.address() {
@@ -132,6 +134,7 @@ fn encode_prefix(prefix: Prefix, out: &mut BinaryWriter) {
     }
 }
 
+/// Reads a prefix written by `encode_prefix`. Returns `None` if the input is truncated.
 fn decode_prefix(reader: &mut BinaryReader<'_>) -> Option<Prefix> {
     let prefix_len = reader.read_u8()?;
     let address: IpAddr = match reader.read_u8()? {

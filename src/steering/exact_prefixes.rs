@@ -59,6 +59,7 @@ impl ExactLists {
 }
 
 impl ExactRuns {
+    /// Writes the number of runs, then each run's start address and list index.
     fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.0.len() as u32);
         for &(start, list) in &self.0 {
@@ -67,6 +68,7 @@ impl ExactRuns {
         }
     }
 
+    /// Reads the runs written by `encode`. Returns `None` if the input is truncated.
     fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactRuns> {
         let count = reader.read_u32()?;
         (0..count)

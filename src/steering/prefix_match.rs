@@ -190,6 +190,7 @@ pub(super) mod tests {
     use super::*;
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RuleOrder, SpreadPrefixLen};
 
+    /// Builds a policy over the first `cluster_count` clusters, with no rules or RTT rows and a 20 ms margin.
     pub(in crate::steering) fn test_policy(cluster_count: u16) -> Policy {
         Policy {
             key: "test".into(),
@@ -207,6 +208,7 @@ pub(super) mod tests {
         }
     }
 
+    /// Builds a rule whose only condition is `prefixes`. Without prefixes, it matches every client.
     pub(in crate::steering) fn prefix_rule(prefixes: Vec<Prefix>, order: RuleOrder) -> PolicyRule {
         PolicyRule {
             clients: ClientMatch { prefixes, ..ClientMatch::default() },

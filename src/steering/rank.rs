@@ -100,12 +100,14 @@ pub(super) mod tests {
         ("gru", -23.55, -46.63),
     ];
 
+    /// Builds an inventory of `TEST_CLUSTERS`, with locations but no nodes.
     pub(in crate::steering) fn test_inventory() -> Inventory {
         let clusters = TEST_CLUSTERS
             .map(|(key, lat, lon)| Cluster::new(key, GeoPoint::new(lat, lon).unwrap(), Vec::new()));
         Inventory { clusters: clusters.into() }
     }
 
+    /// Returns the ID of the test cluster named `key`.
     pub(in crate::steering) fn cluster_id(key: &str) -> ClusterId {
         test_inventory().find_id(key).unwrap()
     }
@@ -132,10 +134,12 @@ pub(super) mod tests {
         location_at("BR", Continent::SouthAmerica, -22.91, -43.17)
     }
 
+    /// Ranks the policy's test clusters for the client 192.0.2.1 at `location`.
     fn ranking_for(policy: &Policy, location: &GeoLocation) -> ClientRanking {
         rank_clusters(policy, &policy.clusters, &test_inventory(), location, [192, 0, 2, 1].into())
     }
 
+    /// Returns the cluster names in ranked order, separated by spaces.
     fn cluster_keys(ranking: &ClientRanking) -> String {
         let inventory = test_inventory();
         let keys: Vec<&str> =
@@ -143,6 +147,7 @@ pub(super) mod tests {
         keys.join(" ")
     }
 
+    /// Builds a rule that matches the clients in one country, given by its ISO code.
     fn country_rule(country: &str, order: RuleOrder) -> PolicyRule {
         let countries = vec![Country::parse(country).unwrap()];
         PolicyRule {
@@ -275,6 +280,7 @@ pub(super) mod tests {
         assert_eq!(first_cluster(&kuala_lumpur(), [192, 0, 2, 9]), "sin", "another country");
     }
 
+    /// Builds a test policy with RTTs from Malaysia, given as (cluster name, milliseconds).
     fn policy_with_rtts(rows: &[(&str, f64)]) -> Policy {
         let mut policy = test_policy(6);
         let from = RttSource::Country(Country::parse("MY").unwrap());

@@ -216,6 +216,8 @@ pub(super) struct ClusterRanker<'a> {
 }
 
 impl<'a> ClusterRanker<'a> {
+    /// Prepares to rank `candidates`: indexes the policy's rules and RTT rows, and sorts each candidate's
+    /// neighbors by distance.
     pub(super) fn new(
         policy: &'a Policy,
         candidates: &'a [ClusterId],

@@ -35,6 +35,7 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
     /// The family that `SHIFT` selects.
     pub(super) const FAMILY: IpFamily = if SHIFT == SUBNET_SHIFT_V4 { IpFamily::V4 } else { IpFamily::V6 };
 
+    /// Creates an empty builder, and records the subnets that a longer prefix of `policy` splits.
     pub(super) fn new(policy: &Policy) -> SubnetListBuilder<SHIFT> {
         let prefix_len = match Self::FAMILY {
             IpFamily::V4 => SCOPE_MAX_V4,

@@ -71,6 +71,7 @@ impl UnusedRules {
         }
     }
 
+    /// Writes each explained rule with its reason, then the number of unexplained rules.
     pub(super) fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.explained.len() as u32);
         for &(rule, reason) in &self.explained {
@@ -87,6 +88,7 @@ impl UnusedRules {
         out.write_u32(self.unexplained_count);
     }
 
+    /// Reads the data written by `encode`. Returns `None` if the input is truncated.
     pub(super) fn decode(reader: &mut BinaryReader<'_>) -> Option<UnusedRules> {
         let count = reader.read_u32()?;
         let mut decode_entry = || {

@@ -134,6 +134,7 @@ pub(super) struct ZoneCounters {
 }
 
 impl ZoneCounters {
+    /// Counts a response by query type and by rcode. Values without their own counter share the last one.
     #[inline]
     fn record_response(&self, qtype: u16, rcode: u16) {
         let index = TYPE_COUNTER_INDEX.get(usize::from(qtype)).copied().unwrap_or(COUNTED_TYPES.len() as u8);

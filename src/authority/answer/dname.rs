@@ -148,6 +148,7 @@ impl MessageName {
         }
     }
 
+    /// Returns the name in wire format.
     fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }

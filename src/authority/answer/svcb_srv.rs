@@ -228,6 +228,7 @@ impl RecordWriter<'_> {
         self.write_bytes(origin)
     }
 
+    /// Writes `label` with its length byte. Returns `None` if it does not fit.
     fn write_label(&mut self, label: &str) -> Option<()> {
         self.write_bytes(&[label.len() as u8])?;
         self.write_bytes(label.as_bytes())

@@ -151,6 +151,7 @@ fn parse_client_serial(message: &[u8], query: &Query) -> Option<u32> {
     read_soa_serial(message.get(offset + 10..offset + 10 + rdata_len)?).filter(|_| is_soa)
 }
 
+/// Encodes the SOA record of `version` as a transfer part of its own.
 fn soa_part(version: &ZoneVersion) -> TransferPart {
     TransferPart::Soa(transfer_data::encode_record(version.soa()).into())
 }
@@ -218,10 +219,12 @@ impl TransferCursor {
         }
     }
 
+    /// Returns the next record to send, without advancing, or `None` if there is none.
     fn current_record(&self) -> Option<WireRecord<'_>> {
         self.parts.get(self.position.0)?.record_at(self.position.1)
     }
 
+    /// Returns whether the cursor is past the last part of the transfer.
     fn is_finished(&self) -> bool {
         self.position.0 >= self.parts.len()
     }

@@ -270,6 +270,7 @@ impl SerialHistory {
 }
 
 impl SecondaryState {
+    /// Starts tracking a secondary at `now`, with no known serial or problem.
     fn new(now: Instant) -> SecondaryState {
         SecondaryState {
             tracked_since: now,

@@ -84,10 +84,12 @@ pub(super) struct SlotAssigner<'s> {
 }
 
 impl<'s> SlotAssigner<'s> {
+    /// Creates an assigner for the clients of `route`, with the pool states of `snapshot`.
     pub(super) fn new(snapshot: &'s Snapshot, route: &'s ServiceRoute) -> SlotAssigner<'s> {
         SlotAssigner::from_service(snapshot.service_view(route))
     }
 
+    /// Creates an assigner for `service`, and notes whether every cluster has all or none of its slots open.
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
         let candidates = snapshot.plan.maps[usize::from(route.map)].candidates.iter();

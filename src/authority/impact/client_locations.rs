@@ -29,6 +29,7 @@ pub struct ClientArea {
 }
 
 impl ClientArea {
+    /// Reduces a location to its country and grid cell, either of which may be unknown.
     fn from_location(location: &GeoLocation) -> ClientArea {
         ClientArea { country: location.country, cell: location.point.and_then(WorldGridCell::from_point) }
     }
@@ -80,7 +81,7 @@ impl ClientLocations {
         &self.areas
     }
 
-    /// Returns the area of `address` as an index into [`spots`](ClientLocations::areas), or `None` if it is
+    /// Returns the area of `address` as an index into [`areas`](ClientLocations::areas), or `None` if it is
     /// not a client address.
     pub fn find_area(&self, address: IpAddr) -> Option<u32> {
         let (area_id, _) = match address {

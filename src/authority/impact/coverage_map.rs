@@ -168,6 +168,7 @@ impl AreaTotals {
         self.fail_open += fraction * other.fail_open;
     }
 
+    /// Returns the area's share of clients, summed over all clusters.
     fn client_share(&self) -> f64 {
         self.by_cluster.values().sum()
     }
@@ -327,6 +328,7 @@ fn compute_list_totals(
     totals
 }
 
+/// Returns the center of `cell` as `[latitude, longitude]`, in degrees.
 fn cell_center(cell: WorldGridCell) -> [f64; 2] {
     let [west, north, east, south] = cell.bounds();
     [(north + south) / 2.0, (west + east) / 2.0]

@@ -224,6 +224,7 @@ struct ClusterNodeFlags {
 }
 
 impl ClusterNodeFlags {
+    /// Records whether any node of a cluster is overridden, and which nodes are up or failed by a drill.
     fn from_pools(pools: &ClusterPools) -> ClusterNodeFlags {
         let is_drilled = |state: &TargetState| {
             state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
@@ -246,6 +247,7 @@ struct ListClients<'s> {
 }
 
 impl<'s> ListClients<'s> {
+    /// Selects the pools that apply to the clients of `list`.
     fn new(
         service: ServiceView<'s>,
         (list, list_index): (&'s RankedList, u32),

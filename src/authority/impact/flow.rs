@@ -18,6 +18,7 @@ pub(super) struct ClientFlow {
 }
 
 impl ClientFlow {
+    /// Creates a flow between two assignments that has no clients yet.
     pub(super) fn new(from: ClientAssignment, to: ClientAssignment) -> ClientFlow {
         ClientFlow { from, to, share: ClientShare::default(), deltas: Vec::new() }
     }

@@ -8,7 +8,7 @@
 //! assignment        which cluster serves each list and slot, and each node's share of clients
 //! flow              clients that move from one cluster to another
 //! percentiles       median, 95th percentile and maximum of the latency that a move adds
-//! result            the impact report, with configured names; ordering by severity
+//! report            the impact report, with configured names; ordering by severity
 //! estimate          a fast estimate for a running server: which clusters take over clients
 //! displaced         which clients of a running server are not at their preferred cluster, and why
 //! text              formats an impact report as text and Markdown

@@ -207,6 +207,7 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     }
 }
 
+/// Formats the heading of the affected service group: its first few names, record type and policy.
 fn format_impact_heading(affected: &ServiceImpact) -> String {
     format_heading(&affected.services, affected.family, &affected.policy)
 }
@@ -271,6 +272,7 @@ fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     format!("{}: {} of its answers lose a node{busiest}", degraded.cluster, format_percent(degraded.lost))
 }
 
+/// Formats a client share as percentages: overall, by address family and, if known, of the queries.
 pub(super) fn format_share(share: &ShareBreakdown) -> String {
     let queries = share.queries.map(|queries| format!("; of the queries {}", format_percent(queries)));
     let (ipv4, ipv6) = (format_percent(share.ipv4), format_percent(share.ipv6));
@@ -285,6 +287,7 @@ pub fn format_percent(share: f64) -> String {
     }
 }
 
+/// Formats a utilization as a percentage, or as `-` if it is unknown.
 fn format_utilization(utilization: Option<f64>) -> String {
     utilization.map_or("-".into(), format_percent)
 }

@@ -74,6 +74,7 @@ impl AdminAccess {
 }
 
 impl AdminToken {
+    /// Returns whether `presented`, the token that a client sent, is this token.
     fn matches(&self, presented: &str) -> bool {
         self.token.matches(presented)
     }

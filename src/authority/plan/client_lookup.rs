@@ -47,6 +47,7 @@ impl Plan {
         !self.settings.ecs_distrust.is_empty() && self.is_in_ecs_distrust_list(resolver)
     }
 
+    /// Returns whether `resolver` is in an `ecs_distrust` network. IPv4-mapped addresses count as IPv4.
     #[cold]
     fn is_in_ecs_distrust_list(&self, resolver: IpAddr) -> bool {
         let resolver = resolver.to_canonical();

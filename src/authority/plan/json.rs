@@ -30,14 +30,17 @@ impl Plan {
         })
     }
 
+    /// Returns the configured names of `clusters`, in the same order.
     fn cluster_keys(&self, clusters: &[ClusterId]) -> Vec<&str> {
         clusters.iter().map(|id| &*self.inventory.cluster(*id).key).collect()
     }
 
+    /// Returns the configured name of `check`, if there is a check.
     fn check_key(&self, check: Option<CheckId>) -> Option<&str> {
         check.map(|id| &*self.checks[usize::from(id.0)].key)
     }
 
+    /// Describes a service's settings, with its policy, check and fallback cluster given by name.
     fn service_to_json(&self, service: &Service) -> Value {
         json!({
             "service": service.owner.to_string(),
@@ -59,6 +62,7 @@ impl Plan {
         })
     }
 
+    /// Describes a policy and its rules. The RTT table appears only as a row count.
     fn policy_to_json(&self, policy: &Policy) -> Value {
         json!({
             "policy": &*policy.key,
@@ -72,6 +76,7 @@ impl Plan {
         })
     }
 
+    /// Describes a rule's clients and cluster order. Each group ordered by distance becomes a nested array.
     fn rule_to_json(&self, rule: &PolicyRule) -> Value {
         let (order_key, clusters) = match &rule.order {
             RuleOrder::Prefer(clusters) => ("prefer", clusters),
@@ -85,6 +90,7 @@ impl Plan {
         json!({ "from": client_match_to_json(&rule.clients), order_key: ranked })
     }
 
+    /// Describes a health check's kind, timing and thresholds, and the components of a composite check.
     fn check_to_json(&self, check: &HealthCheck) -> Value {
         let sub_checks = match &check.kind {
             CheckKind::Composite(several) => Some(json!({
@@ -105,6 +111,7 @@ impl Plan {
         })
     }
 
+    /// Describes a cluster's settings and nodes.
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
         json!({
             "cluster": &*cluster.key,
@@ -121,6 +128,7 @@ impl Plan {
         })
     }
 
+    /// Summarizes a map: its policy, candidate clusters, number of ranked lists and size in bytes.
     fn map_to_json(&self, map: &RoutingMap) -> Value {
         json!({
             "policy": &*map.policy,
@@ -131,6 +139,7 @@ impl Plan {
     }
 }
 
+/// Summarizes a zone: origin, serial, record count, NOTIFY targets and, if dynamic, update permissions.
 fn zone_to_json(zone: &ServedZone) -> Value {
     let secondaries: Vec<String> =
         zone.secondaries.notify.iter().map(|target| target.address.to_string()).collect();
@@ -180,6 +189,7 @@ fn node_to_json(node: &Node, has_addresses: bool) -> Value {
     })
 }
 
+/// Describes a configured override: the state that it forces, and the reason.
 fn override_to_json(pinned: &StaticOverride) -> Value {
     json!({ "verdict": pinned.kind.keyword(), "why": pinned.reason })
 }

@@ -29,6 +29,7 @@ pub(super) struct PendingReload {
 }
 
 impl PendingReload {
+    /// Starts the warm-up of `plan`, with a deadline of `WARMUP_MAX` after `now`.
     pub(super) fn new(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,

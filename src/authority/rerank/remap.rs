@@ -28,6 +28,7 @@ pub(super) struct PlanRemap {
 }
 
 impl PlanRemap {
+    /// Finds the counterparts in `old` of the clusters, service groups and ranked lists of `new`.
     pub(super) fn new(old: &Plan, new: &Plan) -> PlanRemap {
         let by_key =
             old.inventory.clusters.iter().zip(0u16..).map(|(cluster, id)| (&cluster.key, ClusterId(id)));
@@ -92,6 +93,7 @@ struct ServiceGroupKey<'p> {
 }
 
 impl<'p> ServiceGroupKey<'p> {
+    /// Identifies `group` by policy name, check name, answer count and family, which do not depend on IDs.
     fn new(plan: &'p Plan, group: &ServiceGroup) -> ServiceGroupKey<'p> {
         let kind = &plan.pool_kinds[usize::from(group.kind)];
         let check = kind.check.map(|id| &*plan.checks[usize::from(id.0)].key);

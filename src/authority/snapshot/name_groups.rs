@@ -126,6 +126,7 @@ struct EquivalentNames<'s> {
 }
 
 impl<'s> EquivalentNames<'s> {
+    /// Creates an empty group for names that share `nodes`.
     fn new(nodes: &'s Arc<NodeSet>) -> EquivalentNames<'s> {
         EquivalentNames { nodes, names: BTreeSet::new(), count: 0 }
     }
@@ -217,6 +218,7 @@ impl<'s> ZoneNameGrouper<'s> {
         families.filter_map(|family| self.service_route(service, family)).map(group).collect()
     }
 
+    /// Returns the route of `service` for `family` in the first snapshot's plan, if it has one.
     fn service_route(&self, service: &DynamicService, family: IpFamily) -> Option<&'s ServiceRoute> {
         Some(self.snapshots[0].plan.route(service.routes[family as usize]?))
     }

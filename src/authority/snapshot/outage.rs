@@ -95,6 +95,7 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         choose_last_resort(self.list, all_down, |id| (self.pool)(self.route, id))
     }
 
+    /// Returns the same service's route for the other address family, if it has one.
     fn other_family_route(&self) -> Option<&ServiceRoute> {
         self.route.other_family.map(|id| self.snapshot.plan.route(id))
     }

@@ -59,6 +59,7 @@ impl DnssecAlgorithm {
         }
     }
 
+    /// Returns the length in bytes of the public key field of a DNSKEY record.
     fn public_key_len(self) -> usize {
         match self {
             DnssecAlgorithm::EcdsaP256 => 64,

@@ -58,6 +58,7 @@ fn cache_expiry_wait_secs(ttl_secs: u32) -> u64 {
     u64::from(ttl_secs.max(DNSKEY_TTL_SECS)) + SAFETY_MARGIN_SECS
 }
 
+/// Returns whether the key has a deletion time and `now` has reached it.
 fn is_deleted(times: &KeyTiming, now: u64) -> bool {
     times.delete.is_some_and(|delete| delete <= now)
 }

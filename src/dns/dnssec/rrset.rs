@@ -43,6 +43,7 @@ impl RrsetHasher {
         }
     }
 
+    /// Hashes one record's RDATA and adds it to the sums, so the order of records does not matter.
     #[inline(always)]
     fn hash_rdata(&mut self, rdata: &[u8]) {
         let (words, rest) = rdata.as_chunks::<8>();
@@ -72,6 +73,7 @@ impl RrsetHasher {
     }
 }
 
+/// Scrambles the bits of `hash` with one xorshift-multiply round. Not cryptographic.
 #[inline]
 fn mix_hash(hash: u64, multiplier: u64) -> u64 {
     let hash = (hash ^ hash >> 32).wrapping_mul(multiplier);

@@ -62,6 +62,7 @@ impl Default for SignatureCache {
 }
 
 impl SignatureCache {
+    /// Selects the shard that caches `fingerprint`, by the fingerprint's second half.
     fn shard_for(&self, fingerprint: RrsetFingerprint) -> &ArcSwap<CacheShard> {
         &self.shards[fingerprint.1 as usize % SHARD_COUNT]
     }

@@ -104,6 +104,7 @@ pub struct SigningKey {
 }
 
 impl SigningKey {
+    /// Wraps `key` with a salt derived from its key tag, algorithm and public key.
     fn new(key: &Arc<DnssecKey>) -> SigningKey {
         let mut hasher = RrsetHasher::new(0, key.key_tag(), u32::from(key.public_key().algorithm.number()));
         hasher.add_rdata(&key.public_key().bytes);
@@ -160,6 +161,7 @@ impl<'r> CoveredRrset<'r> {
         CoveredRrset { owner_hash: QueryName::from_wire(owner.as_wire()).hash(), owner, rtype, ttl_secs }
     }
 
+    /// Returns the type, label count and TTL for the RRSIG. A leading `*` is not counted (RFC 4034 §3.1.3).
     fn rrsig_fields(&self) -> RrsigFields {
         let labels = self.owner.label_count() - usize::from(self.owner.is_wildcard());
         RrsigFields { rtype: self.rtype, labels: labels as u8, ttl_secs: self.ttl_secs }

@@ -49,6 +49,7 @@ impl EncodedDots {
         EncodedDots::from_ranges(ranges.into_iter())
     }
 
+    /// Encodes `ranges` as gap and run lengths. They must be disjoint, and sorted by replica and sequence.
     fn from_ranges(ranges: impl Iterator<Item = RangeInclusive<Dot>>) -> EncodedDots {
         let (mut encoded, mut end) = (Vec::<(u32, Vec<(u64, u64)>)>::new(), 0);
         for range in ranges {

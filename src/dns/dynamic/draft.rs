@@ -238,6 +238,7 @@ struct DeltaBuilder<'r> {
 }
 
 impl<'r> DeltaBuilder<'r> {
+    /// Starts an empty delta by `author`, whose dots `replica` will issue.
     fn new(replica: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
         DeltaBuilder {
             replica,
@@ -258,6 +259,7 @@ impl<'r> DeltaBuilder<'r> {
         self.deleted.extend(change.deleted);
     }
 
+    /// Returns the delta. If it deletes anything, one new dot is issued and deleted to mark the deletion.
     fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
             self.deleted.push(self.replica.issue_dot());

@@ -273,6 +273,7 @@ struct LogSegment {
 }
 
 impl LogSegment {
+    /// Returns the combined size of the segment's two sets of dots.
     fn size_bytes(&self) -> usize {
         self.new_dots.size() + self.deleted.size()
     }
@@ -328,6 +329,7 @@ impl DeletionLog {
     }
 }
 
+/// Feeds the dot's replica identifier and sequence number to `hasher`, both big-endian.
 fn hash_dot(hasher: &mut SipHasher13, dot: Dot) {
     hasher.write(&dot.actor().bits().to_be_bytes());
     hasher.write(&dot.sequence().get().to_be_bytes());

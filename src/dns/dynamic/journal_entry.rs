@@ -190,6 +190,7 @@ pub fn parse_legacy(line: &[u8]) -> Option<Vec<RrsetWrite>> {
 }
 
 impl EncodedRrset {
+    /// Encodes a write with its RDATA in hex, and without a dot, version or origin.
     fn from_write(write: &RrsetWrite) -> EncodedRrset {
         let RrsetKey { zone, owner, rtype, writer } = &write.key;
         EncodedRrset {
@@ -211,6 +212,8 @@ impl EncodedRrset {
         }
     }
 
+    /// Encodes an entry with its dot. A legacy entry has no version, and has its origin only if that differs
+    /// from the write's clock and server.
     fn from_entry(dot: Dot, entry: &RrsetEntry) -> EncodedRrset {
         let origin =
             entry.legacy_origin().filter(|origin| (origin.clock, &*origin.server) != entry.write.rank());
@@ -222,6 +225,7 @@ impl EncodedRrset {
         }
     }
 
+    /// Decodes a write by the author `by`. Returns `None` if it is malformed or cannot be served.
     fn into_write(self, by: &Arc<ChangeAuthor>) -> Option<RrsetWrite> {
         let writer = match (self.cluster, self.proof) {
             (Some(cluster), _) => RrsetWriter::Cluster(cluster),
@@ -236,6 +240,8 @@ impl EncodedRrset {
             .filter(is_servable)
     }
 
+    /// Decodes an entry and its dot; an entry without a version is a legacy entry. Returns `None` if the dot
+    /// is missing or the dot or write is invalid.
     fn into_entry(mut self, by: &Arc<ChangeAuthor>) -> Option<(Dot, RrsetEntry)> {
         let kind = match (self.version, self.origin.take()) {
             (Some(version), _) => RrsetEntryKind::Record { version },
@@ -256,6 +262,7 @@ fn is_servable(write: &RrsetWrite) -> bool {
         && (!matches!(key.rtype, rtype::A | rtype::AAAA) || write.addresses().count() == rdatas.len())
 }
 
+/// Serializes `line` as compact JSON followed by a newline.
 fn to_json_line(line: &impl Serialize) -> String {
     serde_json::to_string(line).unwrap_or_default() + "\n"
 }
@@ -264,6 +271,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// Encodes `bytes` as lowercase hex without separators.
 fn encode_hex(bytes: &[u8]) -> String {
     let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     nibbles.map(|nibble| char::from(b"0123456789abcdef"[usize::from(nibble)])).collect()

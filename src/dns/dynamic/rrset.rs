@@ -77,10 +77,12 @@ pub(super) struct ReplicatedRrset {
 }
 
 impl ReplicatedRrset {
+    /// Iterates over all entries with their dots, including legacy entries.
     pub(super) fn entries(&self) -> impl Iterator<Item = (Dot, &RrsetEntry)> {
         self.entries.iter()
     }
 
+    /// Returns the entry that was added with `dot`, if the RRset has it.
     pub(super) fn get(&self, dot: Dot) -> Option<&RrsetEntry> {
         self.entries.get(&dot)
     }
@@ -109,6 +111,7 @@ impl ReplicatedRrset {
         removed
     }
 
+    /// Iterates over the entries that have a legacy origin, with their dots.
     pub(super) fn legacy_entries(&self) -> impl Iterator<Item = (Dot, &RrsetEntry)> {
         self.entries().filter(|(_, entry)| entry.legacy_origin().is_some())
     }

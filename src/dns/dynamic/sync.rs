@@ -125,6 +125,7 @@ impl DeltaTransfer {
             .filter_map(move |offset| self.page_at(offset, page_bytes))
     }
 
+    /// Returns the page header and up to `page_bytes` bytes from `offset`, or `None` if that is past the end.
     fn page_at(&self, offset: usize, page_bytes: usize) -> Option<(SyncPage, &[u8])> {
         let rest = self.bytes.get(offset..)?;
         Some((SyncPage { offset, ..self.first_page }, &rest[..rest.len().min(page_bytes)]))

@@ -113,6 +113,7 @@ impl fmt::Debug for CookieSecrets {
     }
 }
 
+/// Builds the data of a COOKIE option: the client cookie, then the server cookie.
 fn concat_cookies(client: &[u8; CLIENT_COOKIE_LEN], server: &[u8; SERVER_COOKIE_LEN]) -> [u8; COOKIE_LEN] {
     let mut option = [0; COOKIE_LEN];
     option[..CLIENT_COOKIE_LEN].copy_from_slice(client);

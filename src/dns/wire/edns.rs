@@ -166,6 +166,7 @@ impl ClientSubnet {
         (source_len <= max_len).then_some(ClientSubnet { family, source_len, halves })
     }
 
+    /// Returns the ADDRESS field in network byte order, padded with trailing zeros.
     #[inline]
     fn address_bytes(&self) -> [u8; 16] {
         (u128::from(self.halves[0]) << 64 | u128::from(self.halves[1])).to_be_bytes()

@@ -190,11 +190,13 @@ fn lowercase_word(word: u64) -> u64 {
 /// choose the names in zones. The hash table is at most half full, so a lookup ends after a few slots.
 const HASH_SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// Mixes eight more bytes into a running hash. Not cryptographic.
 #[inline]
 fn hash_word(hash: u64, word: u64) -> u64 {
     (hash.rotate_left(5) ^ word).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }
 
+/// Mixes the high bits of a running hash into the low bits to produce the final value.
 #[inline]
 fn finalize_hash(hash: u64) -> u64 {
     let mixed = (hash ^ hash >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93);

@@ -229,6 +229,7 @@ fn reject_bad_question_count(buf: &[u8], len: usize, query: &mut Query) -> Query
     }
 }
 
+/// Reads the OPCODE from the header. Panics if `message` is shorter than three bytes.
 fn read_opcode(message: &[u8]) -> u8 {
     message[2] >> 3 & 15
 }

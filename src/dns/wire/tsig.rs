@@ -52,6 +52,7 @@ impl TsigAlgorithm {
         ("hmac-sha512", TsigAlgorithm::Sha512),
     ];
 
+    /// Returns the algorithm name as a domain name in wire format.
     fn wire_name(self) -> &'static [u8] {
         match self {
             TsigAlgorithm::Sha256 => b"\x0bhmac-sha256\0",
@@ -127,6 +128,7 @@ impl fmt::Debug for TsigKey {
 }
 
 impl HmacState {
+    /// Appends `bytes` to the data being authenticated.
     fn update(&mut self, bytes: &[u8]) {
         match self {
             HmacState::Sha256(hmac) => hmac.update(bytes),
@@ -135,6 +137,7 @@ impl HmacState {
         }
     }
 
+    /// Returns the untruncated MAC of all data passed to `update`.
     fn finalize(self) -> TsigMac {
         match self {
             HmacState::Sha256(hmac) => TsigMac::new(&hmac.finalize().into_bytes()),
@@ -163,6 +166,7 @@ struct TsigMac {
 impl TsigMac {
     const NONE: TsigMac = TsigMac { bytes: [0; MAC_LEN_MAX], len: 0 };
 
+    /// Copies `mac`. Panics if it is longer than `MAC_LEN_MAX`.
     fn new(mac: &[u8]) -> TsigMac {
         let mut bytes = [0; MAC_LEN_MAX];
         bytes[..mac.len()].copy_from_slice(mac);

@@ -282,11 +282,13 @@ impl<'t> ZoneCompiler<'t> {
         self.zones.sets.push(TypeAnswer { rtype, answer });
     }
 
+    /// Starts an answer template for `node`, with wildcard scope if its name is a wildcard.
     fn start_template(&mut self, node: &TreeNode) -> TemplateBuilder<'_> {
         let kind = if node.name.is_wildcard() { TemplateScope::Wildcard } else { TemplateScope::Exact };
         TemplateBuilder::new(&mut self.zones.templates, node.zone, &node.name, kind)
     }
 
+    /// Compiles the answer that returns `set`, with its targets' addresses as additional records if enabled.
     fn compile_positive_answer(
         &mut self,
         node: &TreeNode,
@@ -466,6 +468,7 @@ impl<'t> ZoneCompiler<'t> {
     }
 }
 
+/// Adds one CNAME record for each link of a chain, in order.
 fn add_cnames(builder: &mut TemplateBuilder<'_>, links: &[CnameLink]) {
     for link in links {
         builder.add_record(&link.owner, rtype::CNAME, link.ttl_secs, &link.rdata);
@@ -496,6 +499,7 @@ fn add_answer_rrset(
     }
 }
 
+/// Adds all records of `set` under the name `owner`, with their RDATA unchanged.
 fn add_rrset(builder: &mut TemplateBuilder<'_>, owner: &Name, set: &RrSet) {
     for rdata in &set.rdatas {
         builder.add_record(owner, set.rtype, set.ttl_secs, rdata);

@@ -80,6 +80,7 @@ pub struct DenialProof {
 }
 
 impl DenialProof {
+    /// Builds a proof from the NSEC or NSEC3 records `ids`.
     pub(super) fn from_ids(ids: impl IntoIterator<Item = NsecId>) -> DenialProof {
         ids.into_iter().fold(DenialProof::default(), DenialProof::with_id)
     }
@@ -154,6 +155,7 @@ pub(super) struct TypeBitmaps {
 }
 
 impl TypeBitmaps {
+    /// Appends the type bitmap of the chain's next name, and its DS RRset if it has one.
     pub(super) fn push(&mut self, types: BTreeSet<u16>, ds: Option<&RrSet>) {
         if let Some(set) = ds {
             self.ds.insert(self.ends.len() as u32, set.clone());
@@ -162,6 +164,7 @@ impl TypeBitmaps {
         self.ends.push(self.bitmaps.len() as u32);
     }
 
+    /// Returns the wire-format type bitmap of the name at `index` in the chain.
     pub(super) fn bitmap_at(&self, index: usize) -> &[u8] {
         let start = index.checked_sub(1).map_or(0, |last| self.ends[last]);
         &self.bitmaps[start as usize..self.ends[index] as usize]
@@ -250,6 +253,7 @@ impl DenialChain {
         }
     }
 
+    /// Returns the type bitmaps of the chain's names, for either NSEC or NSEC3.
     fn type_bitmaps(&self) -> &TypeBitmaps {
         match &self.kind {
             ChainKind::Nsec(chain) => &chain.bitmaps,
@@ -376,6 +380,7 @@ fn chain_name_for_child_zone<'t>(
         .then(|| chain_name_for_delegation(&node.name, ds.as_ref(), method))
 }
 
+/// Builds the chain entry of a delegation: NS, DS if present, and the DNSSEC types that `method` adds.
 fn chain_name_for_delegation<'t>(
     name: &'t Name,
     ds: Option<&'t RrSet>,

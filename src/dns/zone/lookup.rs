@@ -100,6 +100,7 @@ pub(super) enum NodeAnswer {
 }
 
 impl NodeAnswer {
+    /// Wraps the route of steered addresses, or a service binding, as a node's answer.
     pub(super) fn from_steered(kind: SteeredKind) -> NodeAnswer {
         match kind {
             SteeredKind::Addresses(route) => NodeAnswer::Steered(route),
@@ -245,6 +246,8 @@ impl CompiledZones {
         LookupResult::OutOfZone
     }
 
+    /// Returns the node's answer for `qtype`, or its fallback if it has no such RRset. ANY may get a
+    /// synthesized HINFO record or the CNAME instead.
     #[inline]
     fn answer_for_type(&self, node: &CompiledNode, qtype: u16) -> LookupResult {
         if node.first.rtype == qtype {
@@ -380,6 +383,7 @@ impl CompiledZones {
     }
 }
 
+/// Converts a node's stored answer to a lookup result. Panics on `Wildcard`, which callers resolve first.
 #[inline]
 fn to_lookup_result(answer: NodeAnswer) -> LookupResult {
     match answer {

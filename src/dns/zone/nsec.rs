@@ -89,6 +89,7 @@ pub(super) struct NsecChain {
 }
 
 impl NsecChain {
+    /// Builds the chain by sorting `names` into canonical order (RFC 4034 §6.1).
     pub(super) fn new(names: Vec<ChainName<'_>>) -> NsecChain {
         let keys =
             names.iter().map(|entry| CanonicalKey::from_wire(entry.name.as_wire()).as_bytes().to_vec());
@@ -104,6 +105,7 @@ impl NsecChain {
         chain
     }
 
+    /// Returns the canonical sort key of the name at `index` in the chain.
     fn key_at(&self, index: usize) -> &[u8] {
         let start = index.checked_sub(1).map_or(0, |last| self.ends[last]);
         &self.keys[start as usize..self.ends[index] as usize]
@@ -128,15 +130,18 @@ impl NsecChain {
         Err(low.saturating_sub(1))
     }
 
+    /// Returns the owner name of an NSEC record.
     pub(super) fn owner(&self, NsecId(id): NsecId) -> Name {
         decode_key(self.key_at(id as usize))
     }
 
+    /// Builds the RDATA of an NSEC record: the next name and the type bitmap.
     pub(super) fn rdata(&self, NsecId(id): NsecId) -> Vec<u8> {
         let next = decode_key(self.next_key(id as usize));
         [next.as_wire(), self.bitmaps.bitmap_at(id as usize)].concat()
     }
 
+    /// Returns the NSEC record owned by the wire-format `name`, if any.
     pub(super) fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
         self.search(CanonicalKey::from_wire(name).as_bytes()).ok().map(|index| NsecId(index as u32))
     }
@@ -160,12 +165,14 @@ impl NsecChain {
         Some((replaced, NsecId(previous as u32)))
     }
 
+    /// Returns the records that deny `name` and its wildcard. The proof is empty if `name` is in the chain.
     pub(super) fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
         let key = CanonicalKey::from_wire(name);
         let Err(previous) = self.search(key.as_bytes()) else { return DenialProof::default() };
         self.prove_name_and_wildcard(&key, previous)
     }
 
+    /// Returns the records that prove NODATA for an existing name, an empty non-terminal or a wildcard match.
     pub(super) fn prove_nodata(&self, name: &[u8]) -> DenialProof {
         let key = CanonicalKey::from_wire(name);
         match self.search(key.as_bytes()) {

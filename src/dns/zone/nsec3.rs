@@ -10,6 +10,7 @@ const HASH_LEN: usize = 20;
 
 type Nsec3Hash = [u8; HASH_LEN];
 
+/// Computes the NSEC3 hash of a canonical wire-format name: SHA-1 with no salt and no extra iterations.
 pub(super) fn hash_name(name: &[u8]) -> Nsec3Hash {
     Sha1::digest(name).into()
 }
@@ -60,6 +61,7 @@ pub(super) struct Nsec3Chain {
 }
 
 impl Nsec3Chain {
+    /// Builds the chain of the zone `origin` by hashing `names` and sorting them by hash.
     pub(super) fn new(origin: Name, names: Vec<ChainName<'_>>) -> Nsec3Chain {
         let mut names: Vec<_> =
             names.into_iter().map(|entry| (hash_name(entry.name.as_wire()), entry)).collect();
@@ -73,15 +75,18 @@ impl Nsec3Chain {
         chain
     }
 
+    /// Returns the owner name of an NSEC3 record: its hash as a label under the origin.
     pub(super) fn owner(&self, NsecId(id): NsecId) -> Name {
         hashed_owner(&self.origin, &self.hashes[id as usize])
     }
 
+    /// Builds the RDATA of an NSEC3 record. The last record's next hash wraps around to the first.
     pub(super) fn rdata(&self, NsecId(id): NsecId) -> Vec<u8> {
         let next = &self.hashes[(id as usize + 1) % self.hashes.len()];
         build_rdata(next, self.bitmaps.bitmap_at(id as usize))
     }
 
+    /// Returns the NSEC3 record whose hash is that of the wire-format `name`, if any.
     pub(super) fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
         self.hashes.binary_search(&hash_name(name)).ok().map(|index| NsecId(index as u32))
     }
@@ -117,6 +122,8 @@ impl Nsec3Chain {
         Some((name.len() - encloser.len(), self.find_covering(next_closer)))
     }
 
+    /// Returns the closest encloser proof for `name`, and the record that matches or covers the wildcard. The
+    /// proof is empty if no closest encloser is found.
     pub(super) fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
         let Some((encloser, id, next_closer)) = self.closest_encloser(name) else {
             return DenialProof::default();
@@ -126,6 +133,7 @@ impl Nsec3Chain {
         DenialProof::from_ids([id, self.find_covering(next_closer), wildcard])
     }
 
+    /// Returns the record that matches `name`, or else the proof for a wildcard match (RFC 5155 §7.2.5).
     pub(super) fn prove_nodata(&self, name: &[u8]) -> DenialProof {
         match self.find_matching(name) {
             Some(matching) => DenialProof::from_ids([matching]),

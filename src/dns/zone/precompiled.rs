@@ -283,6 +283,7 @@ impl<'t> TemplateBuilder<'t> {
         self.scope != TemplateScope::Subtree && *name == self.name
     }
 
+    /// Writes a record's owner: a pointer to the question if it is the query name, or else a compressed name.
     fn write_owner(&mut self, owner: &Name) {
         if self.is_query_name(owner) {
             self.body.extend([0xc0, QNAME_OFFSET as u8]);

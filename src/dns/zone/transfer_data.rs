@@ -97,6 +97,7 @@ impl WireRecordList {
         WireRecordList::from_sorted(rows.into_iter().chain(rest.iter().map(|row| row.bytes)))
     }
 
+    /// Packs encoded records, which must already be sorted, into one buffer with an offset table.
     fn from_sorted<'r>(rows: impl Iterator<Item = &'r [u8]>) -> WireRecordList {
         let (mut bytes, mut offsets) = (Vec::new(), vec![0]);
         for row in rows {

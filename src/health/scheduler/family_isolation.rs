@@ -83,6 +83,7 @@ impl ProbeScheduler {
 }
 
 impl ScheduledTarget {
+    /// Returns the state machine's current verdict, ignoring any verdict frozen during isolation.
     fn tracked_verdict(&self) -> Verdict {
         self.timer.tracker().verdict()
     }

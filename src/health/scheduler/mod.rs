@@ -396,6 +396,7 @@ fn reschedule_wakeup(wakeups: &mut BTreeSet<(Instant, u64)>, serial: u64, schedu
     }
 }
 
+/// Adds the target's ID and probe spec to an action of its timer, as the action requires.
 fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAction) -> SchedulerAction {
     match timer_action {
         TimerAction::Start { probe, timeout } => {

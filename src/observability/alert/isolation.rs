@@ -102,6 +102,7 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     Some((summary, since))
 }
 
+/// Iterates over the target states of every cluster's pools.
 fn all_targets(snapshot: &Snapshot) -> impl Iterator<Item = &TargetState> {
     snapshot.pools.iter().flat_map(|pools| &pools.targets)
 }

@@ -91,6 +91,7 @@ impl OutageTracker {
         snapshot: &Snapshot,
         time: ClockReading,
     ) -> Vec<TargetOutage> {
+        /// Iterates over the probe specs of the targets in every cluster's pools.
         fn probe_specs(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<ProbeSpec>> + Clone {
             snapshot.pools.iter().flat_map(|pools| &pools.targets).map(|state| &state.target.spec)
         }

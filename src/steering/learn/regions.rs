@@ -16,6 +16,7 @@ const CELL_DEGREES: f64 = 5.0;
 pub(super) struct RegionCell(i8, i8);
 
 impl RegionCell {
+    /// Returns the grid cell, `CELL_DEGREES` on a side, that contains `point`.
     fn from_point(point: GeoPoint) -> RegionCell {
         let step = |degrees: f64| (degrees / CELL_DEGREES).floor() as i8;
         RegionCell(step(point.lat()), step(point.lon()))
@@ -47,10 +48,12 @@ impl NetworkRegion {
         ))
     }
 
+    /// Returns the group of all networks in this region's country.
     pub(super) fn country_group(self) -> NetworkGroup {
         NetworkGroup::Country(self.country)
     }
 
+    /// Returns the group of all networks that share this region's country and grid cell.
     pub(super) fn cell_group(self) -> NetworkGroup {
         NetworkGroup::Cell(self.country, self.cell)
     }
@@ -71,6 +74,7 @@ pub(super) enum NetworkGroup {
 }
 
 impl NetworkGroup {
+    /// Returns the country of the group's networks. No group spans countries.
     pub(super) fn country(self) -> Country {
         let (NetworkGroup::Country(country)
         | NetworkGroup::Cell(country, _)

@@ -180,6 +180,7 @@ impl RttResiduals {
     }
 }
 
+/// Splits `min_rtts`, which must be sorted by network, into one slice per network.
 fn group_by_network(min_rtts: &[MinRtt]) -> impl Iterator<Item = &[MinRtt]> {
     min_rtts.chunk_by(|a, b| a.route.network() == b.route.network())
 }

@@ -35,6 +35,7 @@ const DEFAULT_LIMITS: SampleLimits =
 pub(super) struct SampleNetwork(u64);
 
 impl SampleNetwork {
+    /// Returns the /24 or /48 of `address`. An IPv6 address that embeds an IPv4 address counts as IPv4.
     fn from_address(address: IpAddr) -> SampleNetwork {
         match unwrap_embedded_ipv4(address) {
             IpAddr::V4(v4) => SampleNetwork(u64::from(u32::from(v4) >> 8)),
@@ -59,11 +60,13 @@ pub(super) struct RouteKey {
 }
 
 impl RouteKey {
+    /// Packs a network and a cluster into one key, with the network in the high bits.
     fn new(network: SampleNetwork, cluster: ClusterId) -> RouteKey {
         let key = network.0 << CLUSTER_BITS | u64::from(cluster.0);
         RouteKey { high: (key >> 32) as u32, low: key as u32 }
     }
 
+    /// Joins the two halves into the packed key, whose low `CLUSTER_BITS` bits are the cluster.
     fn to_u64(self) -> u64 {
         u64::from(self.high) << 32 | u64::from(self.low)
     }
@@ -148,6 +151,7 @@ impl SampleCollector {
         SampleCollector::with_limits(window_secs, DEFAULT_LIMITS)
     }
 
+    /// Creates an empty collector with time windows of `window_secs` and sample sets bounded by `limits`.
     fn with_limits(window_secs: u32, limits: SampleLimits) -> SampleCollector {
         let min_rtts = SampledSet::new(limits.pairs, limits.networks);
         let all_time = SampledSet::new(limits.timed_samples, limits.timed_samples);

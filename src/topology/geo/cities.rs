@@ -49,6 +49,7 @@ impl DataCenterCity {
         self.aliases().next().unwrap_or_default()
     }
 
+    /// Iterates over the city's alternative names, which are stored separated by spaces.
     fn aliases(&self) -> impl Iterator<Item = &'static str> {
         self.aliases.split(' ')
     }

@@ -98,6 +98,7 @@ impl BuiltinTable {
         GeoDatabase::from_locations(self.name(), info, locations)
     }
 
+    /// Returns the encoded table that is compiled into the binary.
     fn bytes(self) -> &'static [u8] {
         match self {
             BuiltinTable::Countries => COUNTRIES,

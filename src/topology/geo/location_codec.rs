@@ -75,6 +75,7 @@ fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<Ge
     (reader.0.is_empty() && locations.first() == Some(&GeoLocation::default())).then_some(locations)
 }
 
+/// Writes a bit mask of the location's known fields, then those fields.
 fn encode_location(location_id: &GeoLocation, writer: &mut BinaryWriter) {
     let GeoLocation { continent, country, subdivision, point, asn } = location_id;
     let field = |is_known: bool, field: u8| if is_known { field } else { 0 };
@@ -95,6 +96,7 @@ fn encode_location(location_id: &GeoLocation, writer: &mut BinaryWriter) {
     asn.iter().for_each(|asn| writer.write_u32(*asn));
 }
 
+/// Reads a location written by `encode_location`. Returns `None` if it is truncated or invalid.
 fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocation> {
     let field_mask = reader.read_u8()?;
     let mut location = GeoLocation::default();
@@ -188,6 +190,7 @@ struct RangeColumns<'o> {
 }
 
 impl<'o> RangeColumns<'o> {
+    /// Reads the header and borrows both columns without decoding them. Returns `None` if truncated.
     fn parse(reader: &mut BinaryReader<'o>) -> Option<RangeColumns<'o>> {
         let (count, id_width) = (reader.read_u32()? as usize, usize::from(reader.read_u8()?));
         let deltas = usize::try_from(reader.read_u64()?).ok()?;

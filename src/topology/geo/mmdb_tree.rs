@@ -229,6 +229,7 @@ struct TreeWalker<'t> {
 }
 
 impl<'t> TreeWalker<'t> {
+    /// Prepares a walk that skips `skipped_node`, with a leaf budget proportional to the tree's node count.
     fn new(tree: &'t SearchTree<'t>, skipped_node: Option<u32>) -> TreeWalker<'t> {
         let visited = vec![0; tree.data_len as usize / 64 + 1];
         let leaf_budget = u64::from(tree.node_count) * LEAVES_PER_NODE + 1;
@@ -325,6 +326,7 @@ impl<'t> TreeWalker<'t> {
     }
 }
 
+/// Returns the IPv4 address in the upper 32 bits of `key`.
 fn ipv4_from_key(key: u64) -> IpAddr {
     IpAddr::V4(((key >> 32) as u32).into())
 }

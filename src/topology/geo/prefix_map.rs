@@ -44,10 +44,12 @@ pub struct PrefixMap {
 struct RootEntry(u32);
 
 impl RootEntry {
+    /// Packs `value` into the upper 24 bits and `prefix_len` into the low byte.
     fn new_leaf(value: u32, prefix_len: u8) -> RootEntry {
         RootEntry(value << 8 | u32::from(prefix_len))
     }
 
+    /// Creates an entry that points to a node, marked by bit 7. Panics if `index` exceeds 31 bits.
     fn from_node_index(index: usize) -> RootEntry {
         let index = u32::try_from(index).ok().filter(|index| index >> 31 == 0);
         let index = index.expect("fewer than 2^31 nodes: a map of 86 GB");
@@ -98,6 +100,7 @@ const NARROW_NODE_FLAG: u16 = 1 << 15;
 const WIDE_NODE_FLAG: u32 = 1 << 31;
 
 impl RunTable {
+    /// Decodes the run at `index` into a value or a child node.
     #[inline]
     fn get_entry(&self, index: usize) -> RunEntry {
         match self {
@@ -110,6 +113,7 @@ impl RunTable {
         }
     }
 
+    /// Packs `runs` into 16 bits each if all of them fit, or else into 32 bits.
     fn new(runs: &[RunEntry]) -> RunTable {
         let narrow = |run: &RunEntry| match *run {
             RunEntry::Value(value) => u16::try_from(value).ok().filter(|value| value & NARROW_NODE_FLAG == 0),
@@ -126,6 +130,7 @@ impl RunTable {
         }
     }
 
+    /// Returns the heap memory that the runs occupy.
     fn size_bytes(&self) -> usize {
         match self {
             RunTable::Narrow(runs) => size_of_val(&**runs),
@@ -281,6 +286,7 @@ impl PrefixMap {
 
     /// Decodes a map. Returns `None` if the input is truncated.
     pub fn decode(reader: &mut BinaryReader<'_>) -> Option<PrefixMap> {
+        /// Reads `count` items of `N` bytes each and converts them. Returns `None` if the input is truncated.
         fn read_table<const N: usize, T>(
             reader: &mut BinaryReader<'_>,
             count: usize,
@@ -433,6 +439,7 @@ impl PrefixMapBuilder {
         }
     }
 
+    /// Builds the map. Panics unless the runs added so far cover the entire address space.
     fn finish(self) -> PrefixMap {
         assert!(self.open.is_empty() && self.root.len() == 1 << ROOT_BITS, "the runs cover the space");
         let entries = RunTable::new(&self.runs);

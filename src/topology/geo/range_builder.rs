@@ -16,6 +16,7 @@ pub(super) struct RangeBuilder<A> {
 }
 
 impl RangeBuilder<u32> {
+    /// Creates an empty builder for IPv4, whose keys are entire addresses.
     pub(super) fn new_v4() -> RangeBuilder<u32> {
         RangeBuilder {
             ranges: Vec::new(),
@@ -28,6 +29,7 @@ impl RangeBuilder<u32> {
 }
 
 impl RangeBuilder<u64> {
+    /// Creates an empty builder for IPv6, whose keys are the upper 64 bits of an address.
     pub(super) fn new_v6() -> RangeBuilder<u64> {
         RangeBuilder {
             ranges: Vec::new(),

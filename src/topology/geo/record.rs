@@ -100,10 +100,12 @@ enum ScalarValue<'a> {
 }
 
 impl<'a> ScalarValue<'a> {
+    /// Returns the value if it is text. Numbers are not converted.
     fn string_value(self) -> Option<&'a str> {
         if let ScalarValue::Text(text) = self { Some(text) } else { None }
     }
 
+    /// Returns the value if it is a number, or text that parses as one.
     fn number_value(self) -> Option<f64> {
         match self {
             ScalarValue::Number(number) => Some(number),
@@ -145,6 +147,7 @@ struct RecordField<'a> {
 struct RecordFieldVisitor;
 
 impl<'a> RecordField<'a> {
+    /// Wraps a scalar as a field with no nested values. Never fails; the `Result` is for serde visitors.
     fn from_scalar<E>(value: ScalarValue<'a>) -> Result<RecordField<'a>, E> {
         Ok(RecordField { value, ..RecordField::default() })
     }

@@ -163,6 +163,7 @@ struct DiffAssigner<'s> {
 }
 
 impl<'s> DiffAssigner<'s> {
+    /// Numbers the clusters of both sides by key, so that a cluster has the same index in both plans.
     fn new(sides: [&'s DiffSide<'s>; 2]) -> DiffAssigner<'s> {
         let mut keys: Vec<Arc<str>> = Vec::new();
         let key_indexes = sides.map(|side| {
@@ -197,6 +198,7 @@ impl<'s> DiffAssigner<'s> {
         Rc::clone(assignments)
     }
 
+    /// Returns the configured name of the assigned cluster, or `None` if the assignment has no cluster.
     fn cluster_key(&self, assignment: KeyedAssignment) -> Option<String> {
         assignment.cluster().map(|index| self.keys[usize::from(index)].to_string())
     }
