@@ -1,4 +1,4 @@
-//! The command-line interface: one module for each command, and shared helpers.
+//! The command-line interface: the commands, grouped into modules by purpose, and shared helpers.
 #![deny(clippy::print_stdout)] // `println!` panics on a closed pipe. Use `print_stdout` instead.
 
 pub mod analyze;
@@ -218,6 +218,7 @@ impl CommandLine {
     }
 }
 
+/// Prints the version. With `verbose`, also describes each built-in table.
 fn print_version(verbose: bool) -> ExitCode {
     let details = if verbose {
         BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.info())).concat()

@@ -27,6 +27,7 @@ pub(super) struct ServeArgs {
 }
 
 impl ServeArgs {
+    /// Sets up logging, and runs the server until it shuts down.
     pub(super) fn run(self) -> ExitCode {
         let config = self.config.path();
         // If the file cannot be read, its errors are printed later.

@@ -24,6 +24,8 @@
 //! | `alerts` | decides which alerts fire, and sends notifications |
 //! | `admin` | the admin listener, the control socket, the audit log, and the world map |
 //! | `history` | records outages, traffic moves, changes and notifications in the state directory, for reports |
+//! | `stats` | counters and measurements for `/metrics` and `/status` |
+//! | `backup` | saves the configuration and state to an archive, and restores them |
 //! | `state_writer` | writes the state directory |
 //! | `process` | threads, privileges, resource limits, process metrics, the clock check, and the status line |
 

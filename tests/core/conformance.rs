@@ -1,7 +1,6 @@
 //! RFC conformance tests: one for each rule, named after its section. docs/conformance.md lists them.
 //!
-//! Tests that use sockets are in `server`. Tests that use other programs are in `secondaries`, `interop` and
-//! `differential`.
+//! Tests that use sockets are in `tests/program`. Tests that use other programs are in `tests/peers`.
 
 mod rfc1034;
 mod rfc2136;

@@ -80,6 +80,8 @@ impl DiagnosticFormatArg {
 }
 
 impl CheckArgs {
+    /// Loads the configuration and prints its diagnostics. Fails on errors, and with `--strict` on less
+    /// severe diagnostics too.
     pub(crate) fn run(self) -> ExitCode {
         let loaded =
             ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }

@@ -80,6 +80,8 @@ struct ConfigVersion {
 }
 
 impl DiffArgs {
+    /// Prints the differences between two versions of the configuration. Fails if a version cannot be loaded
+    /// or a `--fail-if` condition is met.
     pub(crate) fn run(self) -> ExitCode {
         match self.compare_versions() {
             Ok(code) => code,
@@ -128,6 +130,7 @@ impl DiffArgs {
         Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
+    /// Returns the `--tree` directory: a working copy of the Git repository that the zones come from.
     fn working_copy(&self) -> Option<&Path> {
         self.tree.as_deref()
     }

@@ -58,6 +58,7 @@ pub(crate) struct ExplainArgs {
 }
 
 impl ExplainArgs {
+    /// Prints the answer that the given client would get, and the reasons for it.
     pub(crate) fn run(self) -> ExitCode {
         let is_json = self.json || self.format == OutputFormat::Json;
         let (resolver, format) = (self.resolver.to_string(), if is_json { "json" } else { "text" });

@@ -117,6 +117,8 @@ impl GitRevision {
         })
     }
 
+    /// Returns whether Git ignores `repo_path`, which is relative to the repository root. Returns `false` if
+    /// Git fails.
     fn is_ignored(&self, repo_path: &str) -> bool {
         run_git(&self.root, &["check-ignore", "--quiet", "--", repo_path]).is_ok()
     }

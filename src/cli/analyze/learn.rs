@@ -48,6 +48,8 @@ fn parse_recent_window(text: &str) -> Result<Duration, String> {
 }
 
 impl LearnArgs {
+    /// Builds an RTT table and writes it to the output file or standard output. Prints a summary to standard
+    /// error.
     pub(crate) fn run(self) -> ExitCode {
         match self.build_table() {
             Ok((table, summary)) => {

@@ -47,6 +47,7 @@ impl LogLineCounts {
         self.invalid += 1;
     }
 
+    /// Formats the total line count, then one line for each reason why log lines were skipped.
     fn format_summary(&self) -> String {
         let LogLineCounts { total, without_rtt, in_future, invalid, first_error } = self;
         let mut summary = format!("{}\n", format_count(*total as usize, "line"));
@@ -74,6 +75,8 @@ pub(crate) struct AccessLogReader<'i> {
 }
 
 impl<'i> AccessLogReader<'i> {
+    /// Creates a reader for the logs of `inventory`'s clusters. Reads the clock once, to detect timestamps in
+    /// the future.
     pub(crate) fn new(inventory: &'i Inventory, recent: Duration) -> AccessLogReader<'i> {
         let clusters = (0..).map(ClusterId).zip(&inventory.clusters).map(|(id, cluster)| (&*cluster.key, id));
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);

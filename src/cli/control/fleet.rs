@@ -70,6 +70,7 @@ enum FleetSubcommand {
 }
 
 impl FleetArgs {
+    /// Creates or joins a fleet, or adds or removes a member. A removal is sent to the running server.
     pub(crate) fn run(self) -> ExitCode {
         let output = match self.deed {
             FleetSubcommand::Init { name, config } => init_fleet(name, &config),

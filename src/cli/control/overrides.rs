@@ -96,6 +96,7 @@ pub(crate) struct ClearOverrideArgs {
 }
 
 impl ClearOverrideArgs {
+    /// Asks the running server to clear the target's override, and prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         let who = self.change.operator_name();
         let request = ClearOverrideRequest { target: self.target, here: self.here, who, why: self.why };
@@ -121,6 +122,7 @@ enum OverridesFormat {
 }
 
 impl ListOverridesArgs {
+    /// Prints the running server's overrides as text, JSON or TOML.
     pub(crate) fn run(self) -> ExitCode {
         let overrides = match self.server.get_json("/overrides") {
             Ok(overrides) => overrides.as_array().cloned().unwrap_or_default(),

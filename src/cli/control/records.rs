@@ -49,6 +49,7 @@ pub(crate) struct RecordsArgs {
 }
 
 impl RecordsArgs {
+    /// Lists or deletes the matching dynamic records on the running server.
     pub(crate) fn run(self) -> ExitCode {
         let result = if self.remove {
             self.delete_records()
@@ -105,6 +106,7 @@ impl RecordsArgs {
         }
     }
 
+    /// Formats `records` as a table, or as one JSON object per line.
     fn format_records(&self, records: &[ListedRecord]) -> String {
         let row = |record: &ListedRecord| {
             let ListedRecord { name, rtype, ttl_s: ttl_secs, data, by, who, from, at: timestamp, .. } =

@@ -53,6 +53,8 @@ pub(super) struct DemoArgs {
 }
 
 impl DemoArgs {
+    /// Starts a server and mock nodes in a demo directory, and runs the interactive prompt until the user
+    /// quits.
     pub(super) fn run(self) -> ExitCode {
         // Warnings would clutter the prompt. RUST_LOG turns them back on.
         let _logs = LogHandle::init(LogLevel::Error, LogFormat::Auto);
@@ -308,6 +310,7 @@ fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
     addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.contains(ip) && pool.pool.open_slots != 0))
 }
 
+/// Prints one line for each probe target, with its verdict and the cause, if any.
 fn print_nodes(server: &Server) {
     let snapshot = server.snapshot_cell().load();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {

@@ -129,6 +129,7 @@ pub(super) const ROUNDING_TOLERANCE: f64 = 1e-9;
 pub(super) const EXIT_USAGE: u8 = 2;
 
 impl DrillArgs {
+    /// Runs a simulated or live drill, and returns the exit status for its outcome, or 2 for a usage error.
     pub(super) fn run(self) -> ExitCode {
         let usage = |message| {
             report_failure(message);
@@ -222,6 +223,8 @@ impl DrillArgs {
         worst.collect()
     }
 
+    /// Prints the reports in the selected format. A report with a failure domain is labeled as the worst
+    /// single failure of that kind.
     fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)]) {
         if self.format == ImpactFormat::Json {
             print_stdout(serde_json::to_string_pretty(&impacts_to_json(impacts)).unwrap_or_default() + "\n");

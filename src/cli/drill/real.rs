@@ -49,6 +49,7 @@ pub(crate) struct LiveDrillArgs {
 }
 
 impl LiveDrillArgs {
+    /// Returns whether `--real` was given.
     pub(crate) fn is_requested(&self) -> bool {
         self.real
     }
@@ -138,10 +139,12 @@ impl LiveDrillArgs {
 struct DrillControl(PathBuf);
 
 impl DrillControl {
+    /// Asks the server to start a live drill.
     async fn start_drill(&self, request: &DrillRequest) -> Result<DrillDescription, String> {
         request_json(&self.0, "POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
     }
 
+    /// Sends a request without a body over the control socket, and returns the status of the drill.
     async fn request_status(&self, method: &str, path: &str) -> Result<DrillStatus, String> {
         request_json(&self.0, method, path, String::new()).await
     }
@@ -154,6 +157,7 @@ struct StopSignals {
 }
 
 impl StopSignals {
+    /// Installs handlers for SIGINT and SIGTERM, which then no longer end the process.
     fn new() -> Result<StopSignals, String> {
         let signal_error = |error: io::Error| format!("signals cannot be received: {error}");
         let listen = |kind| signal(kind).map_err(signal_error);
@@ -163,6 +167,7 @@ impl StopSignals {
         })
     }
 
+    /// Waits for SIGINT or SIGTERM.
     async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

@@ -42,6 +42,7 @@ struct AlertTestArgs {
 }
 
 impl AlertArgs {
+    /// Sends a test alert and its resolution. Fails unless all tested receivers accept both.
     pub(crate) fn run(self) -> ExitCode {
         let AlertSubcommand::Test(test) = self.action;
         match test.run() {

@@ -28,6 +28,7 @@ pub(crate) struct AuditArgs {
 }
 
 impl AuditArgs {
+    /// Prints the audit log as a table, or as one JSON object per line.
     pub(crate) fn run(self) -> ExitCode {
         let entries = match self.fetch_entries() {
             Ok(entries) => entries,
@@ -60,6 +61,7 @@ impl AuditArgs {
     }
 }
 
+/// Returns the table cells for an entry: time, actor, action, parameters, and the first line of the outcome.
 fn audit_row(entry: &Value) -> Vec<String> {
     let field = |key: &str| json_str(entry, key).to_owned();
     let actor = format!("{} from {}", field("who"), field("from"));

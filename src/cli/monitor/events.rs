@@ -39,6 +39,7 @@ pub(crate) struct EventsArgs {
 }
 
 impl EventsArgs {
+    /// Prints the server's recent events. With `--follow`, keeps printing new ones.
     pub(crate) fn run(self) -> ExitCode {
         if !self.follow {
             // Request extra events, because some will be filtered out.
@@ -94,10 +95,12 @@ impl EventsArgs {
         self.all || self.format == OutputFormat::Json || !io::stdout().is_terminal()
     }
 
+    /// Returns `false` for a minor verdict change, unless the options ask for all events.
     fn should_show(&self, event: &Value) -> bool {
         self.shows_all_events() || !is_minor_verdict_change(event)
     }
 
+    /// Formats one line per event: its time, kind and message, or its JSON.
     fn format_events(&self, events: &[Value]) -> String {
         let row = |event: &Value| {
             let [timestamp, kind, message] =

@@ -33,6 +33,7 @@ pub(crate) struct NodesArgs {
 }
 
 impl NodesArgs {
+    /// Prints the health of the server's nodes. On a terminal, lists only unhealthy nodes by default.
     pub(crate) fn run(self) -> ExitCode {
         let query = encode_query(self.target.iter().map(|target| ("target", &**target)));
         let path = format!("/nodes?{query}");
@@ -59,6 +60,7 @@ impl NodesArgs {
     }
 }
 
+/// Formats `rows` as a table under the column headers.
 fn format_node_table(rows: Vec<Vec<String>>) -> String {
     let rows: Vec<_> = std::iter::once(TABLE_HEADER.map(str::to_owned).to_vec()).chain(rows).collect();
     format_table(&rows, is_color_enabled()).join("\n") + "\n"

@@ -72,6 +72,8 @@ enum ReportFormat {
 }
 
 impl ReportArgs {
+    /// Collects the histories for the period, and prints the report. Lists servers whose history is missing
+    /// on standard error.
     pub(crate) fn run(self) -> ExitCode {
         let ParsedPeriod { period, offset_secs } =
             match parse_period(&self.since, self.until.as_deref(), unix_now()) {
@@ -240,6 +242,7 @@ impl HistoryCollection {
         Ok(())
     }
 
+    /// Returns whether the history of `server` has been collected.
     fn has_server(&self, server: &str) -> bool {
         self.logs.iter().any(|log| log.name == server)
     }

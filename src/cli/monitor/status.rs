@@ -31,6 +31,8 @@ pub(crate) enum OutputFormat {
 }
 
 impl StatusArgs {
+    /// Prints the server's status. The default format is text on a terminal or with `--fleet`, and JSON
+    /// otherwise.
     pub(crate) fn run(self) -> ExitCode {
         let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
         let reply = match self.server.get("/status") {
@@ -51,6 +53,8 @@ impl StatusArgs {
     }
 }
 
+/// Formats a summary, then tables of problems, unhealthy nodes, overrides, player statistics and clusters.
+/// Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
     if let Some(mode) = &status.udp.xdp {

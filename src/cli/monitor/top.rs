@@ -40,6 +40,7 @@ struct StatusSample {
 }
 
 impl TopArgs {
+    /// Shows a continuously updated view of the server until the user quits.
     pub(crate) fn run(self) -> ExitCode {
         match crate::cli::block_on(self.run_display_loop()) {
             Ok(Ok(())) => ExitCode::SUCCESS,
@@ -99,6 +100,7 @@ struct QuitListener {
 }
 
 impl QuitListener {
+    /// Spawns a thread that reads standard input, and installs handlers for SIGINT, SIGTERM and SIGHUP.
     fn new() -> Result<QuitListener, String> {
         let (key_tx, keys) = mpsc::unbounded_channel();
         std::thread::spawn(move || {
@@ -115,6 +117,7 @@ impl QuitListener {
         Ok(QuitListener { keys, signals })
     }
 
+    /// Waits for the `q` key, the end of standard input, or a signal.
     async fn wait_for_quit(&mut self) {
         let [interrupt, term, hangup] = &mut self.signals;
         let quit = async {

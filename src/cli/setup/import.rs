@@ -70,6 +70,7 @@ enum ImportSourceArg {
     Dnscontrol,
 }
 
+/// Parses an absolute domain name. The trailing dot is optional.
 fn parse_zone_name(text: &str) -> Result<Name, String> {
     Name::parse(text, Some(&Name::root())).map_err(|error| error.to_string())
 }
@@ -91,6 +92,8 @@ impl From<ImportSourceArg> for ImportFormat {
 }
 
 impl ImportArgs {
+    /// Converts another nameserver's configuration, writes the new files, and checks that they load. Writes
+    /// nothing if the source files have errors.
     pub(crate) fn run(self) -> ExitCode {
         let current_dir = std::env::current_dir().unwrap_or_default();
         let disk = FileSystem { read_file: &read_file, list_dir: &list_entries };

@@ -75,6 +75,8 @@ enum LanguageArg {
 }
 
 impl InitArgs {
+    /// Writes a starter configuration and prints the next steps. Without `--zone` and `--cluster`, requires a
+    /// terminal for its prompts.
     pub(crate) fn run(self) -> ExitCode {
         let has_required_flags = self.zone.is_some() && !self.clusters.is_empty();
         let mut starter = match self.starter_from_flags() {

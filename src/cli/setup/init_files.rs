@@ -121,6 +121,7 @@ fn back_up_existing(path: &Path) -> io::Result<Option<PathBuf>> {
     fs::rename(path, &free).map(|()| Some(free))
 }
 
+/// Writes `text` to a new file. Fails if `path` already exists.
 fn create_new_file(path: &Path, text: &str) -> io::Result<()> {
     File::create_new(path)?.write_all(text.as_bytes())
 }

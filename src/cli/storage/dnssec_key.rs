@@ -90,6 +90,7 @@ struct ManagedZone {
 }
 
 impl KeyArgs {
+    /// Lists, generates, imports or rolls over DNSSEC keys, or prints the records for the parent zone.
     pub(crate) fn run(self) -> ExitCode {
         let output = match self.deed {
             KeySubcommand::List { of: args } => args.signed_zones().and_then(|zones| list_keys(&zones)),
@@ -168,6 +169,7 @@ impl ManagedZone {
         self.load_keys_from(&self.server.state)
     }
 
+    /// Reads the zone's keys from `state_dir`. Fails if it has none.
     fn load_keys_from(&self, state_dir: &Path) -> Result<Vec<ZoneKey>, String> {
         let keys = read_zone_keys(state_dir, &self.origin)?;
         match keys.is_empty() {

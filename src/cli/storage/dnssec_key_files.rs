@@ -129,6 +129,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
     }
 }
 
+/// Reads a UTF-8 file. The error message names the file.
 fn read_text_file(path: &Path) -> Result<String, String> {
     let bytes = read_file(path).map_err(|error| file_error(path, &format!("cannot be read: {error}")))?;
     String::from_utf8(bytes).map_err(|_| file_error(path, "is not UTF-8 text"))

@@ -61,6 +61,7 @@ impl Drop for AlternateScreen {
     }
 }
 
+/// Writes `text` to standard output, and flushes it.
 fn write_and_flush(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;

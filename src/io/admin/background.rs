@@ -105,6 +105,7 @@ impl ResponseCoalescer {
 struct WaiterGuard<'s>(&'s ResponseCoalescer);
 
 impl WaiterGuard<'_> {
+    /// Counts a request as waiting until the guard is dropped.
     fn new(coalescer: &ResponseCoalescer) -> WaiterGuard<'_> {
         coalescer.waiting.fetch_add(1, Ordering::SeqCst);
         WaiterGuard(coalescer)

@@ -160,6 +160,7 @@ async fn read_error_message(response: hyper::Response<Incoming>) -> io::Result<S
     Ok(problem::parse_detail(&body).unwrap_or(body))
 }
 
+/// Reads the whole response body, replacing invalid UTF-8.
 async fn read_body_text(response: hyper::Response<Incoming>) -> io::Result<String> {
     let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
     Ok(String::from_utf8_lossy(&body).into_owned())

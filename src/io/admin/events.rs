@@ -83,6 +83,8 @@ pub struct ServerEvent {
 }
 
 impl ServerEvent {
+    /// Serializes an event, with the fields of `details` added. Truncates a long message, and omits the
+    /// details if the JSON would exceed `MAX_EVENT_BYTES`.
     fn new(id: u64, unix_time: Duration, kind: EventKind, message: &str, details: Value) -> ServerEvent {
         let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
         let base =

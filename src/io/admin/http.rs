@@ -36,6 +36,7 @@ pub async fn serve(
     serve_limited(LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME), backend, stop).await
 }
 
+/// Serves the admin API until `stop` resolves, then lets open connections finish until the drain deadline.
 async fn serve_limited(
     limited: LimitedListener,
     backend: SharedBackend,

@@ -106,6 +106,7 @@ async fn discard_frames(queue: &FrameQueue, counters: &DnstapCounters) {
     }
 }
 
+/// Returns the timeout error for a dnstap reader that has stopped reading.
 fn stalled_reader_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "it reads nothing")
 }

@@ -143,6 +143,7 @@ impl DnstapSender {
     }
 }
 
+/// Returns the 4 or 16 bytes of `address` in network byte order.
 fn ip_to_bytes(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(v4) => v4.octets().into(),

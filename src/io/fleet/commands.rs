@@ -270,6 +270,7 @@ fn signing_input(text: &str) -> String {
 pub(super) mod tests {
     use super::*;
 
+    /// Builds an unsigned override of `sin` that never expires. `clock` is also its time in milliseconds.
     pub(crate) fn override_envelope(
         author: &str,
         clock: u64,

@@ -366,6 +366,7 @@ impl FleetSigner {
     }
 }
 
+/// Wraps a PKCS #8 key for rustls, without validating it.
 fn to_private_key_der(key: &Base64Bytes) -> PrivateKeyDer<'static> {
     PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.0.clone()))
 }

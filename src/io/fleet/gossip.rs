@@ -315,6 +315,7 @@ async fn handle_requests(
     }
 }
 
+/// Builds the gossip configuration for the server `name`, with a synthetic address and no seed nodes.
 fn chitchat_config(name: &Arc<str>, generation: u64) -> ChitchatConfig {
     ChitchatConfig {
         chitchat_id: ChitchatId::new(Arc::clone(name), generation, synthetic_address(name)),

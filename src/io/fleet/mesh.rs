@@ -309,6 +309,7 @@ impl FleetMesh {
         Ok(())
     }
 
+    /// Returns the TLS configuration for the current credentials.
     fn tls_config(&self) -> FleetTlsConfig {
         self.credentials.read().unwrap_or_else(PoisonError::into_inner).1.clone()
     }

@@ -196,6 +196,7 @@ impl GitCommand {
     }
 }
 
+/// Distinguishes a missing `git` program from other failures to start it.
 fn classify_spawn_error(error: io::Error) -> GitError {
     match error.kind() {
         io::ErrorKind::NotFound => GitError::NotInstalled,
@@ -240,6 +241,7 @@ struct OutputCollector {
 }
 
 impl OutputCollector {
+    /// Spawns a thread that reads `pipe` until it closes, fails, or exceeds `MAX_OUTPUT_BYTES`.
     fn spawn(mut pipe: impl Read + Send + 'static) -> OutputCollector {
         let (finished_sender, finished) = mpsc::channel::<()>();
         let buffer = Arc::<Mutex<Vec<u8>>>::default();

@@ -39,6 +39,7 @@ struct FileStamp {
 }
 
 impl FileStamp {
+    /// Reads the file's size and timestamps, following symlinks. Returns `None` if they cannot be read.
     fn from_path(path: &Path) -> Option<FileStamp> {
         fs::metadata(path).ok().map(|metadata| FileStamp {
             size_bytes: metadata.len(),

@@ -290,6 +290,7 @@ impl ActiveGeoSources {
 }
 
 impl FileChecksum {
+    /// Computes the checksum of `bytes`, the contents of `path`, from their CRC-32 and length.
     fn new(path: &Path, bytes: &[u8]) -> FileChecksum {
         FileChecksum {
             path: path.to_owned(),

@@ -183,6 +183,7 @@ fn read_cache_file(path: &Path) -> io::Result<Vec<u8>> {
     read_with_limit(MAX_CACHE_BYTES, open_regular_file(path)?)
 }
 
+/// Returns the path of a cache file, which is named after `fingerprint` in 32 hex digits.
 fn cache_file_path(state_dir: &Path, fingerprint: u128, extension: &str) -> PathBuf {
     state_dir.join(CACHE_DIR).join(format!("{fingerprint:032x}.{extension}"))
 }

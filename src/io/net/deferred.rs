@@ -38,6 +38,7 @@ impl SlowPathSender {
 }
 
 impl SlowPathJob {
+    /// Creates a job that passes the response to `query`, if any, to `send_response`.
     pub(super) fn new(
         query: DeferredQuery,
         endpoints: ExchangeEndpoints,

@@ -88,6 +88,7 @@ impl CachedClock {
     }
 }
 
+/// Reads the system clock. Returns 0 if it is set before 1970.
 #[cold]
 #[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
 fn read_unix_secs() -> u64 {

@@ -124,11 +124,13 @@ fn create_socket(address: SocketAddr, kind: Type, freebind: bool) -> io::Result<
     Ok(socket)
 }
 
+/// Sets `SO_REUSEPORT`, so that each worker thread can bind its own socket to the same address.
 #[cfg(unix)]
 fn enable_reuse_port(socket: &Socket) -> io::Result<()> {
     socket.set_reuse_port(true)
 }
 
+/// Does nothing, because only Unix has `SO_REUSEPORT`.
 #[cfg(not(unix))]
 fn share_port(_: &Socket) -> io::Result<()> {
     Ok(())

@@ -42,6 +42,7 @@ pub fn install_panic_hook() {
 pub(super) struct HandlerPanicGuard(());
 
 impl HandlerPanicGuard {
+    /// Marks the current thread as running the query handler until the guard is dropped.
     #[inline]
     pub(super) fn enter() -> HandlerPanicGuard {
         IN_HANDLER.set(true);

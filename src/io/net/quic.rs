@@ -180,6 +180,7 @@ struct QuicConnectionSlot<R> {
 }
 
 impl<R> QuicConnectionSlot<R> {
+    /// Counts a newly accepted connection of `client`. Does not check the client's limit.
     fn new(state: &Rc<QuicEndpointState<R>>, client: u128) -> QuicConnectionSlot<R> {
         *state.connections_per_client.borrow_mut().entry(client).or_default() += 1;
         state.connection_counters.accepted.increment();

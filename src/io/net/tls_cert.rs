@@ -103,6 +103,7 @@ impl fmt::Debug for CertResolver {
     }
 }
 
+/// Reads both files without parsing them. The error message names the file that could not be read.
 fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
     let read = |path: &PathBuf| {
         fs::read(path).map_err(|error| format!("`{}` cannot be read: {error}", path.display()))

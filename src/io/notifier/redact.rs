@@ -38,6 +38,7 @@ impl SecretRedactor {
         )
     }
 
+    /// Creates a redactor that matches the longest of `secrets` first.
     fn new(mut secrets: Vec<String>) -> SecretRedactor {
         // Longest first, because one secret may contain another.
         secrets.sort_by_key(|secret| Reverse(secret.len()));

@@ -120,6 +120,7 @@ fn parse_weight(token: &str) -> Option<AgentWeight> {
     }
 }
 
+/// Parses a decimal number. Returns `None` if it is missing, too large, or contains anything but digits.
 fn parse_digits(digits: Option<&str>) -> Option<u32> {
     digits.filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
 }

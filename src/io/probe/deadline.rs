@@ -65,6 +65,7 @@ impl ProbeDeadline {
         self.is_connected.store(true, Relaxed);
     }
 
+    /// Returns the timeout that applies now, which depends on whether the probe has connected.
     fn current_timeout(&self) -> Duration {
         if self.is_connected.load(Relaxed) { self.connected_timeout } else { self.timeout }
     }

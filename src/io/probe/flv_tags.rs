@@ -113,6 +113,7 @@ impl FlvTagCounter {
         Some(header)
     }
 
+    /// Checks the FLV signature against the part of the file header that has arrived so far.
     fn validate_partial_signature(&self) -> Result<(), &'static str> {
         self.validate_signature(&self.partial_header)
     }

@@ -96,6 +96,7 @@ fn describe_service(check: &GrpcCheck) -> String {
     }
 }
 
+/// Returns the code in `grpc-status`, or `None` if the field is missing or not a number.
 fn parse_grpc_status(headers: &HeaderMap) -> Option<usize> {
     headers.get("grpc-status")?.to_str().ok()?.parse().ok()
 }

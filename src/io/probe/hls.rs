@@ -166,6 +166,7 @@ fn validate_playlist(
     Err(ProbeError::at_layer(LAYER, reason))
 }
 
+/// Formats `duration` with one decimal place, such as `2.5 s`.
 fn format_seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }

@@ -94,6 +94,8 @@ fn max_body_bytes(check: &HttpCheck) -> usize {
     }
 }
 
+/// Checks that the status is in an accepted range, and that each expected header has a value that contains
+/// the expected text.
 fn validate_status_and_headers(response: &Response<Incoming>, check: &HttpCheck) -> Result<(), ProbeError> {
     let status = response.status().as_u16();
     if !check.status.iter().any(|(first, last)| (*first..=*last).contains(&status)) {

@@ -258,6 +258,7 @@ impl ConnectionTasks {
         lock_ignore_poison(&self.0).spawn(task);
     }
 
+    /// Returns a hyper executor that adds its tasks to this set, without keeping the set alive.
     fn executor(&self) -> ConnectionExecutor {
         ConnectionExecutor(Arc::downgrade(&self.0))
     }

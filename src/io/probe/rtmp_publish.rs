@@ -113,6 +113,7 @@ async fn confirm_without_ping<S: AsyncRead + AsyncWrite + Unpin + Send + 'static
         .ok_or_else(|| stream_not_read_error(deadline))?
 }
 
+/// Returns the failure for a server that accepted the stream but did not read it by the deadline.
 fn stream_not_read_error(deadline: &ProbeDeadline) -> ProbeError {
     ProbeError::at_layer(LAYER, format!("the stream started, and the server did not read it {deadline}"))
 }
@@ -226,6 +227,7 @@ fn encode_media(stream_id: u32) -> Vec<u8> {
     [encode_message(4, DATA_AMF0, stream_id, &metadata), video.concat(), encode_ping()].concat()
 }
 
+/// Encodes a PingRequest user control message.
 fn encode_ping() -> Vec<u8> {
     encode_message(2, USER_CONTROL, 0, &PING_REQUEST)
 }

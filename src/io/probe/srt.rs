@@ -265,6 +265,7 @@ pub(super) fn build_control_header(kind: u16, socket_id: u32) -> Vec<u8> {
     bytes
 }
 
+/// Builds the control packet that closes the connection to the peer's socket `socket_id`.
 fn build_shutdown(socket_id: u32) -> Vec<u8> {
     [build_control_header(TYPE_SHUTDOWN, socket_id), vec![0; 4]].concat()
 }

@@ -180,6 +180,7 @@ impl SrtSender<'_> {
     }
 }
 
+/// Returns the failure for a server that accepted the connection and then shut it down.
 fn shutdown_error() -> ProbeError {
     ProbeError::at_layer(LAYER, "accepted, then shut down: does the server let the probe publish?")
 }

@@ -82,10 +82,12 @@ impl UdpProbeSocket {
         let _ = self.socket.try_send(bytes);
     }
 
+    /// Sends one datagram to the peer.
     async fn send(&self, bytes: &[u8]) -> Result<(), ProbeError> {
         self.socket.send(bytes).await.map(drop).map_err(|error| self.classify_error(&error))
     }
 
+    /// Classifies a socket error as a target failure or a local error.
     fn classify_error(&self, error: &io::Error) -> ProbeError {
         tcp::classify_socket_error(error, self.peer)
     }

@@ -55,6 +55,7 @@ fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
     (metadata.ctime(), metadata.ctime_nsec())
 }
 
+/// Returns the modification time in seconds and nanoseconds, because only Unix has a ctime.
 #[cfg(not(unix))]
 fn change_time(about: &fs::Metadata) -> (i64, i64) {
     let since = about.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();

@@ -161,6 +161,7 @@ fn read_bytes(path: &Path) -> Result<Option<Vec<u8>>, String> {
     if bytes.len() > MAX_FILE_BYTES { Err(too_large_message()) } else { Ok(Some(bytes)) }
 }
 
+/// Returns the error text for a state file that exceeds `MAX_FILE_BYTES`.
 fn too_large_message() -> String {
     format!("larger than {} MiB", MAX_FILE_BYTES >> 20)
 }

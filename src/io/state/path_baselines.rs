@@ -52,6 +52,7 @@ pub fn read_path_baselines(directory: &Path, now: SystemTime) -> Result<Vec<Stor
 }
 
 impl PathBaselineRow {
+    /// Converts a baseline to its on-disk form, turning its age at `now` into a Unix timestamp.
     fn from_baseline(stored: &StoredBaseline, now: SystemTime) -> PathBaselineRow {
         PathBaselineRow {
             target: StoredTarget::new(&stored.key, &stored.kind, stored.probe_addr),
@@ -62,6 +63,7 @@ impl PathBaselineRow {
         }
     }
 
+    /// Returns the cluster, node, address and check, by which rows are ordered.
     fn sort_key(&self) -> (&str, &str, IpAddr, &str) {
         let StoredTarget { cluster, node, address, check, .. } = &self.target;
         (cluster, node, *address, check)

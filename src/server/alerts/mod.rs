@@ -356,6 +356,7 @@ struct AlertStatePersister {
 }
 
 impl AlertStatePersister {
+    /// Queues a write of `current` to the state directory, unless it equals the previous state.
     fn persist_if_changed(&mut self, current: StoredAlerts) {
         if current == *self.last {
             return;

@@ -81,6 +81,7 @@ pub(super) struct ManifestEntry {
 }
 
 impl BackupManifest {
+    /// Creates a manifest in the current format version, with no files and no commit.
     pub(super) fn new(made_by: &str, config: String, made_unix_ms: u64) -> BackupManifest {
         BackupManifest {
             steerdns_backup: FORMAT_VERSION,
@@ -273,6 +274,7 @@ fn sha256_hex(bytes: &[u8]) -> String {
     finalize_hex(Sha256::new().chain_update(bytes))
 }
 
+/// Returns the digest in lowercase hex.
 fn finalize_hex(hash: Sha256) -> String {
     hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }

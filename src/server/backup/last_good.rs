@@ -90,6 +90,7 @@ fn config_path(server: &ServerConfig) -> PathBuf {
     PathBuf::from(&*server.zones.span.source.path)
 }
 
+/// Returns whether `server` lists exactly this path as a GeoIP database. Does not read the file.
 fn is_geoip_database(server: &ServerConfig, path: &Path) -> bool {
     server.geoip.databases.iter().any(|database| database.value == path)
 }

@@ -22,6 +22,8 @@ pub(super) struct FileOwnership {
 }
 
 impl FileOwnership {
+    /// Takes a file's mode, and looks up the names of its user and group. A name is `None` if the lookup
+    /// fails.
     pub(super) fn from_metadata(metadata: &Metadata) -> FileOwnership {
         let user = User::from_uid(Uid::from_raw(metadata.uid())).ok().flatten();
         let group = Group::from_gid(Gid::from_raw(metadata.gid())).ok().flatten();

@@ -19,6 +19,7 @@ pub(super) struct ServerDirs {
 }
 
 impl ServerDirs {
+    /// Collects the normalized paths of the server whose configuration file is `config`.
     pub(super) fn new(config: &Path, server: &ServerConfig) -> ServerDirs {
         ServerDirs {
             config: normalize_path(config),

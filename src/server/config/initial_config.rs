@@ -63,6 +63,7 @@ impl InitialConfig {
     }
 }
 
+/// Renders `diagnostics` in the full format as a startup error.
 fn diagnostics_to_error(diagnostics: &[Diagnostic]) -> StartError {
     StartError(render::render_diagnostics(diagnostics, render::DiagnosticFormat::Full))
 }

@@ -67,6 +67,7 @@ impl FleetFaults {
         }
     }
 
+    /// Returns the details of the `NotJoined` fault, or `None` if that fault is not active.
     fn not_joined(&self) -> Option<FleetFaultDetail> {
         lock_ignore_poison(&self.0).get(&FleetFault::NotJoined).cloned()
     }

@@ -48,11 +48,14 @@ fn notice_key(number: u64) -> String {
     format!("{NOTIFICATION_KEY_PREFIX}{}", number % MAX_NOTICES)
 }
 
+/// Serializes `value`, or returns an empty string if that fails.
 fn to_json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
 impl NotificationLog {
+    /// Creates an empty log whose notice numbers start at the current Unix time in milliseconds, and queues
+    /// its delivery progress for publication.
     pub(super) fn new() -> NotificationLog {
         let first_number = duration_to_millis(unix_now());
         let delivered = DeliveryProgress { from: first_number, next: first_number, waiting: BTreeMap::new() };
@@ -100,6 +103,7 @@ impl NotificationLog {
         }
     }
 
+    /// Returns whether any notification has yet to be delivered by one of its notifiers.
     pub(super) fn has_in_flight(&self) -> bool {
         self.entries.iter().any(|entry| entry.is_in_flight)
     }

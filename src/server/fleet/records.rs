@@ -101,6 +101,7 @@ impl ReplicationPeer {
         (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
     }
 
+    /// Returns whether the peer is known to use the legacy merge rules, which replace entire RRsets.
     fn is_legacy(&self) -> bool {
         lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
     }
@@ -248,6 +249,8 @@ impl Fleet {
         unconfirmed
     }
 
+    /// Returns whether the member `name` is reachable. A peer that is not in the fleet view counts as
+    /// reachable.
     fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
         let is_reachable = self.reachability_check();
         lock_ignore_poison(&self.view).members.get(name).is_none_or(|member| is_reachable(name, member))

@@ -64,6 +64,7 @@ struct SnapshotUpdate {
     skipped_since_ms: Option<u64>,
 }
 
+/// Reads the monotonic clock and the system clock together.
 fn read_clocks() -> ClockReading {
     ClockReading { instant: Instant::now(), unix_ms: duration_to_millis(unix_now()) }
 }
@@ -138,6 +139,8 @@ struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
+    /// Records updates from `inbox`, traffic moves and periodic entries, at reduced thread priority. Returns
+    /// once a stop is requested and `inbox` is empty.
     fn run(mut self, inbox: &RecorderInbox) {
         lower_thread_priority();
         loop {

@@ -18,10 +18,12 @@ const UNSUPPORTED: &str = "only Linux has XDP";
 pub(crate) enum XdpEngine {}
 
 impl XdpEngine {
+    /// Always fails, because only Linux has XDP.
     pub(crate) fn attach(_: &XdpConfig, _: &[SocketAddr]) -> Result<XdpEngine, String> {
         Err(UNSUPPORTED.into())
     }
 
+    /// Cannot be called, because no `XdpEngine` exists on this platform.
     pub(crate) fn spawn_threads<R>(
         self,
         _: &[(SocketAddr, Arc<UdpSocket>)],
@@ -42,4 +44,5 @@ pub fn check_xdp_support(_: &XdpConfig, _: &[SocketAddr]) -> Result<String, Stri
 /// Does nothing, because only Linux has capabilities.
 pub fn withhold_capabilities(_: &ServerConfig) {}
 
+/// Does nothing, because only Linux has capabilities.
 pub(crate) fn drop_capabilities(_: &ServerConfig, _: &Plan) {}

@@ -200,6 +200,7 @@ fn tls_thread_count() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
+/// Logs the addresses on which `protocol` is served, if there are any.
 fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
     if !bound.is_empty() {
         let addresses: Vec<String> = bound.iter().map(|(address, _)| address.to_string()).collect();

@@ -1,4 +1,5 @@
-//! Process-level concerns: the open file limit and the standard Prometheus `process_*` metrics.
+//! Process-level concerns: threads, privileges, the clock check, the status line, the open file limit, and
+//! the standard Prometheus `process_*` metrics.
 
 pub mod clock_check;
 #[cfg(unix)]
@@ -67,5 +68,6 @@ pub(super) fn write_process_metrics(metrics: &mut Exposition) {
     }
 }
 
+/// Writes nothing, because process metrics are only collected on Linux.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn write_process_metrics(_text: &mut Exposition) {}

@@ -35,6 +35,7 @@ pub(crate) fn spawn_idle(name: &str, body: impl FnOnce() + Send + 'static) -> io
     spawn_with_nice(NICE_IDLE, name, body)
 }
 
+/// Spawns a detached thread that adds `nice` to its nice value and then runs `body`.
 fn spawn_with_nice(nice: i32, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let body = move || {
         apply_nice(nice);

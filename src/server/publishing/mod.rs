@@ -317,6 +317,7 @@ impl PublishingTask {
     }
 }
 
+/// Waits until `shutdown` is `true` or its sender is dropped.
 async fn wait_for_shutdown(shutdown: &mut watch::Receiver<bool>) {
     let _ = shutdown.wait_for(|shutdown| *shutdown).await;
 }

@@ -87,6 +87,7 @@ impl ServerStats {
         text
     }
 
+    /// Writes the reload counts, whether the last reload was rejected, and when the configuration was loaded.
     fn write_reload_metrics(&self, text: &mut Exposition) {
         let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.reloads;
         let mut reloads =
@@ -102,6 +103,8 @@ impl ServerStats {
         text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);
     }
 
+    /// Writes the fetch counts, and whether a commit is rejected or pinned. Writes nothing without a
+    /// repository.
     fn write_git_metrics(&self, text: &mut Exposition) {
         let Some(repository) = self.repository_state() else { return };
         let help = "Fetches of the repository, by outcome.";
@@ -129,6 +132,7 @@ impl ServerStats {
             .add_sample(&[("outcome", "dropped")], self.query_log[1].count());
     }
 
+    /// Writes the number of UDP queries that the kernel dropped, summed over all sockets and XDP.
     #[cfg(target_os = "linux")]
     fn write_kernel_drops(&self, text: &mut Exposition) {
         let sockets = lock_ignore_poison(&self.sockets).clone();
@@ -142,6 +146,7 @@ impl ServerStats {
             .add_sample(&[], drops + self.udp.xdp_drops());
     }
 
+    /// Writes nothing, because kernel drops are only counted on Linux.
     #[cfg(not(target_os = "linux"))]
     fn write_kernel_drops(&self, _text: &mut Exposition) {}
 }
@@ -204,6 +209,7 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
         .add_sample(&[], balance.reranking.shortage);
 }
 
+/// Writes this server's own verdict for each target: 1 if up or suspect, 0 if down, NaN if unknown.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: up or suspect; 0: down; not a number: unknown.";
     let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
@@ -218,6 +224,7 @@ fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
+/// Writes one sample for each node that has an override.
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: an override is in force for a node, whatever its probes say.";
     let mut overrides = text.family("steerdns_override", MetricKind::Gauge, help);
@@ -231,6 +238,7 @@ fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
+/// Writes the number of dynamic records by zone and writer.
 fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "The records that a cluster, or the `keys`, wrote into a dynamic zone.";
     let mut records = text.family("steerdns_dynamic_records", MetricKind::Gauge, help);
@@ -242,6 +250,7 @@ fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
+/// Writes whether each cluster is waiting for a manual failback.
 fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "1: a cluster is up again, but its clients wait for an operator (`failback`).";
     let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
@@ -251,6 +260,7 @@ fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
+/// Writes the seconds until each probed certificate expires, or 0 if it has expired.
 fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
     let help = "The time until the certificate that the address last presented expires; 0: it has.";
     let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);

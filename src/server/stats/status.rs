@@ -85,6 +85,7 @@ impl ServerStats {
         }
     }
 
+    /// Returns the status of each cluster. Omits the balancer's results if they belong to a different plan.
     fn cluster_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
         let balance = lock_ignore_poison(&self.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
@@ -305,6 +306,7 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
     }
 }
 
+/// Returns the whole seconds from `now` to `until`, or 0 if `until` has passed.
 fn seconds_until(until: Instant, now: Instant) -> u64 {
     until.saturating_duration_since(now).as_secs()
 }

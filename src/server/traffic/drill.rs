@@ -113,6 +113,7 @@ impl DrillRunner {
         is_latest.then_some(()).ok_or_else(|| AdminError::not_found("this drill is over"))
     }
 
+    /// Returns the latest drill, unless it has ended.
     fn active_drill(&mut self) -> Option<&mut DrillRun> {
         self.latest.as_mut().filter(|run| run.ended.is_none())
     }

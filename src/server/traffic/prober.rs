@@ -59,6 +59,7 @@ impl Drop for ProberHandle {
     }
 }
 
+/// Spawns the probe runner on `runtime`, and returns its task and the channel of its reports.
 fn spawn_prober(
     runtime: &Handle,
     targets: &watch::Sender<Arc<ProbeList>>,

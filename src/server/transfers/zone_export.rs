@@ -324,6 +324,7 @@ pub(crate) fn sources_for_destination(destination: SocketAddr, sources: &[IpAddr
 }
 
 impl NotifySender {
+    /// Creates a sender that uses the specific IPs among the listen `addresses` as source addresses.
     pub(crate) fn new(addresses: &[SocketAddr], runtime: Handle, stats: Arc<ServerStats>) -> NotifySender {
         let (in_flight, key_fingerprints) = Default::default();
         NotifySender { runtime, sources: source_addresses(addresses), in_flight, key_fingerprints, stats }

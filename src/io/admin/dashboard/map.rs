@@ -112,6 +112,7 @@ struct MapMarker<'m> {
 }
 
 impl MapMarker<'_> {
+    /// Returns the radius to draw, which depends on whether the marker shows the `down` state.
     fn radius(&self) -> f64 {
         if self.icon == "down" { DOWN_MARKER_RADIUS } else { MARKER_RADIUS }
     }

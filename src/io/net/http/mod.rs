@@ -307,6 +307,7 @@ fn allowed_methods_response(status: StatusCode, text: &str) -> HttpResponse {
     response
 }
 
+/// Builds a response with `Content-Type` and `X-Content-Type-Options: nosniff`.
 fn build_response(status: StatusCode, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
     let mut response = HttpResponse::new(Full::new(body.into()));
     *response.status_mut() = status;

@@ -144,6 +144,7 @@ struct DeferredReplySender {
 }
 
 impl DeferredReplySender {
+    /// Passes `message` to the connection by storing it and dropping the sender.
     fn send_response(mut self, message: &[u8]) {
         self.response = Some(message.into());
     }

@@ -89,6 +89,7 @@ impl ConnectionTable {
         self.entries.drain().map(|(_, entry)| entry.task).collect()
     }
 
+    /// Adds a connection, and indexes it by client and by activity.
     fn insert(&mut self, id: u64, entry: ConnectionEntry) {
         self.by_client.entry(entry.client).or_default().insert(id);
         self.by_activity.insert((entry.indexed_at, id));

@@ -35,6 +35,7 @@ enum ResponderOutcome {
 }
 
 impl<R> ThreadResponder<R> {
+    /// Allocates one thread's input and output buffers, and starts its cached clock.
     pub(in crate::io::net) fn new(handler: HandlerContext<R>, worker: Worker) -> ThreadResponder<R> {
         let input = vec![0; PREFIX_LEN + MAX_MESSAGE_LEN + READ_CHUNK_LEN].into();
         let output = vec![0; FLUSH_THRESHOLD + PREFIX_LEN + MAX_MESSAGE_LEN].into();

@@ -244,6 +244,7 @@ fn fold_checksum(sum: u64) -> u16 {
     (sum.wrapping_add(sum.rotate_left(16)) >> 16) as u16
 }
 
+/// Reads a big-endian `u16` at `offset`. Returns `None` if `bytes` is too short.
 #[inline]
 fn read_u16_be(bytes: &[u8], offset: usize) -> Option<u16> {
     bytes.get(offset..)?.first_chunk().copied().map(u16::from_be_bytes)

@@ -56,6 +56,7 @@ impl<const KEY: usize> BpfMap<KEY> {
         BpfMap::new(MAP_TYPE_HASH, max_entries)
     }
 
+    /// Creates a kernel map with keys of `KEY` bytes and `u32` values.
     fn new(map_type: u32, max_entries: u32) -> io::Result<BpfMap<KEY>> {
         // SAFETY: the command returns a new descriptor, and its attributes (type, key size, value size,
         // entries) contain no pointers.
@@ -65,10 +66,12 @@ impl<const KEY: usize> BpfMap<KEY> {
         .map(BpfMap)
     }
 
+    /// Adds an entry, or replaces the value of an existing one.
     pub(crate) fn insert(&self, key: &[u8; KEY], value: u32) -> io::Result<()> {
         self.run_element_command(MAP_UPDATE_ELEM, key, Some(&value))
     }
 
+    /// Deletes an entry. Fails if `key` is not in the map.
     pub(crate) fn remove(&self, key: &[u8; KEY]) -> io::Result<()> {
         self.run_element_command(MAP_DELETE_ELEM, key, None)
     }

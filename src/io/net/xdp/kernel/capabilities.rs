@@ -102,6 +102,7 @@ fn drop_in_current_thread(capabilities: u64) -> io::Result<()> {
     set_thread_capabilities(get_thread_capabilities()?.map(|set| set & !capabilities))
 }
 
+/// Reads the calling thread's capabilities with capget(2).
 fn get_thread_capabilities() -> io::Result<CapabilitySets> {
     let (mut header, mut halves) = (CAP_HEADER, [[0_u32; 3]; 2]);
     // SAFETY: both have the layout that this version of capget(2) expects, and live until the call returns.
@@ -109,6 +110,7 @@ fn get_thread_capabilities() -> io::Result<CapabilitySets> {
     Ok(std::array::from_fn(|set| u64::from(halves[1][set]) << 32 | u64::from(halves[0][set])))
 }
 
+/// Replaces the calling thread's capabilities with capset(2). Other threads are not affected.
 fn set_thread_capabilities(sets: CapabilitySets) -> io::Result<()> {
     let (mut header, halves) = (CAP_HEADER, [0, 32].map(|shift| sets.map(|set| (set >> shift) as u32)));
     // SAFETY: as in `get_thread_capabilities`.
