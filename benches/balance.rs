@@ -12,9 +12,9 @@ mod support;
 use std::time::{Duration, Instant};
 
 use fixtures::TestTopology;
-use steerdns::steering::balance::balancer::LoadBalancer;
-use steerdns::steering::balance::output::BalanceSummary;
-use steerdns::steering::balance::settings::BalanceConfig;
+use steerdns_core::steering::balance::balancer::LoadBalancer;
+use steerdns_core::steering::balance::output::BalanceSummary;
+use steerdns_core::steering::balance::settings::BalanceConfig;
 use support::seeded_rng::SeededRng;
 
 fn main() {

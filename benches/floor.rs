@@ -38,13 +38,13 @@ mod linux {
     use std::thread::{self, JoinHandle};
     use std::time::{Duration, Instant};
 
-    use steerdns::authority::answer::counters::QueryCounters;
-    use steerdns::authority::answer::respond;
-    use steerdns::authority::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
-    use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
-    use steerdns::io::net::handler::{HandlerContext, QueryHandler};
-    use steerdns::io::net::{deferred, listen, udp};
-    use steerdns::topology::cluster::IpFamily;
+    use steerdns_core::authority::answer::counters::QueryCounters;
+    use steerdns_core::authority::answer::respond;
+    use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
+    use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+    use steerdns_core::topology::cluster::IpFamily;
+    use steerdns_net::handler::{HandlerContext, QueryHandler};
+    use steerdns_net::{deferred, listen, udp};
 
     use super::support::{self, BenchFixture, NETWORK_COUNT, QUERY_CASES, QueryCase, QueryRunner};
 
@@ -213,12 +213,7 @@ mod linux {
     }
 
     /// Runs the steerdns UDP engine with the given query handler until `stop` is set.
-    fn run_engine<R: QueryHandler>(
-        socket: UdpSocket,
-        stop: &Arc<AtomicBool>,
-        snapshot: Snapshot,
-        respond: R,
-    ) {
+    fn run_engine(socket: UdpSocket, stop: &Arc<AtomicBool>, snapshot: Snapshot, respond: QueryHandler) {
         let snapshot_cell = Arc::new(SnapshotCell::new(snapshot));
         let (slow_path, _deferred) = deferred::slow_path_channel(1);
         let context = HandlerContext {

@@ -20,7 +20,7 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use steerdns::authority::answer::worker::ReplyAction;
+use steerdns_core::authority::answer::worker::ReplyAction;
 use support::{BenchFixture, QUERY_CASES, QueryCase, QueryRunner};
 
 /// The number of queries answered in each run.

@@ -13,8 +13,8 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
-use steerdns::config::validate::ValidatedConfig;
-use steerdns::io::load::{ConfigLoader, LoadTimings, LoadedConfig};
+use steerdns_config::validate::ValidatedConfig;
+use steerdns_io::load::{ConfigLoader, LoadTimings, LoadedConfig};
 use support::{city_db_path, load_example};
 use tempfile::TempDir;
 

@@ -17,10 +17,10 @@ use std::path::Path;
 use std::time::Instant;
 
 use bench_support::{BenchFixture, QUERY_CASES, QueryRunner};
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use support::dns_client::{TestQuery, test_now};
 use support::packet_server;
 use support::sample_queries::{SAMPLE_QUERIES, sample_snapshot};

@@ -1,9 +1,9 @@
-//! Generates `src/topology/geo/country_data.rs`: each country's continent and the centroid of its largest polygon.
+//! Generates `src/core/topology/geo/country_data.rs`: each country's continent and the centroid of its largest polygon.
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7 countries-list@3        (and unpack them)
 //! cargo run --example country_points -- world-atlas/countries-50m.json i18n-iso-countries/codes.json \
-//!     countries-list/countries.min.json > src/topology/geo/country_data.rs
+//!     countries-list/countries.min.json > src/core/topology/geo/country_data.rs
 //! ```
 //!
 //! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).

@@ -17,12 +17,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
-use steerdns::health::scheduler::{ProbeList, ProbeListEntry};
-use steerdns::health::target::{ProbeSpec, TargetKey};
-use steerdns::health::target_status::TargetVerdict;
-use steerdns::health::verdict::ProbeResult;
-use steerdns::io::probe::runner::{DEFAULT_MAX_IN_FLIGHT, ProberMessage, run_prober};
+use steerdns_core::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
+use steerdns_core::health::scheduler::{ProbeList, ProbeListEntry};
+use steerdns_core::health::target::{ProbeSpec, TargetKey};
+use steerdns_core::health::target_status::TargetVerdict;
+use steerdns_core::health::verdict::ProbeResult;
+use steerdns_io::probe::runner::{DEFAULT_MAX_IN_FLIGHT, ProberMessage, run_prober};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};

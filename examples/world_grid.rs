@@ -1,8 +1,8 @@
-//! Generates `src/topology/geo/land_data.rs`: a world grid with the country of each cell.
+//! Generates `src/core/topology/geo/land_data.rs`: a world grid with the country of each cell.
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7        (and unpack them)
-//! cargo run --example world_grid -- world-atlas/countries-50m.json i18n-iso-countries/codes.json > src/topology/geo/land_data.rs
+//! cargo run --example world_grid -- world-atlas/countries-50m.json i18n-iso-countries/codes.json > src/core/topology/geo/land_data.rs
 //! ```
 //!
 //! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use shapes::{PolygonRing, codes_by_number, country_polygons};
-use steerdns::topology::geo::grid::{COLUMNS, ROWS, WorldGridCell};
+use steerdns_core::topology::geo::grid::{COLUMNS, ROWS, WorldGridCell};
 
 /// The number of sample points along each side of a cell.
 const SAMPLES_PER_SIDE: usize = 5;

@@ -185,14 +185,4 @@
 //! - No answer with addresses of others: a service that may lead to a CDN is a CNAME for every client and
 //!   type ([`authority::plan::services`]).
 
-pub mod authority;
-pub mod base;
 pub mod cli;
-pub mod config;
-pub mod dns;
-pub mod health;
-pub mod io;
-pub mod observability;
-pub mod server;
-pub mod steering;
-pub mod topology;

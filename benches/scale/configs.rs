@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use steerdns::dns::wire::name;
+use steerdns_core::dns::wire::name;
 
 /// The dimension in which a configuration grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::authority::plan::input::RrlConfig;
-use steerdns::authority::publisher::Publisher;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::config::read::FileSystem;
-use steerdns::dns::dnssec::key::{DnssecKey, KSK};
-use steerdns::dns::dnssec::key_file::KeyTiming;
-use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
-use steerdns::dns::wire::name;
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
+use steerdns_config::read::FileSystem;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns_core::authority::plan::input::RrlConfig;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::dnssec::key::{DnssecKey, KSK};
+use steerdns_core::dns::dnssec::key_file::KeyTiming;
+use steerdns_core::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
+use steerdns_core::dns::wire::name;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 /// The environment variable with the path of a City database. If it is unset, benchmarks use the built-in
 /// country table.

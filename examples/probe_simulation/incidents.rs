@@ -6,19 +6,19 @@ use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::authority::plan::Plan;
-use steerdns::authority::publisher::{Publisher, PublisherEvent};
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::config::read::FileSystem;
-use steerdns::health::check::{HealthCheck, HoldDown};
-use steerdns::health::scheduler::HealthReport;
-use steerdns::health::state_machine::VerdictTracker;
-use steerdns::health::target::TargetId;
-use steerdns::health::target_status::TargetVerdict;
-use steerdns::health::verdict::Verdict;
-use steerdns::io::load::ConfigLoader;
-use steerdns::steering::choose::PoolStatus;
-use steerdns::topology::cluster::ClusterId;
+use steerdns_config::read::FileSystem;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::check::{HealthCheck, HoldDown};
+use steerdns_core::health::scheduler::HealthReport;
+use steerdns_core::health::state_machine::VerdictTracker;
+use steerdns_core::health::target::TargetId;
+use steerdns_core::health::target_status::TargetVerdict;
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::steering::choose::PoolStatus;
+use steerdns_core::topology::cluster::ClusterId;
+use steerdns_io::load::ConfigLoader;
 
 use crate::simulation::{FailureMode, LossModel, ProbeSimulation, SimPath, SimRng, TCP_SEGMENTS, tcp_check};
 

@@ -15,16 +15,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{CheckKind, HealthCheck, HoldDown};
-use steerdns::health::isolation_detector::IsolationConfig;
-use steerdns::health::quality::QualityMonitor;
-use steerdns::health::scheduler::{
+use steerdns_core::health::check::{CheckKind, HealthCheck, HoldDown};
+use steerdns_core::health::isolation_detector::IsolationConfig;
+use steerdns_core::health::quality::QualityMonitor;
+use steerdns_core::health::scheduler::{
     HealthReport, ProbeId, ProbeList, ProbeListEntry, ProbeScheduler, SchedulerAction,
 };
-use steerdns::health::state_machine::VerdictTracker;
-use steerdns::health::target::{ProbeSpec, TargetKey};
-use steerdns::health::target_status::TargetVerdict;
-use steerdns::health::verdict::{FailureCause, FailureTimeline, ProbeResult, Verdict};
+use steerdns_core::health::state_machine::VerdictTracker;
+use steerdns_core::health::target::{ProbeSpec, TargetKey};
+use steerdns_core::health::target_status::TargetVerdict;
+use steerdns_core::health::verdict::{FailureCause, FailureTimeline, ProbeResult, Verdict};
 
 /// A deterministic random number generator (SplitMix64).
 pub(crate) struct SimRng(pub u64);

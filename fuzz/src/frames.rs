@@ -1,6 +1,6 @@
 //! Fuzz target for the Ethernet frames received through XDP.
 
-use steerdns::io::net::xdp::frame::{
+use steerdns_net::xdp::frame::{
     ETHERNET_HEADER_LEN, IPV4_HEADER_LEN, IPV6_HEADER_LEN, UDP_HEADER_LEN, UdpFrame, VLAN_ETHERTYPES,
     VLAN_TAG_LEN,
 };

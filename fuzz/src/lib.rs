@@ -19,22 +19,22 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use steerdns::authority::answer::counters::QueryCounters;
-use steerdns::authority::answer::respond::respond as answer;
-use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::authority::export::attach_zone_versions;
-use steerdns::authority::publisher::Publisher;
-use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
-use steerdns::config::diagnostic::SourceFile;
-use steerdns::config::read::FileSystem;
-use steerdns::config::zonefile;
-use steerdns::dns::wire::name::Name;
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::io::net::handler::HandlerContext;
-use steerdns::io::net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
-use steerdns::io::net::{deferred, listen};
-use steerdns::topology::cluster::IpFamily;
-use steerdns::topology::geo::database::GeoDatabase;
+use steerdns_config::diagnostic::SourceFile;
+use steerdns_config::read::FileSystem;
+use steerdns_config::zonefile;
+use steerdns_core::authority::answer::counters::QueryCounters;
+use steerdns_core::authority::answer::respond::respond as answer;
+use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns_core::authority::export::attach_zone_versions;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::database::GeoDatabase;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
+use steerdns_net::handler::HandlerContext;
+use steerdns_net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
+use steerdns_net::{deferred, listen};
 
 pub use self::frames::fuzz_frame;
 
@@ -330,7 +330,7 @@ pub fn fuzz_geoip_database(data: &[u8]) {
 fn valid_queries() -> Vec<Vec<u8>> {
     let name = |text: &str| {
         let mut bytes = Vec::new();
-        steerdns::dns::wire::name::encode_name(text.as_bytes(), None, &mut bytes).expect("a name");
+        steerdns_core::dns::wire::name::encode_name(text.as_bytes(), None, &mut bytes).expect("a name");
         bytes
     };
     let query = |text: &str, qtype: u16, counts: [u8; 3], records: &[u8]| {

@@ -18,9 +18,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::authority::plan::input::VERSION;
-use crate::config::server::ServerConfig;
-use crate::topology::geo::embedded::BuiltinTable;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::input::VERSION;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 /// The template for `steerdns --help`, with one line for each command.
 const HELP_TEMPLATE: &str = "\
@@ -249,7 +249,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
 /// directory's owner, so that the server can read the new files.
 fn enter_state_dir_as_owner(server: &ServerConfig) -> Result<PathBuf, String> {
     #[cfg(unix)]
-    return crate::server::process::privileges::switch_to_state_owner(server);
+    return steerdns_server::process::privileges::switch_to_state_owner(server);
     #[cfg(not(unix))]
     Ok(server.state.clone())
 }

@@ -9,15 +9,15 @@ use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{ConfigArgs, report_failure, systemd};
-use crate::io::admin::backend::AuditContext;
-use crate::io::admin::requests::ReloadRequest;
-use crate::io::load;
-use crate::io::logs::LogHandle;
-use crate::server::config::initial_config::load_initial_config;
-use crate::server::config::load::make_loader;
-use crate::server::listeners::early_serve::EarlyServeTimer;
-use crate::server::listeners::xdp::withhold_capabilities;
-use crate::server::start_with_early_server;
+use steerdns_io::admin::backend::AuditContext;
+use steerdns_io::admin::requests::ReloadRequest;
+use steerdns_io::load;
+use steerdns_io::logs::LogHandle;
+use steerdns_server::config::initial_config::load_initial_config;
+use steerdns_server::config::load::make_loader;
+use steerdns_server::listeners::early_serve::EarlyServeTimer;
+use steerdns_server::listeners::xdp::withhold_capabilities;
+use steerdns_server::start_with_early_server;
 
 /// Answers queries until SIGTERM or SIGINT. SIGHUP reloads the files; if they have errors, the last good ones stay in force.
 #[derive(Debug, clap::Args)]
@@ -63,12 +63,12 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
     let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     if let Some(admin) = server.admin_address() {
-        tracing::info!("metrics and state on http://{admin}");
+        tracing::info!(target: "steerdns::cli::serve", "metrics and state on http://{admin}");
     }
     // Log "answering on" only after all signal handlers are installed, so that a script can wait for it and
     // then send signals.
     let addresses: Vec<_> = server.addresses().iter().map(ToString::to_string).collect();
-    tracing::info!("answering on {}", addresses.join(", "));
+    tracing::info!(target: "steerdns::cli::serve", "answering on {}", addresses.join(", "));
     systemd::notify_ready(&server.status_line());
     // On `systemctl reload`, systemd sends SIGCONT in addition to ExecReload= (ReloadSignal= in
     // packaging/debian/steerdns.service), and waits for these notifications.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 
-use crate::server::Server;
+use steerdns_server::Server;
 
 /// How often the status line is refreshed, unless the watchdog requires a shorter interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
@@ -13,7 +13,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 /// Sends a notification. On failure, the service keeps running, and systemd's timeouts apply.
 fn send_notification(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
-        tracing::warn!("systemd cannot be notified: {error}");
+        tracing::warn!(target: "steerdns::cli::systemd", "systemd cannot be notified: {error}");
     }
 }
 
@@ -34,7 +34,9 @@ pub(super) fn notify_reloading() {
         Ok(now) => {
             send_notification(&[NotifyState::Reloading, now, NotifyState::Status("reloading the files")])
         }
-        Err(error) => tracing::warn!("systemd cannot be notified of a reload: {error}"),
+        Err(error) => {
+            tracing::warn!(target: "steerdns::cli::systemd", "systemd cannot be notified of a reload: {error}")
+        }
     }
 }
 

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::authority::impact::client_weights::SlotSource;
-use crate::config::clusters::policies::parse_client_match;
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader, enforce_max_count, parse_document};
-use crate::config::schema;
-use crate::config::text::networks;
-use crate::config::text::values::parse_name_in_zone;
-use crate::dns::wire::name::Name;
-use crate::health::overrides::NodeSelector;
-use crate::observability::expectation::spec::{Expectation, ExpectationClients, ExpectedAnswer};
-use crate::topology::cluster::IpFamily;
+use crate::clusters::policies::parse_client_match;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader, enforce_max_count, parse_document};
+use crate::schema;
+use crate::text::networks;
+use crate::text::values::parse_name_in_zone;
+use steerdns_core::authority::impact::client_weights::SlotSource;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::observability::expectation::spec::{Expectation, ExpectationClients, ExpectedAnswer};
+use steerdns_core::topology::cluster::IpFamily;
 
 /// Maximum number of expectations per zone; each is evaluated on every load.
 const EXPECTATIONS_MAX: usize = 10_000;
@@ -181,7 +181,7 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
 }
 
 /// Builds the error for a node selector in `gets`.
-pub(in crate::config) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
+pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
     let message = format!("`{node}` is a node: `gets` names clusters and regions");
     Diagnostic::error(span, message).with_hint("`addresses` names all that is answered")
 }
@@ -210,7 +210,7 @@ fn parse_addresses(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::diagnostic::render;
+    use crate::diagnostic::render;
 
     fn parse_and_format_diagnostics(text: &str) -> (Vec<RawExpectation>, String) {
         let mut diagnostics = Vec::new();

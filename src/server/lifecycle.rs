@@ -10,42 +10,42 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use super::config::git_sync::GitSyncCommand;
-use super::history::recorder::RecorderHandle;
-use super::listeners::query_log::QueryLoggerHandle;
-use super::process::status_line::format_status_line;
-use super::publishing::handle::ServerHandle;
-use super::state_writer::StateWriter;
-use crate::authority::snapshot::SnapshotCell;
-use crate::config::server::ServerConfig;
+use crate::config::git_sync::GitSyncCommand;
+use crate::history::recorder::RecorderHandle;
+use crate::listeners::query_log::QueryLoggerHandle;
+use crate::process::status_line::format_status_line;
+use crate::publishing::handle::ServerHandle;
+use crate::state_writer::StateWriter;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::snapshot::SnapshotCell;
 
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
-    pub(super) addresses: Vec<SocketAddr>,
-    pub(super) admin_address: Option<SocketAddr>,
-    pub(super) handle: ServerHandle,
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) admin_address: Option<SocketAddr>,
+    pub(crate) handle: ServerHandle,
     /// Set to stop the DNS threads.
-    pub(super) stop: Arc<AtomicBool>,
+    pub(crate) stop: Arc<AtomicBool>,
     /// Signals the tasks to stop.
-    pub(super) shutdown_tx: watch::Sender<bool>,
-    pub(super) threads: Vec<JoinHandle<()>>,
-    pub(super) runtime: Runtime,
+    pub(crate) shutdown_tx: watch::Sender<bool>,
+    pub(crate) threads: Vec<JoinHandle<()>>,
+    pub(crate) runtime: Runtime,
     /// Runs only probes.
-    pub(super) probe_runtime: Runtime,
-    pub(super) publisher_thread: JoinHandle<()>,
+    pub(crate) probe_runtime: Runtime,
+    pub(crate) publisher_thread: JoinHandle<()>,
     /// Tasks awaited on shutdown: alerting and balancing, which persist their state, and the admin listener
     /// and control socket, which send their last responses.
-    pub(super) tasks: Vec<tokio::task::JoinHandle<()>>,
+    pub(crate) tasks: Vec<tokio::task::JoinHandle<()>>,
     /// Closed once the git sync thread has exited.
-    pub(super) git_sync_done: std_mpsc::Receiver<()>,
+    pub(crate) git_sync_done: std_mpsc::Receiver<()>,
     /// Signaled by the publishing task on every tick, and closed when it exits.
-    pub(super) heartbeat: watch::Receiver<()>,
-    pub(super) config_rx: watch::Receiver<Arc<ServerConfig>>,
-    pub(super) query_logger: QueryLoggerHandle,
-    pub(super) recorder: Arc<RecorderHandle>,
+    pub(crate) heartbeat: watch::Receiver<()>,
+    pub(crate) config_rx: watch::Receiver<Arc<ServerConfig>>,
+    pub(crate) query_logger: QueryLoggerHandle,
+    pub(crate) recorder: Arc<RecorderHandle>,
     /// The threads that write the state directory. They stop after the tasks that queue writes.
-    pub(super) state_writers: [Arc<StateWriter>; 2],
+    pub(crate) state_writers: [Arc<StateWriter>; 2],
 }
 
 impl Server {

@@ -14,69 +14,69 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use super::admin::audit_log::AuditLog;
-use super::admin::backend::ServerBackend;
-use super::admin::world_map::WorldMapBuilder;
-use super::admin::{start_admin_listener, start_control_socket};
-use super::alerts::{AlertInputs, restore_alert_status, supervise_alerting, unix_now};
-use super::config::file_watcher::{self, WatchedFiles};
-use super::config::git_sync::{GitSync, GitSyncHandle};
-use super::config::initial_config::InitialConfig;
-use super::config::post_load::{LastGoodSource, spawn_post_load_work};
-use super::config::reload::{ConfigReloader, ReloadStage};
-use super::config::removal_guard::{RemovalCheck, RemovalGuard};
-use super::context::ServerContext;
-use super::dnssec::key_manager::{self, KeyManager};
-use super::dnssec::presign;
-use super::dynamic_update::UpdateService;
-use super::dynamic_update::committer::UpdateCommitter;
-use super::dynamic_update::initial_sync;
-use super::dynamic_update::store::JournalStore;
-use super::fleet::{self, FleetHandle};
-use super::history::HistoryWriter;
-use super::history::recorder::RecorderHandle;
-use super::lifecycle::Server;
-use super::listeners::BoundListeners;
-use super::listeners::cookie_secret::LocalCookieSecret;
-use super::listeners::early_serve::{DnsThreads, EarlyServer, ListenerState};
-use super::listeners::slow_path;
-use super::listeners::xdp::drop_capabilities;
-use super::process::clock_check;
+use crate::admin::audit_log::AuditLog;
+use crate::admin::backend::ServerBackend;
+use crate::admin::world_map::WorldMapBuilder;
+use crate::admin::{start_admin_listener, start_control_socket};
+use crate::alerts::{AlertInputs, restore_alert_status, supervise_alerting, unix_now};
+use crate::config::file_watcher::{self, WatchedFiles};
+use crate::config::git_sync::{GitSync, GitSyncHandle};
+use crate::config::initial_config::InitialConfig;
+use crate::config::post_load::{LastGoodSource, spawn_post_load_work};
+use crate::config::reload::{ConfigReloader, ReloadStage};
+use crate::config::removal_guard::{RemovalCheck, RemovalGuard};
+use crate::context::ServerContext;
+use crate::dnssec::key_manager::{self, KeyManager};
+use crate::dnssec::presign;
+use crate::dynamic_update::UpdateService;
+use crate::dynamic_update::committer::UpdateCommitter;
+use crate::dynamic_update::initial_sync;
+use crate::dynamic_update::store::JournalStore;
+use crate::fleet::{self, FleetHandle};
+use crate::history::HistoryWriter;
+use crate::history::recorder::RecorderHandle;
+use crate::lifecycle::Server;
+use crate::listeners::BoundListeners;
+use crate::listeners::cookie_secret::LocalCookieSecret;
+use crate::listeners::early_serve::{DnsThreads, EarlyServer, ListenerState};
+use crate::listeners::slow_path;
+use crate::listeners::xdp::drop_capabilities;
+use crate::process::clock_check;
 #[cfg(unix)]
-use super::process::privileges::{drop_privileges, log_security_warnings};
-use super::process::raise_open_file_limit;
-use super::process::threads::{
+use crate::process::privileges::{drop_privileges, log_security_warnings};
+use crate::process::raise_open_file_limit;
+use crate::process::threads::{
     build_runtime, spawn_background, spawn_dedicated_task, spawn_idle, spawn_named,
 };
-use super::publishing::PublishingTask;
-use super::publishing::handle::ServerHandle;
-use super::publishing::requests::{OperatorConfirmation, PublisherSender};
-use super::state_writer::StateWriter;
-use super::traffic::balancer;
-use super::traffic::drill::DrillRunner;
-use super::traffic::lost_overrides::report_lost_overrides;
-use super::traffic::prober::ProberHandle;
-use super::transfers::secondary_monitor;
-use super::transfers::zone_export::{self, NotifySender, SerialStore, build_zone_versions};
-use crate::authority::plan::Plan;
-use crate::authority::publisher::{Publisher, PublisherEvent};
-use crate::authority::snapshot::SnapshotCell;
-use crate::authority::update::acme_journal;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::diagnostic::render;
-use crate::config::diagnostic::{Diagnostic, Severity};
-use crate::config::server::ServerConfig;
-use crate::dns::dynamic::journal::RecordJournal;
-use crate::health::clock_step::WallClock;
-use crate::io::admin::backend::SharedBackend;
-use crate::io::admin::events::EventKind;
-use crate::io::clock::duration_to_millis;
-use crate::io::load::geo_data::ActiveGeoSources;
-use crate::io::load::{LoadedConfig, TrackedLoad};
-use crate::io::net::panics;
-use crate::io::state::{self, CorruptStateFile, OVERRIDES_FILE};
-use crate::observability::alert::large_removal::LargeRemoval;
-use crate::server::stats::ServerStats;
+use crate::publishing::PublishingTask;
+use crate::publishing::handle::ServerHandle;
+use crate::publishing::requests::{OperatorConfirmation, PublisherSender};
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use crate::traffic::balancer;
+use crate::traffic::drill::DrillRunner;
+use crate::traffic::lost_overrides::report_lost_overrides;
+use crate::traffic::prober::ProberHandle;
+use crate::transfers::secondary_monitor;
+use crate::transfers::zone_export::{self, NotifySender, SerialStore, build_zone_versions};
+use steerdns_config::diagnostic::render;
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_core::authority::update::acme_journal;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::health::clock_step::WallClock;
+use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_io::admin::backend::SharedBackend;
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::duration_to_millis;
+use steerdns_io::load::geo_data::ActiveGeoSources;
+use steerdns_io::load::{LoadedConfig, TrackedLoad};
+use steerdns_io::state::{self, CorruptStateFile, OVERRIDES_FILE};
+use steerdns_net::panics;
 
 /// Loads the entire configuration. Repository files come from the given working copy, or else from the active
 /// one. `demo` supplies its own loader.
@@ -290,7 +290,7 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
     for CorruptStateFile { file, reason, impact: lost } in
         state::quarantine_corrupt_files(state_dir, SystemTime::now())
     {
-        tracing::error!("{reason}");
+        tracing::error!(target: "steerdns::server::start", "{reason}");
         if let Some(message) = lost {
             stats.record_corrupt_file(file, &message, unix_now());
         }
@@ -298,7 +298,7 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
     let state_writer = StateWriter::start(stats, |body| Some(spawn_named("state", body)));
     let last_good_writer = StateWriter::start(stats, |body| {
         if let Err(error) = spawn_idle("last good", body) {
-            tracing::error!("the last good files are not kept: no thread for it: {error}");
+            tracing::error!(target: "steerdns::server::start", "the last good files are not kept: no thread for it: {error}");
         }
         None
     });
@@ -315,11 +315,11 @@ fn apply_stored_state(
     let key_manager = KeyManager::new(&loaded.server);
     key_manager.update_clock_skew(stats);
     if let Err(errors) = key_manager.attach_signers(&mut loaded.plan, None) {
-        errors.iter().for_each(|message| tracing::error!("{message}"));
+        errors.iter().for_each(|message| tracing::error!(target: "steerdns::server::start", "{message}"));
     }
     let serial_store = Arc::new(SerialStore::load(loaded.server.state.clone(), Arc::clone(state_writer)));
     for warning in build_zone_versions(loaded, None, &serial_store) {
-        tracing::warn!("{warning}");
+        tracing::warn!(target: "steerdns::server::start", "{warning}");
     }
     let cookie_secret = LocalCookieSecret::load_or_generate(&loaded.server, state_writer);
     cookie_secret.apply_to(loaded);
@@ -386,7 +386,7 @@ fn init_removal_guard(
     };
     let removed = removal_guard.update_baseline(check, confirmation, &loaded.server, unix_now());
     if let Some(removals) = &removed {
-        tracing::warn!("{}", removals.format_warning());
+        tracing::warn!(target: "steerdns::server::start", "{}", removals.format_warning());
     }
     let alert_inputs = AlertInputs { applied_removals: removed, ..AlertInputs::from_config(loaded) };
     let alert_inputs = match pending_removals {
@@ -406,17 +406,18 @@ fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
         loaded.diagnostics.iter().cloned().partition(|diagnostic| diagnostic.severity == Severity::Note);
     if !warnings.is_empty() {
         tracing::warn!(
+            target: "steerdns::server::start",
             "{}",
             render::render_diagnostics(&warnings, render::DiagnosticFormat::Short).trim_end()
         );
     }
     if !notes.is_empty() {
-        tracing::info!("{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
+        tracing::info!(target: "steerdns::server::start", "{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
     }
     let failed = &loaded.expectations.failures;
     if !failed.is_empty() {
         let failed = render::render_diagnostics(failed, render::DiagnosticFormat::Short);
-        tracing::error!("it serves, though not as it is expected to:\n{}", failed.trim_end());
+        tracing::error!(target: "steerdns::server::start", "it serves, though not as it is expected to:\n{}", failed.trim_end());
     }
     loaded.expectations.failures.is_empty()
 }
@@ -431,7 +432,7 @@ fn restore_publisher(
     stats: &ServerStats,
 ) -> (Publisher, WallClock) {
     let stored = state::read_verdicts(&config.state, SystemTime::now()).unwrap_or_else(|error| {
-        tracing::warn!("{error}");
+        tracing::warn!(target: "steerdns::server::start", "{error}");
         Vec::new()
     });
     let now = Instant::now();
@@ -441,7 +442,7 @@ fn restore_publisher(
     }
     let wall_clock = WallClock::new(Instant::now(), unix_now());
     let (overrides, lost) = state::read_overrides(&config.state, SystemTime::now(), now);
-    lost.iter().for_each(|message| tracing::error!("{message}"));
+    lost.iter().for_each(|message| tracing::error!(target: "steerdns::server::start", "{message}"));
     if !lost.is_empty() {
         report_lost_overrides(stats, &config.state, &overrides, config.fleet.is_some());
     }
@@ -449,7 +450,7 @@ fn restore_publisher(
     stats.write_errors().record_success(OVERRIDES_FILE, now);
     match state::read_failbacks(&config.state, SystemTime::now()) {
         Ok(stored) => publisher.restore_failbacks(stored, now),
-        Err(error) => tracing::error!("{error}"),
+        Err(error) => tracing::error!(target: "steerdns::server::start", "{error}"),
     }
     let steps = journal
         .rrsets()

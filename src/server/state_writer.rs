@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A single thread writes these files, so a slow disk delays nothing else. It retries a failed write until it
-//! succeeds. In the meantime, [`WriteErrorTracker`](crate::server::stats::write_errors::WriteErrorTracker)
+//! succeeds. In the meantime, [`WriteErrorTracker`](crate::stats::write_errors::WriteErrorTracker)
 //! lists the file for `/status` and the `StateUnwritten` alert.
 #![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
 
@@ -15,10 +15,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::alerts::unix_now;
-use super::publishing::requests::SHUTTING_DOWN;
-use crate::base::lock::lock_ignore_poison;
-use crate::server::stats::ServerStats;
+use crate::alerts::unix_now;
+use crate::publishing::requests::SHUTTING_DOWN;
+use crate::stats::ServerStats;
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// Initial and maximum delay before retrying a failed write. The delay doubles after each failure.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -74,7 +74,7 @@ impl std::fmt::Debug for StateWriter {
 
 impl StateWriter {
     /// Starts the writer thread through `spawn`, which chooses its name and priority.
-    pub(super) fn start(
+    pub(crate) fn start(
         stats: &Arc<ServerStats>,
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
     ) -> StateWriter {
@@ -85,7 +85,7 @@ impl StateWriter {
     }
 
     /// Queues a write of `file`, replacing any older content that is still pending.
-    pub(super) fn enqueue(
+    pub(crate) fn enqueue(
         &self,
         file: &'static str,
         write: impl FnMut() -> Result<(), String> + Send + 'static,
@@ -94,7 +94,7 @@ impl StateWriter {
     }
 
     /// Queues a write of `file`, and calls `callback` with the result of the first attempt.
-    pub(super) fn enqueue_with_callback(
+    pub(crate) fn enqueue_with_callback(
         &self,
         file: &'static str,
         write: impl FnMut() -> Result<(), String> + Send + 'static,
@@ -107,7 +107,7 @@ impl StateWriter {
     ///
     /// # Errors
     /// Returns the error of the first attempt. The write is still retried.
-    pub(super) fn write_blocking(
+    pub(crate) fn write_blocking(
         &self,
         file: &'static str,
         write: impl FnMut() -> Result<(), String> + Send + 'static,
@@ -137,7 +137,7 @@ impl StateWriter {
     }
 
     /// Makes one last attempt to write all pending files, and stops the thread.
-    pub(super) fn shutdown(&self) {
+    pub(crate) fn shutdown(&self) {
         self.queue.lock().is_shutting_down = true;
         self.queue.changed.notify_one();
         let thread = lock_ignore_poison(&self.thread).take();
@@ -219,7 +219,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use super::*;
-    use crate::server::process::threads::spawn_named;
+    use crate::process::threads::spawn_named;
 
     fn start_test_writer() -> (Arc<ServerStats>, StateWriter) {
         let stats = Arc::new(ServerStats::new(Instant::now()));

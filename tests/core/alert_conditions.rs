@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
-use steerdns::observability::alert::evaluate::{
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
+use steerdns_core::observability::alert::evaluate::{
     DatabaseBuildDate, health_conditions, stale_database_conditions,
 };
-use steerdns::observability::alert::expiry::expiry_conditions;
-use steerdns::steering::balance::output::{BalanceRole, ClusterBalance};
-use steerdns::steering::rerank::RankAdjustments;
+use steerdns_core::observability::alert::expiry::expiry_conditions;
+use steerdns_core::steering::balance::output::{BalanceRole, ClusterBalance};
+use steerdns_core::steering::rerank::RankAdjustments;
 
 pub(crate) const NOW: Duration = Duration::from_secs(1_800_000_000);
 

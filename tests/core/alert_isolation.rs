@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::alert_conditions::{CLUSTERS, active_conditions, config_files};
 use crate::support::sim_server::SimServer;
-use steerdns::health::verdict::{ProbeResult, Verdict};
-use steerdns::observability::alert::condition::{AlertCondition, AlertKind};
+use steerdns_core::health::verdict::{ProbeResult, Verdict};
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind};
 
 const NO_ROUTE: &str = "192.0.2.11:80: Network is unreachable (os error 101)";
 

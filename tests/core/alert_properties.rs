@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use steerdns::observability::alert::condition::{
+use steerdns_core::observability::alert::condition::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel,
 };
-use steerdns::observability::alert::manager::{AlertManager, AlertStage};
-use steerdns::observability::alert::notification::{AlertEvent, Notification};
-use steerdns::observability::alert::timing::AlertTiming;
+use steerdns_core::observability::alert::manager::{AlertManager, AlertStage};
+use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
+use steerdns_core::observability::alert::timing::AlertTiming;
 
 /// The Unix time at which every test starts.
 const START: Duration = Duration::from_secs(1_800_000_000);

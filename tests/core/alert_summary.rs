@@ -7,10 +7,10 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
-use steerdns::observability::alert::display_state::{DisplayState, collect_node_states};
-use steerdns::observability::alert::evaluate::health_conditions;
-use steerdns::observability::alert::summary::ProblemSummary;
-use steerdns::steering::choose::choose_cluster;
+use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::summary::ProblemSummary;
+use steerdns_core::steering::choose::choose_cluster;
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -205,7 +205,7 @@ proptest! {
         prop_assert!(!has_unhealthy || !summary.problems.is_empty(), "{}", headline);
         let snapshot = &sim.snapshot;
         let unanswered = snapshot.plan.groups.iter().any(|group| {
-            let pool = |id: steerdns::topology::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+            let pool = |id: steerdns_core::topology::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
             choose_cluster(&group.candidates, 0, 0, pool).is_none()
         });
         prop_assert!(!unanswered || !headline.starts_with("Viewers are served"), "{}", headline);

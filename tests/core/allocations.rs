@@ -12,8 +12,8 @@ use std::time::Instant;
 use crate::support::dns_client::{TestQuery, test_now};
 use crate::support::sample_queries::{SAMPLE_QUERIES, sample_snapshot};
 use bench_support::{BenchFixture, QUERY_CASES, QueryRunner};
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
 
 thread_local! {
     /// The allocation count of this thread. It is per thread so that other tests do not affect it.

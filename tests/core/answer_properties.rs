@@ -11,17 +11,17 @@ use crate::support::dns_client::{TestQuery, TestResponse, test_now};
 use crate::support::scenario::response_lines;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use proptest::prelude::*;
-use steerdns::authority::answer::prefetch::BatchPrefetcher;
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::authority::plan::Plan;
-use steerdns::authority::publisher::{Publisher, PublisherEvent};
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::health::verdict::{FailureCause, ProbeResult, Verdict};
-use steerdns::steering::choose::ChoiceReason;
-use steerdns::steering::client::{AddressSource, LocatedNetworks, SteeringClient};
-use steerdns::topology::geo::location::Prefix;
+use steerdns_core::authority::answer::prefetch::BatchPrefetcher;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
+use steerdns_core::steering::choose::ChoiceReason;
+use steerdns_core::steering::client::{AddressSource, LocatedNetworks, SteeringClient};
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The TTL of the generated service.
 const TTL_SECS: u32 = 20;

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use steerdns::authority::answer::auth_failures::AuthFailureTracker;
-use steerdns::authority::answer::worker::ReplyAction;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
+use steerdns_core::authority::answer::auth_failures::AuthFailureTracker;
+use steerdns_core::authority::answer::worker::ReplyAction;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 
 use crate::support::packet_server::{self, NOW_SECS, PacketServer, TSIG_SECRET, encode_query};
 use crate::support::updates::{K8S_ORIGIN, K8S_ZONE, encode_update, keys_toml, sign_message};

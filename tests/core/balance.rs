@@ -12,10 +12,10 @@ use crate::support::seeded_rng::SeededRng;
 use fixtures::{TestCluster, TestList, TestTopology, random_fraction};
 use proptest::prelude::*;
 use simulation::BalanceSimulation;
-use steerdns::steering::balance::balancer::LoadBalancer;
-use steerdns::steering::balance::input::UtilizationReport;
-use steerdns::steering::balance::settings::{BalanceConfig, LoadWatermarks};
-use steerdns::topology::cluster::ClusterId;
+use steerdns_core::steering::balance::balancer::LoadBalancer;
+use steerdns_core::steering::balance::input::UtilizationReport;
+use steerdns_core::steering::balance::settings::{BalanceConfig, LoadWatermarks};
+use steerdns_core::topology::cluster::ClusterId;
 
 const SECOND: Duration = Duration::from_secs(1);
 

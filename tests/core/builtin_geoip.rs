@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::config::diagnostic::Severity;
-use steerdns::io::admin::explain_request::ExplainRequest;
-use steerdns::io::load::geo_data::ActiveGeoSources;
-use steerdns::io::load::lint_builtin_geoip::lint_builtin_table;
-use steerdns::io::load::map_cache::MapCache;
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::topology::geo::embedded::BuiltinTable;
+use steerdns_config::diagnostic::Severity;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_io::load::geo_data::ActiveGeoSources;
+use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
+use steerdns_io::load::map_cache::MapCache;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 use crate::support::config_dir::ConfigDir;
 use crate::support::countries;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use serde_json::{Value, json};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::publisher::changes::CertificateExpiryEvent;
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::server::stats::ServerStats;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::publisher::changes::CertificateExpiryEvent;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_server::stats::ServerStats;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

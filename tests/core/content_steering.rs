@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use steerdns::authority::answer::worker::QueryTime;
-use steerdns::authority::content_steering::{PathwayRanking, SteeredPlayer, rank_pathways};
-use steerdns::dns::wire::name::Name;
-use steerdns::topology::cluster::ClusterId;
+use steerdns_core::authority::answer::worker::QueryTime;
+use steerdns_core::authority::content_steering::{PathwayRanking, SteeredPlayer, rank_pathways};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::ClusterId;
 
 use crate::support::signed_zone::config_files;
 use crate::support::sim_server::SimServer;

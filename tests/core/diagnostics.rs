@@ -20,12 +20,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use steerdns::config::diagnostic::render::{DiagnosticFormat, format_counts, render_diagnostics};
-use steerdns::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
-use steerdns::config::read::{FileSystem, WorkingCopy, read_config};
-use steerdns::config::validate::ValidatedConfig;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::record::{Record, rtype};
+use steerdns_config::diagnostic::render::{DiagnosticFormat, format_counts, render_diagnostics};
+use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
+use steerdns_config::read::{FileSystem, WorkingCopy, read_config};
+use steerdns_config::validate::ValidatedConfig;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 type ConfigTexts = BTreeMap<PathBuf, String>;
 

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ring::signature::{ECDSA_P256_SHA256_FIXED, ED25519, UnparsedPublicKey, VerificationAlgorithm};
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::authority::export::build_first_version;
-use steerdns::authority::plan::Plan;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::dnssec::key::{DnssecKey, KSK, PublicKey, ZSK};
-use steerdns::dns::dnssec::key_file::KeyTiming;
-use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
-use steerdns::dns::wire::compression::compressible_name_layout;
-use steerdns::dns::wire::name::{Name, decompress_name};
-use steerdns::dns::zone::denial::DenialMethod;
-use steerdns::dns::zone::record::{Record, rtype};
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns_core::authority::export::build_first_version;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::dnssec::key::{DnssecKey, KSK, PublicKey, ZSK};
+use steerdns_core::dns::dnssec::key_file::KeyTiming;
+use steerdns_core::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
+use steerdns_core::dns::wire::compression::compressible_name_layout;
+use steerdns_core::dns::wire::name::{Name, decompress_name};
+use steerdns_core::dns::zone::denial::DenialMethod;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 use crate::support::dns_client::TestQuery;
 use crate::support::signed_zone::{

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use clap::Parser;
 use clap::error::ErrorKind;
 use steerdns::cli;
-use steerdns::config::clusters;
-use steerdns::config::diagnostic::{Severity, SourceFile};
-use steerdns::config::expect;
-use steerdns::config::schema::{self, FILES, FileSchema};
-use steerdns::config::server;
-use steerdns::config::zone_config;
-use steerdns::dns::wire::name::Name;
-use steerdns::observability::alert::condition::{AlertKind, AlertSeverity};
+use steerdns_config::clusters;
+use steerdns_config::diagnostic::{Severity, SourceFile};
+use steerdns_config::expect;
+use steerdns_config::schema::{self, FILES, FileSchema};
+use steerdns_config::server;
+use steerdns_config::zone_config;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
 
 fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()

@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use crate::support::dns_client::TestQuery;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::{MemoryFiles, SimServer};
-use steerdns::authority::answer::worker::{Transport, Worker};
-use steerdns::authority::impact::baseline::{DemandModel, ImpactBaseline};
-use steerdns::authority::impact::clients::{find_routes_losing_answers, select_monitored_queries};
-use steerdns::authority::impact::report::{ImpactReport, ServiceImpact};
-use steerdns::authority::plan::Plan;
-use steerdns::authority::publisher::Publisher;
-use steerdns::authority::publisher::simulate_balance::{describe_load_reporting, simulate_rebalance};
-use steerdns::authority::rerank::{RerankMeasurements, Reranker};
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::health::overrides::NodeSelector;
-use steerdns::health::quality::ReportedLoad;
-use steerdns::health::target::ProbeTarget;
-use steerdns::topology::cluster::Node;
-use steerdns::topology::geo::location_table::{LocationRange, LocationTable};
+use steerdns_core::authority::answer::worker::{Transport, Worker};
+use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns_core::authority::impact::clients::{find_routes_losing_answers, select_monitored_queries};
+use steerdns_core::authority::impact::report::{ImpactReport, ServiceImpact};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::publisher::simulate_balance::{describe_load_reporting, simulate_rebalance};
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::health::quality::ReportedLoad;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::topology::cluster::Node;
+use steerdns_core::topology::geo::location_table::{LocationRange, LocationTable};
 
 /// A geofeed with a quarter of the addresses in Singapore and the rest in Germany, for both families.
 const FEED: &str = "11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n11.32.0.0/11,DE,,,\n\
@@ -344,7 +344,7 @@ fn live_drill_does_not_watch_the_dns_name_of_the_killed_cluster() {
     let (before, _) = snapshots_before_and_after(&small_plan(CLUSTERS, &services), &[]);
     let watched =
         select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
-    let is_exposed = |route: &steerdns::authority::plan::ServiceRoute| {
+    let is_exposed = |route: &steerdns_core::authority::plan::ServiceRoute| {
         before.plan.services[route.service.0 as usize].is_exposed
     };
     assert!(before.plan.routes.iter().any(is_exposed));
@@ -411,7 +411,7 @@ fn drill_prediction_matches_actual_answers() {
         let mut sampled = 0;
         while sampled < CLIENTS {
             let network = Ipv4Addr::from((rng.next_u64() as u32) & 0xffff_ff00);
-            let is_public = steerdns::steering::client::unroutable_prefix_len(network.into()).is_none();
+            let is_public = steerdns_core::steering::client::unroutable_prefix_len(network.into()).is_none();
             if !is_public || *locations.lookup(network.into()) == Default::default() {
                 continue;
             }
@@ -456,10 +456,11 @@ fn drill_prediction_matches_actual_answers() {
 /// clients.
 fn assert_totals_add_up(impact: &ImpactReport) {
     for entry in &impact.services {
-        let sum = |answered: bool, part: fn(&steerdns::authority::impact::report::ShareBreakdown) -> f64| {
-            let moves = entry.moves.iter().filter(|entry| (entry.outcome == "answered") == answered);
-            moves.map(|entry| part(&entry.part)).sum::<f64>()
-        };
+        let sum =
+            |answered: bool, part: fn(&steerdns_core::authority::impact::report::ShareBreakdown) -> f64| {
+                let moves = entry.moves.iter().filter(|entry| (entry.outcome == "answered") == answered);
+                moves.map(|entry| part(&entry.part)).sum::<f64>()
+            };
         assert_near(sum(true, |part| part.share), entry.moved.share);
         assert_near(sum(true, |part| part.ipv4), entry.moved.ipv4);
         assert_near(sum(false, |part| part.share), entry.unanswered.share);

@@ -7,14 +7,14 @@ use std::time::Duration;
 use crate::support::dns_client::{TestQuery, TestResponse, test_now};
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use serde_json::Value;
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::health::scheduler::VerdictChange;
-use steerdns::io::admin::explain_request::ExplainRequest;
-use steerdns::observability::explain::AnswerExplanation;
-use steerdns::observability::why_txt::answer_why_query;
-use steerdns::server::stats::ServerStats;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::scheduler::VerdictChange;
+use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::why_txt::answer_why_query;
+use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_server::stats::ServerStats;
 
 const SERVICE: &str = "play.live.example.com.";
 /// A viewer in Germany.

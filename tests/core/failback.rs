@@ -5,14 +5,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use steerdns::authority::plan::{ClientMapping, Plan, ServiceRoute};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::publisher::changes::FailbackEvent;
-use steerdns::health::quorum::{Quorum, QuorumPeer};
-use steerdns::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
-use steerdns::observability::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
-use steerdns::observability::alert::evaluate::health_conditions;
-use steerdns::steering::choose::PoolStatus;
+use steerdns_core::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::publisher::changes::FailbackEvent;
+use steerdns_core::health::quorum::{Quorum, QuorumPeer};
+use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::steering::choose::PoolStatus;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

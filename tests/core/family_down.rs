@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use steerdns::dns::wire::name::Name;
-use steerdns::health::target::ProbeTarget;
-use steerdns::health::verdict::{FailureCause, ProbeResult};
-use steerdns::observability::alert::condition::AlertKind;
-use steerdns::observability::alert::evaluate::health_conditions;
-use steerdns::observability::alert::summary::ProblemSummary;
-use steerdns::observability::alert::viewer_impact::ViewerImpact;
-use steerdns::observability::explain::{ExplainContext, explain_route};
-use steerdns::topology::cluster::IpFamily;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::summary::ProblemSummary;
+use steerdns_core::observability::alert::viewer_impact::ViewerImpact;
+use steerdns_core::observability::explain::{ExplainContext, explain_route};
+use steerdns_core::topology::cluster::IpFamily;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::scenario::response_lines;

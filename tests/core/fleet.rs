@@ -7,12 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use steerdns::health::quorum::{ClusterVotes, MAX_VOTE_PROPAGATION, TargetVote, VoteStatus, tally_votes};
-use steerdns::io::fleet::credentials::{FleetCredentials, FleetSigner};
-use steerdns::io::fleet::gossip::{
+use steerdns_core::health::quorum::{
+    ClusterVotes, MAX_VOTE_PROPAGATION, TargetVote, VoteStatus, tally_votes,
+};
+use steerdns_io::fleet::credentials::{FleetCredentials, FleetSigner};
+use steerdns_io::fleet::gossip::{
     GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport, MAX_ENTRY_LEN,
 };
-use steerdns::io::fleet::members::{CERTIFICATE_KEY, MemberTable, sign_value};
+use steerdns_io::fleet::members::{CERTIFICATE_KEY, MemberTable, sign_value};
 use tokio::sync::mpsc;
 use tokio::time;
 

@@ -9,11 +9,11 @@ use flate2::Compression;
 use flate2::read::GzEncoder;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::config::diagnostic::Severity::{Error, Note, Warning};
-use steerdns::io::admin::explain_request::ExplainRequest;
-use steerdns::io::load::LoadedConfig;
-use steerdns::io::load::geo_data::ActiveGeoSources;
-use steerdns::observability::explain::AnswerExplanation;
+use steerdns_config::diagnostic::Severity::{Error, Note, Warning};
+use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_io::load::LoadedConfig;
+use steerdns_io::load::geo_data::ActiveGeoSources;
 
 use crate::support::config_dir::ConfigDir;
 use crate::support::countries;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use steerdns::topology::geo::database::GeoDatabase;
-use steerdns::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
+use steerdns_core::topology::geo::database::GeoDatabase;
+use steerdns_core::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
 
 fn lookup(database: &GeoDatabase, address: &str) -> Option<(GeoLocation, String)> {
     let (location, prefix) = database.lookup(address.parse().unwrap())?;

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use steerdns::authority::impact::displaced::DisplacementReason;
-use steerdns::health::verdict::{FailureCause, ProbeResult};
-use steerdns::io::admin::dashboard::render_report_html;
-use steerdns::io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
-use steerdns::observability::history::entry::{HistoryEntry, HistoryEvent, TargetOutage};
-use steerdns::observability::history::outages::OutageTracker;
-use steerdns::observability::history::period::{ClockReading, ReportPeriod};
-use steerdns::observability::history::report::IncidentReport;
-use steerdns::observability::history::report_text::build_report_document;
-use steerdns::observability::history::server_log::ServerLog;
-use steerdns::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent, TargetOutage};
+use steerdns_core::observability::history::outages::OutageTracker;
+use steerdns_core::observability::history::period::{ClockReading, ReportPeriod};
+use steerdns_core::observability::history::report::IncidentReport;
+use steerdns_core::observability::history::report_text::build_report_document;
+use steerdns_core::observability::history::server_log::ServerLog;
+use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_io::admin::dashboard::render_report_html;
+use steerdns_io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
@@ -110,7 +110,7 @@ impl RecordedServer {
     fn apply_to_targets(
         &mut self,
         selector: &str,
-        action: fn(&mut SimServer, &steerdns::health::target::ProbeTarget),
+        action: fn(&mut SimServer, &steerdns_core::health::target::ProbeTarget),
     ) {
         self.sim.select_targets(selector, None).iter().for_each(|target| action(&mut self.sim, target));
         self.record_snapshot();

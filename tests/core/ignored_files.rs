@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::symlink;
 
-use steerdns::config::diagnostic::Severity::{Error, Note, Warning};
-use steerdns::io::load::ConfigLoader;
+use steerdns_config::diagnostic::Severity::{Error, Note, Warning};
+use steerdns_io::load::ConfigLoader;
 
 use crate::support::config_dir::{ConfigDir, ZONE_HEADER};
 

@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::steering::learn::samples::SampleCollector;
-use steerdns::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
-use steerdns::steering::rank::rank_clusters;
-use steerdns::steering::ranker::estimate_rtt_ms;
-use steerdns::steering::rules::{Policy, RttSource, SpreadPrefixLen};
-use steerdns::topology::cluster::{Cluster, ClusterId, Inventory};
-use steerdns::topology::geo::location::{Country, GeoLocation, GeoPoint};
-use steerdns::topology::geo::location_table::{LocationRange, LocationTable};
+use steerdns_core::steering::learn::samples::SampleCollector;
+use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
+use steerdns_core::steering::rank::rank_clusters;
+use steerdns_core::steering::ranker::estimate_rtt_ms;
+use steerdns_core::steering::rules::{Policy, RttSource, SpreadPrefixLen};
+use steerdns_core::topology::cluster::{Cluster, ClusterId, Inventory};
+use steerdns_core::topology::geo::location::{Country, GeoLocation, GeoPoint};
+use steerdns_core::topology::geo::location_table::{LocationRange, LocationTable};
 
 use crate::support::seeded_rng::SeededRng;
 

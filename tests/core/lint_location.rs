@@ -1,6 +1,6 @@
 //! Tests the lint that compares a cluster's configured location with the GeoIP location of its addresses.
 
-use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 
 use crate::support::sim_server::MemoryFiles;
 

@@ -16,8 +16,8 @@ use crate::support::packet_server::{
 use crate::support::peers::find_dnspython;
 use crate::support::seeded_rng::SeededRng;
 use hickory_proto::op::Message;
-use steerdns::authority::answer::worker::{ReplyAction, Transport};
-use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport};
+use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 
 const QUERY_COUNT: usize = 100_000;
 const QUERY_COUNT_LONG: usize = 50_000_000;
@@ -145,7 +145,7 @@ fn random_query(rng: &mut SeededRng) -> Vec<u8> {
 fn sign_packet(packet: Vec<u8>, key: &str) -> Vec<u8> {
     let secret = b"12345678901234567890123456789012";
     let key = TsigKey::new(
-        steerdns::dns::wire::name::Name::parse(key, None).unwrap(),
+        steerdns_core::dns::wire::name::Name::parse(key, None).unwrap(),
         TsigAlgorithm::Sha256,
         secret,
     );

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 
-use steerdns::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
-use steerdns::config::zonefile::{self, ZoneFile};
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::record::{Record, rtype};
+use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use steerdns_config::zonefile::{self, ZoneFile};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 const ORIGIN: &str = "example.com.";
 

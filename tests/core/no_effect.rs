@@ -1,6 +1,6 @@
 //! Tests the warnings for settings that have no effect, even though each file is valid on its own.
 
-use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 
 use crate::support::sim_server::MemoryFiles;
 

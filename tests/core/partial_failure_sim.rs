@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use steerdns::health::check::{CheckKind, HealthCheck, HoldDown};
+use steerdns_core::health::check::{CheckKind, HealthCheck, HoldDown};
 
 use crate::probing::{
     FailureMode, HTTP_SEGMENTS, LossModel, PartialFault, ProbeSimulation, SimPath, tcp_check,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use steerdns::health::quorum::ClusterVotes;
-use steerdns::health::target::ProbeTarget;
-use steerdns::observability::alert::condition::{AlertCondition, AlertKind};
+use steerdns_core::health::quorum::ClusterVotes;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind};
 
 use crate::alert_conditions::{active_conditions, config_files};
 use crate::support::sim_server::SimServer;
@@ -91,7 +91,7 @@ fn prediction_treats_partially_failing_nodes_as_the_server_does() {
     let mut actual = self::server_with_partial_failures(&[("sin/sin-2", 3)]);
     let first = actual.select_targets("sin/sin-1", None).remove(0);
     actual.bring_down(&first);
-    let pool = |snapshot: &steerdns::authority::snapshot::Snapshot| {
+    let pool = |snapshot: &steerdns_core::authority::snapshot::Snapshot| {
         let pool = &snapshot.pools[0].pools[0];
         (pool.slots.to_vec(), pool.pool)
     };

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use crate::probing::{FailureMode, HTTP_SEGMENTS, LossModel, SimPath, SimRng, TCP_SEGMENTS, tcp_check};
 use crate::support::sim_server::{MemoryFiles, SimServer};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::rerank::{RerankMeasurements, Reranker};
-use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::health::quality::{PathQuality, QualityMonitor, compute_path_quality};
-use steerdns::health::scheduler::TargetResult;
-use steerdns::health::target::{ProbeTarget, TargetKey};
-use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
-use steerdns::steering::rerank::{PENALTY_HOLD, PENALTY_RELEASE};
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::health::quality::{PathQuality, QualityMonitor, compute_path_quality};
+use steerdns_core::health::scheduler::TargetResult;
+use steerdns_core::health::target::{ProbeTarget, TargetKey};
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
+use steerdns_core::steering::rerank::{PENALTY_HOLD, PENALTY_RELEASE};
 
 fn lossy_path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> SimPath {
     SimPath {

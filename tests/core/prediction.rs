@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::{MemoryFiles, SimServer};
-use steerdns::authority::plan::ServiceRoute;
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::publisher::simulate_balance::predict_snapshot;
-use steerdns::authority::rerank::{RerankMeasurements, Reranker};
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::topology::geo::location_table::LocationTable;
+use steerdns_core::authority::plan::ServiceRoute;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::publisher::simulate_balance::predict_snapshot;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// Utilization of the busiest cluster before the failure.
 const PEAK_UTILIZATION: f64 = 0.7;

@@ -6,8 +6,8 @@ use crate::probing::{
     FailureMode, HTTP_SEGMENTS, LossModel, ProbeSimulation, RTMP_SEGMENTS, SimPath, TCP_SEGMENTS, tcp_check,
 };
 use proptest::prelude::{any, prop_assert_eq, proptest};
-use steerdns::health::check::HealthCheck;
-use steerdns::health::detection_bound::{DetectionBound, MAX_PUBLICATION_DELAY};
+use steerdns_core::health::check::HealthCheck;
+use steerdns_core::health::detection_bound::{DetectionBound, MAX_PUBLICATION_DELAY};
 
 fn lossy_path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> SimPath {
     SimPath {

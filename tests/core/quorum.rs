@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::authority::answer::worker::Worker;
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::health::quorum::{
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::quorum::{
     ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, VotesByCluster, fingerprint_targets,
 };
-use steerdns::observability::alert::condition::AlertKind;
-use steerdns::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::evaluate::health_conditions;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};
@@ -167,7 +167,7 @@ fn has_cannot_probe_alert(sim: &SimServer) -> bool {
 fn run_own_probes(sim: &mut SimServer, seconds: u64) {
     for _ in 0..seconds / 10 {
         sim.advance(Duration::from_secs(10));
-        let is_own = |state: &&steerdns::authority::snapshot::TargetState| !state.is_probed_by_peers;
+        let is_own = |state: &&steerdns_core::authority::snapshot::TargetState| !state.is_probed_by_peers;
         let states = sim.snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(is_own);
         let own: Vec<_> = states.map(|state| state.target.clone()).collect();
         own.iter().for_each(|target| sim.record_success(target));

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::rerank::{RerankMeasurements, Reranker};
-use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
-use steerdns::observability::explain::{ExplainContext, explain_route};
-use steerdns::steering::balance::output::ClusterBalance;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::quality::{PathQuality, PathQualityByFamily, ReportedLoad};
+use steerdns_core::observability::explain::{ExplainContext, explain_route};
+use steerdns_core::steering::balance::output::ClusterBalance;
 
 const CLUSTERS: &str = r#"
 [check.edge]

@@ -3,15 +3,15 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use steerdns::health::clock_step::ClockStep;
-use steerdns::health::overrides::{
+use steerdns_core::health::clock_step::ClockStep;
+use steerdns_core::health::overrides::{
     ClearScope, FleetStamp, NodeSelector, OverrideChange, OverrideEvent, OverrideStore, RuntimeOverride,
     ScheduledStart,
 };
-use steerdns::io::state;
-use steerdns::topology::cluster::OverrideKind::{self, Drain, Up};
-use steerdns::topology::cluster::{Cluster, Node};
-use steerdns::topology::geo::location::GeoPoint;
+use steerdns_core::topology::cluster::OverrideKind::{self, Drain, Up};
+use steerdns_core::topology::cluster::{Cluster, Node};
+use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_io::state;
 
 /// The wall-clock time at the start of a test.
 const START_UNIX_SECS: u64 = 1_800_000_000;

@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::authority::export::build_next_version;
-use steerdns::authority::export::notify::SoaQueryResult;
-use steerdns::authority::export::secondaries::SecondaryMonitor;
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::wire::name::Name;
-use steerdns::observability::alert::condition::AlertCondition;
-use steerdns::observability::alert::manager::StoredAlert;
-use steerdns::observability::alert::notification::AlertGroup;
-use steerdns::observability::alert::secondaries::{RestoredSecondaryAlerts, old_tls_conditions};
+use steerdns_core::authority::export::build_next_version;
+use steerdns_core::authority::export::notify::SoaQueryResult;
+use steerdns_core::authority::export::secondaries::SecondaryMonitor;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::manager::StoredAlert;
+use steerdns_core::observability::alert::notification::AlertGroup;
+use steerdns_core::observability::alert::secondaries::{RestoredSecondaryAlerts, old_tls_conditions};
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::support::dns_client::{TestQuery, TestResponse};
-use steerdns::authority::answer::worker::Worker;
-use steerdns::authority::plan::Plan;
-use steerdns::authority::plan::input::{AuthoritySettings, PlanInput};
-use steerdns::authority::publisher::Publisher;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::topology::geo::location_table::LocationTable;
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::input::{AuthoritySettings, PlanInput};
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 const ZONE: &str = "
 $TTL 300
@@ -361,8 +361,8 @@ fn malformed_client_subnet_gets_formerr() {
 mod properties {
     use super::*;
     use proptest::prelude::*;
-    use steerdns::authority::answer::respond::respond;
-    use steerdns::authority::answer::worker::{ReplyAction, Transport};
+    use steerdns_core::authority::answer::respond::respond;
+    use steerdns_core::authority::answer::worker::{ReplyAction, Transport};
 
     const NAMES: [&str; 16] = [
         "example.com.",

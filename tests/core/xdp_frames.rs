@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
-use steerdns::io::net::xdp::frame::UdpFrame;
+use steerdns_net::xdp::frame::UdpFrame;
 
 use crate::support::frames::{TestFrame, internet_checksum};
 use crate::support::proptest_config;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use steerdns::config::diagnostic::Severity::{self, Error, Note, Warning};
-use steerdns::config::diagnostic::{SourceFile, render};
-use steerdns::config::zonefile;
-use steerdns::dns::wire::name::Name;
+use steerdns_config::diagnostic::Severity::{self, Error, Note, Warning};
+use steerdns_config::diagnostic::{SourceFile, render};
+use steerdns_config::zonefile;
+use steerdns_core::dns::wire::name::Name;
 
 use crate::support::config_dir::{ConfigDir, ZONE_HEADER};
 

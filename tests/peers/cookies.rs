@@ -5,7 +5,7 @@ use crate::support::fixture::{SERVER_TOML, ServerFixture, ZONE_TEXT};
 use crate::support::message::{ParsedMessage, parse_edns_options};
 use crate::support::peers::{COOKIE_SECRET, PeerKind, PeerServer, ZoneText};
 use crate::support::server_process::{connect_udp, udp_exchange};
-use steerdns::authority::answer::worker::Transport;
+use steerdns_core::authority::answer::worker::Transport;
 
 const ORIGIN: &str = "live.example.com.";
 const CLIENT_COOKIE: [u8; 8] = [1, 2, 3, 4, 5, 6, 7, 8];

@@ -29,14 +29,14 @@ use compare::{ComparisonCase, compare_responses};
 use generator::ZoneSet;
 use mutants::MUTANTS;
 use peer_bugs::{PEER_BUGS, PeerBug};
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::authority::plan::Plan;
-use steerdns::authority::plan::input::{AuthoritySettings, PlanInput, ZoneInput};
-use steerdns::authority::publisher::Publisher;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::wire::name::Name;
-use steerdns::topology::geo::location_table::LocationTable;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::input::{AuthoritySettings, PlanInput, ZoneInput};
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::geo::location_table::LocationTable;
 use zone_model::ZoneModel;
 
 /// The number of zone sets served at once.

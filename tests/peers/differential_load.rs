@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::seeded_rng::SeededRng;
-use steerdns::config::diagnostic::Severity;
-use steerdns::config::zonefile;
-use steerdns::config::zonefile::encoding::decode_zone_file;
-use steerdns::dns::wire::name::Name;
+use steerdns_config::diagnostic::Severity;
+use steerdns_config::zonefile;
+use steerdns_config::zonefile::encoding::decode_zone_file;
+use steerdns_core::dns::wire::name::Name;
 
 const ORIGIN: &str = "example.com.";
 

@@ -26,7 +26,7 @@ use crate::support::signed_zone::{
     ORIGIN, QUERY_NAMES, QUERY_TYPES, UNREACHABLE_PARENT, ZONE_TEXT, is_authoritative_for, zone_toml,
 };
 use crate::support::stall_detector::StallDetector;
-use steerdns::authority::answer::worker::Transport;
+use steerdns_core::authority::answer::worker::Transport;
 
 /// Starts a server whose zone is signed with the `[dnssec]` settings in `dnssec`, and also returns the zone's
 /// trust anchor.

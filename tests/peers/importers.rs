@@ -15,12 +15,12 @@ use crate::support::sim_server::{MemoryFiles, SimServer};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::authority::answer::worker::Worker;
-use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns::config::import::{ImportFormat, ImportOptions, import_config};
-use steerdns::io::load::disk::local_file_system;
-use steerdns::topology::geo::countries;
-use steerdns::topology::geo::location::Country;
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns_config::import::{ImportFormat, ImportOptions, import_config};
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::Country;
+use steerdns_io::load::disk::local_file_system;
 use tempfile::TempDir;
 
 /// Subdivisions (ISO 3166-2) for additional clients, which follow the countries in the database.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use steerdns::config::diagnostic::Severity::Note;
+use steerdns_config::diagnostic::Severity::Note;
 
 use crate::support::config_dir::ConfigDir;
 use crate::support::report_missing;

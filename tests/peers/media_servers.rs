@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crate::support::ports::free_port;
 use crate::support::programs::{ChildProcess, are_installed, find_node_module, find_python_with_module};
 use crate::support::web::TestProber;
-use steerdns::health::check::CheckKind;
-use steerdns::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 use tempfile::TempDir;
 
 /// The time that a server may take to start and produce its first segment.
@@ -112,7 +112,7 @@ async fn hls_probe_of_nginx_succeeds_only_while_a_publisher_is_active() {
 
 async fn wait_for_rtmp(addr: SocketAddr) {
     let rtmp =
-        steerdns::health::check::RtmpCheck { app: "live".into(), host: None, play: None, publish: None };
+        steerdns_core::health::check::RtmpCheck { app: "live".into(), host: None, play: None, publish: None };
     probe_until(&TestProber::new(CheckKind::Rtmp(rtmp), addr), is_success).await;
 }
 
@@ -238,9 +238,12 @@ async fn whip_probe_completes_ice_with_aiortc_and_leaves_no_session() {
     probe_until(&options, is_success).await;
     let sessions = |expected: f64| {
         let json =
-            vec![("/sessions".to_owned(), steerdns::health::check::ExpectedJsonValue::Number(expected))];
-        let http =
-            steerdns::health::check::HttpCheck { path: "/count".into(), json, ..web::default_http_check() };
+            vec![("/sessions".to_owned(), steerdns_core::health::check::ExpectedJsonValue::Number(expected))];
+        let http = steerdns_core::health::check::HttpCheck {
+            path: "/count".into(),
+            json,
+            ..web::default_http_check()
+        };
         TestProber::new(CheckKind::Http(http), addr)
     };
     // aiortc offers only this machine's non-loopback addresses, so the probe fails with that reason and ends

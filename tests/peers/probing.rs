@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::generate_simple_self_signed;
-use steerdns::dns::wire::name::Name;
-use steerdns::health::check::{
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, DnsCheck, DnsCheckTransport, ExecCheck, HttpCheck, RtmpCheck, SrtCheck,
     SrtRejectPolicy,
 };
-use steerdns::health::probe_details::ProbeDetail;
+use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;

@@ -11,10 +11,10 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::config::clusters;
-use steerdns::config::diagnostic::SourceFile;
-use steerdns::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
-use steerdns::health::probe_details::ProbeDetail;
+use steerdns_config::clusters;
+use steerdns_config::diagnostic::SourceFile;
+use steerdns_core::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
+use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 

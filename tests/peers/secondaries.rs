@@ -14,7 +14,7 @@ use crate::support::ports::free_port;
 use crate::support::server_process::{
     ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until, wait_until_with_details,
 };
-use steerdns::authority::answer::worker::Transport;
+use steerdns_core::authority::answer::worker::Transport;
 
 const SECRETS: [(&str, &str); 3] = [
     ("hmac-sha256", "MTIzNDU2Nzg5MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTI="),

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Arc;
 
-use steerdns::config::diagnostic::{Severity, SourceFile};
-use steerdns::config::zonefile;
-use steerdns::dns::wire::name::Name;
+use steerdns_config::diagnostic::{Severity, SourceFile};
+use steerdns_config::zonefile;
+use steerdns_core::dns::wire::name::Name;
 
 use crate::support::config_dir::{ConfigDir, ZONE_HEADER};
 use crate::support::report_missing;

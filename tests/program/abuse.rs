@@ -17,7 +17,7 @@ use crate::support::report_skipped;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until};
 use crate::support::stall_detector::StallDetector;
 use socket2::{Domain, Socket, Type};
-use steerdns::dns::wire::name;
+use steerdns_core::dns::wire::name;
 
 const ZONE: &str = "live.example.com.";
 /// How soon a legitimate client must get its response: the timeout of stub resolvers.

@@ -11,9 +11,9 @@ use crate::support::fixture::{
 };
 use crate::support::server_process::{ServerProcess, wait_until};
 use serde_json::{Value, json};
-use steerdns::authority::impact::coverage_map::{ClusterCoverage, CoverageMap, UnusedReason};
-use steerdns::io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
-use steerdns::observability::status::ServerStatus;
+use steerdns_core::authority::impact::coverage_map::{ClusterCoverage, CoverageMap, UnusedReason};
+use steerdns_core::observability::status::ServerStatus;
+use steerdns_io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
 
 /// Maximum size of the dashboard, including everything that it loads.
 const MAX_PAGE_BYTES: usize = 150_000;

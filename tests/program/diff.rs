@@ -12,13 +12,13 @@ use std::sync::Arc;
 use crate::support::seeded_rng::SeededRng;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
-use steerdns::authority::impact::change::{ChangeReport, DiffSide};
-use steerdns::authority::plan::Plan;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::config::diagnostic::render;
-use steerdns::dns::wire::edns::ClientSubnet;
-use steerdns::io::load::ConfigLoader;
-use steerdns::topology::geo::location_table::LocationTable;
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_io::load::ConfigLoader;
 use tempfile::TempDir;
 
 /// Copies the example configuration to a temporary directory, and selects the country table, which loads
@@ -548,8 +548,11 @@ fn is_client(address: Ipv4Addr, locations: &LocationTable) -> bool {
 /// Returns the key of the cluster that serves a client at `address`.
 fn chosen_cluster(snapshot: &Snapshot, address: Ipv4Addr) -> Arc<str> {
     let plan: &Plan = &snapshot.plan;
-    let route =
-        plan.routes.iter().find(|route| route.family == steerdns::topology::cluster::IpFamily::V4).unwrap();
+    let route = plan
+        .routes
+        .iter()
+        .find(|route| route.family == steerdns_core::topology::cluster::IpFamily::V4)
+        .unwrap();
     let subnet = ClientSubnet::new(IpAddr::V4(address), 24).unwrap();
     let client = plan.identify_client(route, Some(&subnet), IpAddr::V4(address));
     let choice = snapshot.choose_cluster(route, &plan.map_client(route, &client)).unwrap();

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns::io::clock::unix_now;
-use steerdns::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::clock::unix_now;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};

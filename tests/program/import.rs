@@ -20,12 +20,12 @@ use std::process::{Command, Output};
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use proptest::prelude::*;
-use steerdns::authority::answer::worker::Worker;
-use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns::config::diagnostic::{Diagnostic, Severity};
-use steerdns::config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
-use steerdns::config::read::FileSystem;
-use steerdns::io::load::disk::list_entries;
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use steerdns_config::read::FileSystem;
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_io::load::disk::list_entries;
 
 /// Directory of the source configurations.
 const SOURCES_DIR: &str = "tests/data/import";

@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::{CertificateParams, CertifiedKey, KeyPair, date_time_ymd, generate_simple_self_signed};
-use steerdns::health::check::{
+use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck,
 };
-use steerdns::health::detection_bound::DetectionBound;
-use steerdns::health::scheduler::ProbeList;
-use steerdns::health::state_table::HealthTable;
-use steerdns::health::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
-use steerdns::health::verdict::{ProbeResult, Verdict};
-use steerdns::io::probe::check_state::SharedCheckState;
-use steerdns::io::probe::runner::{self, ProberMessage};
-use steerdns::io::probe::{TargetProbeState, run_probe};
-use steerdns::topology::cluster::{CheckId, ClusterId};
+use steerdns_core::health::detection_bound::DetectionBound;
+use steerdns_core::health::scheduler::ProbeList;
+use steerdns_core::health::state_table::HealthTable;
+use steerdns_core::health::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
+use steerdns_core::health::verdict::{ProbeResult, Verdict};
+use steerdns_core::topology::cluster::{CheckId, ClusterId};
+use steerdns_io::probe::check_state::SharedCheckState;
+use steerdns_io::probe::runner::{self, ProberMessage};
+use steerdns_io::probe::{TargetProbeState, run_probe};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns::io::clock::unix_now;
+use steerdns_io::clock::unix_now;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{ServerFixture, fetch_status};

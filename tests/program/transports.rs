@@ -13,17 +13,17 @@ use std::sync::{Arc, Once};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use steerdns::authority::answer::counters::QueryCounters;
-use steerdns::authority::answer::metrics::QueryTotals;
-use steerdns::authority::answer::worker::{
+use steerdns_core::authority::answer::counters::QueryCounters;
+use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::answer::worker::{
     DeferredQuery, QueryTime, ReplyAction, ResponseInfo, Transport, Worker,
 };
-use steerdns::authority::snapshot::{Snapshot, SnapshotCell};
-use steerdns::io::net::deferred::{self, SlowPathJob};
-use steerdns::io::net::handler::HandlerContext;
-use steerdns::io::net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
-use steerdns::io::net::{hickory, listen, udp_portable};
-use steerdns::topology::cluster::IpFamily;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_net::deferred::{self, SlowPathJob};
+use steerdns_net::handler::HandlerContext;
+use steerdns_net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
+use steerdns_net::{hickory, listen, udp_portable};
 
 /// Upper limit for any wait; generous to allow for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -189,7 +189,7 @@ impl StubServer {
             match engine {
                 #[cfg(target_os = "linux")]
                 UdpEngine::Mmsg => {
-                    steerdns::io::net::udp::serve(&socket, &udp_context, Worker::default(), &udp, 1232)
+                    steerdns_net::udp::serve(&socket, &udp_context, Worker::default(), &udp, 1232)
                 }
                 UdpEngine::Portable => udp_portable::serve(&socket, &udp_context, Worker::default(), &udp),
                 UdpEngine::Hickory => hickory::serve(&socket, &udp_context, Worker::default(), &udp),
@@ -217,7 +217,7 @@ impl StubServer {
 
     /// Returns the connection metrics as `/metrics` formats them.
     fn connection_metrics(&self) -> String {
-        let mut text = steerdns::base::metrics::Exposition::default();
+        let mut text = steerdns_core::base::metrics::Exposition::default();
         ConnectionCounters::write_metrics(&[Arc::clone(&self.connections)], "steerdns_tcp_", &mut text);
         text.into_text()
     }

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use steerdns::config::diagnostic::render::{self, DiagnosticFormat};
-use steerdns::config::diagnostic::{Diagnostic, Severity};
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
+use steerdns_config::diagnostic::render::{self, DiagnosticFormat};
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 use tempfile::TempDir;
 
 /// The first three lines of a valid zone.

@@ -7,10 +7,10 @@ use std::time::Instant;
 use hickory_proto::op::Message;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::wire::name;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, ResponseInfo, Transport, Worker};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::name;
 
 /// A DNS query with its flags, EDNS options, client address and transport.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 
 use nix::unistd::Uid;
 use serde_json::Value;
-use steerdns::io::admin::control;
+use steerdns_io::admin::control;
 use tempfile::TempDir;
 
 use super::countries;

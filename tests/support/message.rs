@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 
-use steerdns::dns::wire::name::{Name, wire_len};
+use steerdns_core::dns::wire::name::{Name, wire_len};
 
 /// The maximum number of compression pointers in one name. More would mean a loop.
 const POINTERS_MAX: usize = 128;

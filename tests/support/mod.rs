@@ -37,11 +37,11 @@ use std::io::Write;
 use std::sync::Arc;
 
 use proptest::prelude::ProptestConfig;
-use steerdns::authority::plan::input::ZoneInput;
-use steerdns::authority::plan::zones::SecondariesConfig;
-use steerdns::config::diagnostic::{Diagnostic, Severity, SourceFile};
-use steerdns::config::zonefile;
-use steerdns::dns::wire::name::Name;
+use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile};
+use steerdns_config::zonefile;
+use steerdns_core::authority::plan::input::ZoneInput;
+use steerdns_core::authority::plan::zones::SecondariesConfig;
+use steerdns_core::dns::wire::name::Name;
 
 /// Parses the text of a zone file into a zone without services. Panics on errors.
 pub fn parse_zone(origin: &str, text: &str) -> ZoneInput {

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::transfer::ZoneTransfer;
-use steerdns::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns::authority::plan::Plan;
-use steerdns::dns::wire::name;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::transfer::ZoneTransfer;
+use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::dns::wire::name;
 
 use super::dns_client::type_number;
 use super::message::{ParsedMessage, ParsedRecord, parse_edns_options};

@@ -11,8 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use steerdns::authority::answer::worker::Transport;
-use steerdns::dns::wire::name;
+use steerdns_core::authority::answer::worker::Transport;
+use steerdns_core::dns::wire::name;
 use tempfile::TempDir;
 
 use super::ports::free_port;

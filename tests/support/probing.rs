@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{CheckKind, HealthCheck};
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::health::target::{ProbeSpec, TargetKey};
-use steerdns::health::verdict::ProbeResult;
-use steerdns::io::probe::check_state::SharedCheckState;
-use steerdns::io::probe::{TargetProbeState, run_probe};
+use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::target::{ProbeSpec, TargetKey};
+use steerdns_core::health::verdict::ProbeResult;
+use steerdns_io::probe::check_state::SharedCheckState;
+use steerdns_io::probe::{TargetProbeState, run_probe};
 
 /// How far a probe may overrun its timeout on a machine that other tests keep busy.
 pub const TIMEOUT_SLACK: Duration = Duration::from_secs(10);

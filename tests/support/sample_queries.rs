@@ -3,11 +3,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use steerdns::authority::plan::Plan;
-use steerdns::authority::plan::input::{AuthoritySettings, PlanInput};
-use steerdns::authority::publisher::Publisher;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::topology::geo::location_table::LocationTable;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::input::{AuthoritySettings, PlanInput};
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 use super::parse_zone;
 

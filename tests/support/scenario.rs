@@ -31,9 +31,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
-use steerdns::authority::answer::respond::respond;
-use steerdns::authority::answer::worker::{ReplyAction, Transport, Worker};
-use steerdns::observability::why_txt::answer_why_query;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::observability::why_txt::answer_why_query;
 
 use super::dns_client::{TestQuery, TestResponse, test_now};
 use super::sim_server::{MemoryFiles, SimServer};

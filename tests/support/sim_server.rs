@@ -7,27 +7,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::countries;
-use steerdns::authority::export::attach_zone_versions;
-use steerdns::authority::plan::Plan;
-use steerdns::authority::publisher::changes::StateChanges;
-use steerdns::authority::publisher::{Publisher, PublisherEvent};
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::config::diagnostic::Diagnostic;
-use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns::config::read::FileSystem;
-use steerdns::dns::wire::name::Name;
-use steerdns::health::overrides::{
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns_config::read::FileSystem;
+use steerdns_core::authority::export::attach_zone_versions;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::changes::StateChanges;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::overrides::{
     ClearScope, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
-use steerdns::health::partial_failure::RegularProbe;
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::health::scheduler::{HealthReport, ProbeScheduler, TargetResult};
-use steerdns::health::target::ProbeTarget;
-use steerdns::health::target_status::{StoredVerdict, TargetVerdict};
-use steerdns::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
-use steerdns::io::load::geo_data::GeoData;
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
-use steerdns::topology::cluster::OverrideKind;
+use steerdns_core::health::partial_failure::RegularProbe;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::scheduler::{HealthReport, ProbeScheduler, TargetResult};
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::health::target_status::{StoredVerdict, TargetVerdict};
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult};
+use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_io::load::geo_data::GeoData;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 /// The fixed wall-clock time, from which zone serials for secondaries are derived.
 const UNIX_TIME_SECS: u64 = 1_800_000_000;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
-use steerdns::dns::zone::record::Record;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
+use steerdns_core::dns::zone::record::Record;
 
 use super::dns_client::type_number;
 use super::packet_server::{TSIG_SECRET, default_opt, encode_header, encode_name, encode_question};
@@ -31,7 +31,7 @@ pub fn qualify_name(owner: &str) -> String {
 /// Encodes RDATA that is given in zone file syntax, or as hex digits after `0x`.
 pub fn encode_rdata(rtype: &str, data: &str) -> Box<[u8]> {
     if let Some(digits) = data.strip_prefix("0x") {
-        return steerdns::dns::dynamic::journal_entry::decode_hex(digits).unwrap();
+        return steerdns_core::dns::dynamic::journal_entry::decode_hex(digits).unwrap();
     }
     let records = super::parse_zone(K8S_ORIGIN, &format!("{K8S_ZONE}x {rtype} {data}\n")).records;
     let Record { rdata, .. } = records.into_iter().find(|record| record.owner.label_count() == 4).unwrap();

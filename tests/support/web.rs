@@ -14,14 +14,14 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, CertifiedKey, KeyPair};
-use steerdns::health::check::{
+use steerdns_core::health::check::{
     CheckKind, CheckSecrets, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion,
 };
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::health::target::{ProbeSpec, TargetKey};
-use steerdns::health::verdict::ProbeResult;
-use steerdns::io::probe::check_state::SharedCheckState;
-use steerdns::io::probe::{TargetProbeState, run_probe};
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::target::{ProbeSpec, TargetKey};
+use steerdns_core::health::verdict::ProbeResult;
+use steerdns_io::probe::check_state::SharedCheckState;
+use steerdns_io::probe::{TargetProbeState, run_probe};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;

@@ -6,18 +6,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::cli::{ConfigArgs, print_stdout};
-use crate::config::diagnostic::render;
-use crate::config::diagnostic::{Diagnostic, Severity};
-use crate::config::server::ServerConfig;
-use crate::config::text::wording::format_count;
-use crate::io::clock::unix_now;
-use crate::io::load::lint_builtin_geoip::lint_builtin_table;
-use crate::io::load::lint_permissions::lint_secret_permissions;
-use crate::io::load::{ConfigLoader, LoadedConfig};
-use crate::io::net::tls_cert::CertResolver;
-use crate::observability::alert::evaluate::stale_measurement_conditions;
-use crate::observability::alert::message::format_rfc3339;
-use crate::server::listeners::xdp::check_xdp_support;
+use steerdns_config::diagnostic::render;
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_config::server::ServerConfig;
+use steerdns_config::text::wording::format_count;
+use steerdns_core::observability::alert::evaluate::stale_measurement_conditions;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::clock::unix_now;
+use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
+use steerdns_io::load::lint_permissions::lint_secret_permissions;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
+use steerdns_net::tls_cert::CertResolver;
+use steerdns_server::listeners::xdp::check_xdp_support;
 
 /// Reads and compiles all files as `serve` does, and prints their errors, warnings and notes. The exit status is 1 if there is an error.
 #[derive(Debug, clap::Args)]

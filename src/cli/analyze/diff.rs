@@ -11,28 +11,28 @@ use serde_json::json;
 
 use super::git_revision::GitRevision;
 use super::simulation::{SimulatedFailure, SimulationBaseline};
-use crate::authority::dynamic::DynamicZones;
-use crate::authority::impact::baseline::{DemandModel, ImpactBaseline};
-use crate::authority::impact::change::{ChangeReport, DiffSide};
-use crate::authority::impact::report::ImpactScore;
-use crate::authority::plan::Plan;
 use crate::cli::drill::{
     FailureDomain, ImpactFormat, ROUNDING_TOLERANCE, check_moved_limit, fetch_answer_counts, parse_percent,
 };
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::config::diagnostic::render;
-use crate::config::read::{FileSystem, parent_directory};
-use crate::config::validate::ValidatedConfig;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
-use crate::health::check::leaf_checks;
-use crate::health::detection_bound::DetectionBound;
-use crate::io::load::disk::local_file_system;
-use crate::io::load::{ConfigLoader, LoadedConfig};
-use crate::io::state;
-use crate::observability::expectation::spec::Expectation;
-use crate::topology::geo::location_table::LocationTable;
+use steerdns_config::diagnostic::render;
+use steerdns_config::read::{FileSystem, parent_directory};
+use steerdns_config::validate::ValidatedConfig;
+use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::report::ImpactScore;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
+use steerdns_core::health::check::leaf_checks;
+use steerdns_core::health::detection_bound::DetectionBound;
+use steerdns_core::observability::expectation::spec::Expectation;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_io::load::disk::local_file_system;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
+use steerdns_io::state;
 
 /// Shows what a change of the files does to viewers: how many move to another cluster, and from where; which records, services and nodes
 /// are new, changed or gone; and which promises break. Reads both versions as `serve` would, and asks the running server only with --live.

@@ -10,20 +10,20 @@ use std::time::Instant;
 use serde_json::Value;
 
 use super::simulation::DEFAULT_PEAK_UTILIZATION;
-use crate::authority::dynamic::DynamicZones;
-use crate::authority::publisher::simulate_balance::{is_load_known, predict_snapshot};
-use crate::authority::snapshot::Snapshot;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlConnectError};
 use crate::cli::{encode_query, print_stdout, report_failure};
-use crate::config::clusters::selectors::resolve_selector;
-use crate::config::diagnostic::render;
-use crate::health::overrides::NodeSelector;
-use crate::health::target::ProbeTarget;
-use crate::io::admin::explain_request::ExplainRequest;
-use crate::io::load::{ConfigLoader, LoadedConfig};
-use crate::io::state;
-use crate::topology::geo::location_table::LocationTable;
+use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_core::authority::publisher::simulate_balance::{is_load_known, predict_snapshot};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
+use steerdns_io::state;
 
 /// Explains an answer: which address located the client, where that is, which rule applies, the ranked list with its costs, each node's
 /// verdict, the answer, its TTL and its scope. Asks the running server; without one, it reads the files and takes all nodes to be up. With

@@ -10,9 +10,9 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::io::git::command::{GitCommand, GitError, GitLimits, GitProcess};
-use crate::io::git::worktree;
-use crate::io::load::disk::{list_files, read_file};
+use steerdns_io::git::command::{GitCommand, GitError, GitLimits, GitProcess};
+use steerdns_io::git::worktree;
+use steerdns_io::load::disk::{list_files, read_file};
 
 /// The start of git's error message for a repository whose owner it does not trust.
 const DUBIOUS_OWNERSHIP: &str = "detected dubious ownership";

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use super::learn_logs::AccessLogReader;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::config::diagnostic::render;
-use crate::config::tables::rtt::{self, ROWS_MAX};
-use crate::config::text::duration;
-use crate::config::text::wording::{format_count, format_list, format_value};
-use crate::io::load::{ConfigLoader, LoadedTopology};
-use crate::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
-use crate::topology::cluster::Inventory;
+use steerdns_config::diagnostic::render;
+use steerdns_config::tables::rtt::{self, ROWS_MAX};
+use steerdns_config::text::duration;
+use steerdns_config::text::wording::{format_count, format_list, format_value};
+use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
+use steerdns_core::topology::cluster::Inventory;
+use steerdns_io::load::{ConfigLoader, LoadedTopology};
 
 /// Turns access logs into a table of round-trip times, for the `rtt` of a policy. Each cluster's log has the time of each viewer's connection;
 /// viewers who never sent one get the times of their neighbours.

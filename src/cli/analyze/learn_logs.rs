@@ -9,12 +9,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::config::tables::rtt_log::{self, RttLogSample};
-use crate::config::text::archives::ArchiveFormat;
-use crate::config::text::wording::{format_count, format_value};
-use crate::io::clock::unix_now;
-use crate::steering::learn::samples::SampleCollector;
-use crate::topology::cluster::{ClusterId, Inventory};
+use steerdns_config::tables::rtt_log::{self, RttLogSample};
+use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_config::text::wording::{format_count, format_value};
+use steerdns_core::steering::learn::samples::SampleCollector;
+use steerdns_core::topology::cluster::{ClusterId, Inventory};
+use steerdns_io::clock::unix_now;
 
 /// How far a line's timestamp may be ahead of the system clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);

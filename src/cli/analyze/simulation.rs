@@ -6,16 +6,16 @@ use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::authority::impact::baseline::ImpactBaseline;
-use crate::authority::impact::report::{ImpactReport, ImpactScore};
-use crate::authority::plan::Plan;
-use crate::authority::publisher::Publisher;
-use crate::authority::publisher::simulate_balance::{SimulatedBalancer, describe_load_reporting};
-use crate::authority::snapshot::Snapshot;
-use crate::health::overrides::NodeSelector;
-use crate::health::state_table::HealthTable;
-use crate::health::target::ProbeTarget;
-use crate::topology::cluster::{Cluster, ClusterId, Node};
+use steerdns_core::authority::impact::baseline::ImpactBaseline;
+use steerdns_core::authority::impact::report::{ImpactReport, ImpactScore};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::publisher::simulate_balance::{SimulatedBalancer, describe_load_reporting};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::health::state_table::HealthTable;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::topology::cluster::{Cluster, ClusterId, Node};
 
 /// The limit on the number of rebalanced failures times the number of ranked lists. Run time grows with both.
 const REBALANCE_BUDGET: usize = 1 << 16;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
-use crate::io::admin::requests::ChallengeRequest;
+use steerdns_io::admin::requests::ChallengeRequest;
 
 /// Publishes or removes the proof of an ACME client on the running server. It is for hooks of ACME clients on this machine; others send
 /// DNS UPDATE.

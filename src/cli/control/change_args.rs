@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, extract_outcome};
 use crate::cli::{print_stdout, report_failure};
-use crate::io::admin::requests::to_query_string;
+use steerdns_io::admin::requests::to_query_string;
 
 /// Who makes a change, on which server, and how the outcome is printed.
 #[derive(Debug, clap::Args)]

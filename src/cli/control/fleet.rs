@@ -8,14 +8,14 @@ use super::change_args::ChangeArgs;
 use crate::cli::monitor::status_text::{json_array, json_str};
 use crate::cli::support::table::{format_age, format_table};
 use crate::cli::{ConfigArgs, enter_state_dir_as_owner, print_stdout, report_failure};
-use crate::config::server::ServerConfig;
-use crate::config::text::wording::invalid_key_reason;
-use crate::io::admin::requests::RemoveServerRequest;
-use crate::io::fleet::credentials::FleetCredentials;
-use crate::io::load;
-use crate::io::state;
-use crate::observability::alert::git_sync::short_commit_id;
-use crate::server::fleet::read_credentials;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::text::wording::invalid_key_reason;
+use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_io::admin::requests::RemoveServerRequest;
+use steerdns_io::fleet::credentials::FleetCredentials;
+use steerdns_io::load;
+use steerdns_io::state;
+use steerdns_server::fleet::read_credentials;
 
 /// The default port for connections between the servers of a fleet.
 const DEFAULT_FLEET_PORT: u16 = 7946;

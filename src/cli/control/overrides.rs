@@ -11,10 +11,10 @@ use super::change_args::ChangeArgs;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::table::format_age;
 use crate::cli::{print_stdout, report_failure};
-use crate::config::text::duration;
-use crate::io::admin::requests::{ClearOverrideRequest, OverrideRequest};
-use crate::observability::alert::message::humanize_rfc3339;
-use crate::server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaining};
+use steerdns_config::text::duration;
+use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
+use steerdns_server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaining};
 
 /// Sets an override.
 #[derive(Debug, clap::Args)]

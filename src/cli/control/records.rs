@@ -4,16 +4,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::change_args::login_name;
-use crate::authority::dynamic::DynamicZones;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlConnectError, extract_outcome, parse_reply};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
-use crate::io::admin::requests::{RecordQuery, to_query_string};
-use crate::io::admin::responses::ListedRecord;
-use crate::io::load;
-use crate::io::state;
-use crate::server::dynamic_update::records::RecordFilter;
+use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_io::admin::requests::{RecordQuery, to_query_string};
+use steerdns_io::admin::responses::ListedRecord;
+use steerdns_io::load;
+use steerdns_io::state;
+use steerdns_server::dynamic_update::records::RecordFilter;
 
 /// Lists the records that machines wrote into dynamic zones, and the proofs of ACME clients, with who wrote them and when. With --remove,
 /// takes records out, in a fleet at all servers.

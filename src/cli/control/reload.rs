@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
 use crate::cli::report_failure;
-use crate::io::admin::requests::ReloadRequest;
+use steerdns_io::admin::requests::ReloadRequest;
 
 /// Reloads the files of the running server. If they have errors, it prints them, the last good files stay in force, and the exit status is
 /// 1.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
-use crate::io::admin::requests::RollbackRequest;
+use steerdns_io::admin::requests::RollbackRequest;
 
 /// Puts an earlier commit of the repository in force and pins it: new commits of the branch wait until --resume.
 #[derive(Debug, clap::Args)]

@@ -14,7 +14,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use super::learn::{self, CARRIER_GEOFEED};
-use crate::io::admin::control;
+use steerdns_io::admin::control;
 
 /// The example configuration that ships in the repository.
 const EXAMPLE_FILES: [(&str, &str); 5] = [

@@ -12,8 +12,8 @@ use tokio::process::Command;
 
 use super::{CHANGE_TIMEOUT, POLL_INTERVAL};
 use crate::cli::print_stdout;
-use crate::io::admin::explain_request::ExplainRequest;
-use crate::server::Server;
+use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_server::Server;
 
 /// The carrier's geofeed. It uses public addresses, because `diff` counts no clients in other ranges.
 pub(crate) const CARRIER_GEOFEED: &str = "\

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Runtime;
 
 use super::mock_node::{MockNode, MockNodeState};
-use crate::base::lock::lock_ignore_poison;
-use crate::topology::cluster::{Inventory, NodeAddress};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::topology::cluster::{Inventory, NodeAddress};
 
 /// A cluster key and a node key.
 pub(crate) type MockNodeKey = (Arc<str>, Arc<str>);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::mock_node::{read_request_head, send_response};
-use crate::authority::snapshot::SnapshotCell;
+use steerdns_core::authority::snapshot::SnapshotCell;
 
 const PAGE_TEMPLATE: &str = include_str!("player.html");
 
@@ -36,7 +36,7 @@ fn render_page(snapshot_cell: &SnapshotCell, steering: SocketAddr) -> String {
     let snapshot = snapshot_cell.load();
     let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);
     let addresses = nodes.flat_map(|node| &node.addresses);
-    let mock_url = |address: &crate::topology::cluster::NodeAddress| {
+    let mock_url = |address: &steerdns_core::topology::cluster::NodeAddress| {
         let server = SocketAddr::new(address.probe_ip, address.probe_port?);
         Some((address.ip.to_string(), format!("http://{server}")))
     };

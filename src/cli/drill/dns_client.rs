@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::dns::wire::client;
-use crate::dns::wire::edns::ClientSubnet;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::io::admin::responses::DrillTestQuery;
-use crate::io::probe::dns::exchange_over_tcp;
+use steerdns_core::dns::wire::client;
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_io::admin::responses::DrillTestQuery;
+use steerdns_io::probe::dns::exchange_over_tcp;
 
 /// The response timeout. It is short because the server is on this machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -18,16 +18,16 @@ use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
 use super::monitor::status_text::answer_counts;
 use super::support::control_client::ControlClient;
 use super::{print_stdout, report_failure};
-use crate::authority::impact::baseline::{DemandModel, ImpactBaseline};
-use crate::authority::impact::report::ImpactReport;
-use crate::authority::plan::Plan;
-use crate::config::clusters::selectors::resolve_selector;
-use crate::config::diagnostic::render;
-use crate::health::overrides::NodeSelector;
-use crate::io::load::ConfigLoader;
-use crate::observability::history::document::{ReportRow, ReportSection};
-use crate::topology::cluster::Inventory;
-use crate::topology::geo::location_table::LocationTable;
+use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns_core::authority::impact::report::ImpactReport;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::observability::history::document::{ReportRow, ReportSection};
+use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_io::load::ConfigLoader;
 
 /// Shows what a failure would do, from the files alone: where clients would go, at which latency, and how full clusters would get; without
 /// --kill, for the worst single failure of a node, of a cluster and of a region. With --real, the running server treats the nodes as
@@ -111,7 +111,7 @@ impl FailureDomain {
                 regions.into_iter().map(|region| format!("region:{region}")).collect()
             }
             FailureDomain::Node => {
-                let nodes = |cluster: &crate::topology::cluster::Cluster| {
+                let nodes = |cluster: &steerdns_core::topology::cluster::Cluster| {
                     let key = Arc::clone(&cluster.key);
                     cluster.nodes.iter().map(move |node| format!("{key}/{}", node.key)).collect::<Vec<_>>()
                 };

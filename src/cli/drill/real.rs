@@ -16,11 +16,11 @@ use super::scheduled::DrillRunOutcome;
 use crate::cli::control::change_args::login_name;
 use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
-use crate::health::overrides::NodeSelector;
-use crate::io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
-use crate::io::admin::responses::{DrillDescription, DrillState, DrillStatus, DrillTestQuery};
-use crate::server::traffic::drill_requests::DRILL_POLL_INTERVAL;
-use crate::steering::slots::SLOTS;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::steering::slots::SLOTS;
+use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
+use steerdns_io::admin::responses::{DrillDescription, DrillState, DrillStatus, DrillTestQuery};
+use steerdns_server::traffic::drill_requests::DRILL_POLL_INTERVAL;
 
 /// The error for a drill that the operator canceled before it started.
 pub(crate) const DRILL_CANCELED: &str = "no drill was started";

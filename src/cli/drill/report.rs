@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::dns_client::DrillQuery;
-use crate::observability::history::document::{ReportRow, ReportSection};
+use steerdns_core::observability::history::document::{ReportRow, ReportSection};
 
 /// How long to wait for the nodes to recover after the drill ends.
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);

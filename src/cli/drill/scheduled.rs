@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::authority::impact::displaced::DisplacementReason;
 use crate::cli::monitor::alert::send_test_alert;
 use crate::cli::monitor::report::{HistoryCollection, read_server_config};
 use crate::cli::monitor::report_period::{ParsedPeriod, parse_period};
 use crate::cli::report_failure;
 use crate::cli::support::control_client::ControlClient;
-use crate::config::diagnostic::render;
-use crate::health::verdict::DRILL_LAYER;
-use crate::io::admin::dashboard::render_report_html;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::load;
-use crate::io::notifier::NotifyDestination;
-use crate::observability::alert::message::format_rfc3339;
-use crate::observability::history::document::{ReportDocument, ReportRow, ReportSection};
-use crate::observability::history::period::ReportPeriod;
-use crate::observability::history::report::IncidentReport;
-use crate::observability::history::report_text::build_report_document;
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::health::verdict::DRILL_LAYER;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::history::document::{ReportDocument, ReportRow, ReportSection};
+use steerdns_core::observability::history::period::ReportPeriod;
+use steerdns_core::observability::history::report::IncidentReport;
+use steerdns_core::observability::history::report_text::build_report_document;
+use steerdns_io::admin::dashboard::render_report_html;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::load;
+use steerdns_io::notifier::NotifyDestination;
 
 /// The default report period for a simulated drill, which covers the entire history.
 const DEFAULT_LOOKBACK: &str = "7d";

@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::config::diagnostic::render;
-use crate::config::text::wording::{closest_match, format_list};
-use crate::io::clock::unix_now;
-use crate::io::load;
-use crate::io::notifier::{NotifyDestination, deliver_notification};
-use crate::observability::alert::message;
-use crate::observability::alert::receiver::AlertReceiver;
+use steerdns_config::diagnostic::render;
+use steerdns_config::text::wording::{closest_match, format_list};
+use steerdns_core::observability::alert::message;
+use steerdns_core::observability::alert::receiver::AlertReceiver;
+use steerdns_io::clock::unix_now;
+use steerdns_io::load;
+use steerdns_io::notifier::{NotifyDestination, deliver_notification};
 
 /// Tests whether alerts arrive.
 #[derive(Debug, clap::Args)]

@@ -9,10 +9,10 @@ use super::status_text::json_str;
 use crate::cli::support::control_client::{ControlClient, ControlConnectError};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
-use crate::config::diagnostic::render;
-use crate::io::load;
-use crate::io::state;
-use crate::observability::history::entry::format_request_parameters;
+use steerdns_config::diagnostic::render;
+use steerdns_core::observability::history::entry::format_request_parameters;
+use steerdns_io::load;
+use steerdns_io::state;
 
 /// Lists who changed what on this server, from where, and with which outcome; the newest last.
 #[derive(Debug, clap::Args)]

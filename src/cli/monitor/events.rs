@@ -12,8 +12,8 @@ use super::status_text::json_str;
 use crate::cli::support::control_client::{ControlClient, connect_error};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
-use crate::io::admin::control;
-use crate::io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change};
+use steerdns_io::admin::control;
+use steerdns_io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change};
 
 /// How long --follow waits before it reconnects after the server stops.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);

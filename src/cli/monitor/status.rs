@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::support::control_client::{ControlClient, ControlConnectError};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
-use crate::observability::status::{self, NodeStateCounts};
+use steerdns_core::observability::status::{self, NodeStateCounts};
 
 /// Shows whether the running server serves viewers, what is wrong and why, and the state of each cluster. On a terminal a summary, else
 /// all of it as JSON.

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::cli::support::table::format_age;
-use crate::config::text::wording::format_count;
-use crate::io::admin::dashboard::{format_throughput, strip_digits};
-use crate::observability::alert::display_state::DisplayState;
-use crate::observability::alert::git_sync::short_commit_id;
-use crate::observability::alert::summary::ActiveProblem;
-use crate::observability::status::{PlayerReportStatus, ServerStatus, TargetStatus};
+use steerdns_config::text::wording::format_count;
+use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::status::{PlayerReportStatus, ServerStatus, TargetStatus};
+use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 
 /// The maximum number of rows in a list. When [`truncate_rows`] truncates one, a final row counts the rest.
 const MAX_ROWS: usize = 20;

@@ -15,8 +15,8 @@ use crate::cli::report_failure;
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::cli::support::screen::AlternateScreen;
 use crate::cli::support::table::{format_table, is_color_enabled};
-use crate::observability::alert::display_state::DisplayState;
-use crate::observability::status::{ClusterLoadStatus, NodeStateCounts, ServerStatus};
+use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::status::{ClusterLoadStatus, NodeStateCounts, ServerStatus};
 
 /// How often `top` polls the server.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

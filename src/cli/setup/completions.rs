@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use clap_complete::aot::{Shell, generate};
 
 use crate::cli::{CommandLine, print_stdout};
-use crate::config::text::wording::format_value;
+use steerdns_config::text::wording::format_value;
 
 /// The environment variable that overrides the default of `--format`.
 const FORMAT_ENV_VAR: &str = "STEERDNS_FORMAT";

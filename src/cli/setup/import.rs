@@ -8,14 +8,14 @@ use std::process::ExitCode;
 
 use crate::cli::analyze::check::DiagnosticFormatArg;
 use crate::cli::{print_stdout, report_failure};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::diagnostic::render;
-use crate::config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
-use crate::config::read::FileSystem;
-use crate::config::text::wording::{format_count, format_list};
-use crate::dns::wire::name::Name;
-use crate::io::load::ConfigLoader;
-use crate::io::load::disk::{list_entries, read_file};
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::diagnostic::render;
+use steerdns_config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
+use steerdns_config::read::FileSystem;
+use steerdns_config::text::wording::{format_count, format_list};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::load::ConfigLoader;
+use steerdns_io::load::disk::{list_entries, read_file};
 
 /// The maximum number of existing files listed in the error message.
 const MAX_LISTED_FILES: usize = 5;

@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use crate::cli::support::table::format_table;
 use crate::cli::{PACKAGED_CONFIG_DIR, print_stdout, report_failure, setup::init_files, setup::init_prompts};
-use crate::config::clusters::location::format_point;
-use crate::config::diagnostic::render;
-use crate::config::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
-use crate::config::text::wording::{format_count, format_value};
+use steerdns_config::clusters::location::format_point;
+use steerdns_config::diagnostic::render;
+use steerdns_config::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
+use steerdns_config::text::wording::{format_count, format_value};
 
 /// The state directory of the packaged server, which cannot write anywhere else.
 const PACKAGED_STATE_DIR: &str = "/var/lib/steerdns";

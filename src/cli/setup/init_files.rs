@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::config::diagnostic::{Diagnostic, Severity, render};
-use crate::config::read::FileSystem;
-use crate::config::text::wording::format_list;
-use crate::io::load::ConfigLoader;
-use crate::io::load::disk::local_file_system;
+use steerdns_config::diagnostic::{Diagnostic, Severity, render};
+use steerdns_config::read::FileSystem;
+use steerdns_config::text::wording::format_list;
+use steerdns_io::load::ConfigLoader;
+use steerdns_io::load::disk::local_file_system;
 
 /// Fails if any of `paths` already exists in `dir`.
 pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p Path>) -> Result<(), String> {

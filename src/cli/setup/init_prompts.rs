@@ -2,7 +2,7 @@
 
 use std::io::BufRead;
 
-use crate::config::init::{InitCluster, InitConfig, InitLocation, input};
+use steerdns_config::init::{InitCluster, InitConfig, InitLocation, input};
 
 /// The default name of the steered service.
 pub(crate) const DEFAULT_SERVICE: &str = "play";

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::print_stdout;
-use crate::config::schema;
+use steerdns_config::schema;
 
 /// Prints every key that a file may have: as a JSON Schema, with which editors complete and check the file, or in words.
 #[derive(Debug, clap::Args)]

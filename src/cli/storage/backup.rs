@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::config::text::wording::format_count;
-use crate::server::backup::create_backup;
+use steerdns_config::text::wording::format_count;
+use steerdns_server::backup::create_backup;
 
 /// Saves a server into one file: steerdns.toml, the files that it names, and the state directory. The server may run meanwhile. Only you
 /// can read the file, since it may hold keys and tokens.

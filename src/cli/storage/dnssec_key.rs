@@ -6,23 +6,23 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use crate::authority::plan::Plan;
-use crate::authority::plan::zones::ServedZone;
 use crate::cli::support::table::{format_age, format_table, is_color_enabled};
 use crate::cli::{
     ConfigArgs, block_on, enter_state_dir_as_owner, print_stdout, report_failure, storage::dnssec_key_files,
 };
-use crate::config::server::ServerConfig;
-use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
-use crate::dns::dnssec::key_file::{format_ds_record, format_public_key_file};
-use crate::dns::dnssec::rollover::{self, ParentDs};
-use crate::dns::dnssec::signer::{SigningPolicy, ZoneKey};
-use crate::dns::wire::name::Name;
-use crate::io::clock::unix_now;
-use crate::io::load::load_without_geo_data;
-use crate::io::probe::parent_ds::lookup_parent_ds;
-use crate::io::state::{KEYS_DIR, read_zone_keys, write_key};
-use crate::server::dnssec::key_manager::generate_zone_keys;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::zones::ServedZone;
+use steerdns_core::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
+use steerdns_core::dns::dnssec::key_file::{format_ds_record, format_public_key_file};
+use steerdns_core::dns::dnssec::rollover::{self, ParentDs};
+use steerdns_core::dns::dnssec::signer::{SigningPolicy, ZoneKey};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::clock::unix_now;
+use steerdns_io::load::load_without_geo_data;
+use steerdns_io::probe::parent_ds::lookup_parent_ds;
+use steerdns_io::state::{KEYS_DIR, read_zone_keys, write_key};
+use steerdns_server::dnssec::key_manager::generate_zone_keys;
 
 /// Manages the keys that sign zones. They are in `keys/` in the state directory; a running server takes changes over within seconds.
 #[derive(Debug, clap::Args)]

@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::dns::dnssec::key::{DnssecKey, PublicKey};
-use crate::dns::dnssec::key_file::{KeyTiming, parse_private_key_file, parse_public_key_file};
-use crate::dns::dnssec::pem::{is_pem, parse_private_key};
-use crate::dns::dnssec::signer::ZoneKey;
-use crate::dns::wire::name::Name;
-use crate::io::load::disk::read_file;
+use steerdns_core::dns::dnssec::key::{DnssecKey, PublicKey};
+use steerdns_core::dns::dnssec::key_file::{KeyTiming, parse_private_key_file, parse_public_key_file};
+use steerdns_core::dns::dnssec::pem::{is_pem, parse_private_key};
+use steerdns_core::dns::dnssec::signer::ZoneKey;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::load::disk::read_file;
 
 /// DNSSEC keys by zone.
 type KeysByZone = BTreeMap<Name, Vec<ZoneKey>>;

@@ -8,11 +8,11 @@ use serde_json::json;
 use crate::cli::control::change_args::login_name;
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
-use crate::config::text::wording::{format_count, format_value};
-use crate::io::admin::backend::AuditActor;
-use crate::io::clock::unix_now;
-use crate::observability::alert::message::format_rfc3339;
-use crate::server::backup;
+use steerdns_config::text::wording::{format_count, format_value};
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::clock::unix_now;
+use steerdns_server::backup;
 
 /// Restores a backup of `steerdns backup`: steerdns.toml to the path of --config, and the other files to where that names them. Before it
 /// writes anything, it checks every octet, and whether a server could start with the files.

@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path, demo::dirs};
-use crate::config::diagnostic::render;
-use crate::config::diagnostic::{Diagnostic, has_errors};
-use crate::io::admin::control;
-use crate::io::admin::responses::ChangeOutcome;
-use crate::io::load;
+use steerdns_config::diagnostic::render;
+use steerdns_config::diagnostic::{Diagnostic, has_errors};
+use steerdns_io::admin::control;
+use steerdns_io::admin::responses::ChangeOutcome;
+use steerdns_io::load;
 
 /// Which server to ask.
 #[derive(Debug, Default, clap::Args)]
@@ -98,7 +98,7 @@ impl ControlClient {
         self.get_typed(path)
     }
 
-    /// Sends a GET request, and parses the reply as one of the [`status`](crate::observability::status)
+    /// Sends a GET request, and parses the reply as one of the [`status`](steerdns_core::observability::status)
     /// types.
     pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         parse_reply(&self.get(path)??)

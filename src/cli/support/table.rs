@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use crate::config::text::duration;
+use steerdns_config::text::duration;
 
 /// The cell values that are colored, each with its SGR color code.
 const CELL_COLORS: [(&str, &str); 7] = [

@@ -1,8 +1,8 @@
 //! Parses `[balance]` in clusters.toml: capacity-based load balancing between clusters.
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::TableReader;
-use crate::steering::balance::settings::{BalanceConfig, LoadWatermarks};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::TableReader;
+use steerdns_core::steering::balance::settings::{BalanceConfig, LoadWatermarks};
 
 /// The parsed `[balance]` table.
 #[derive(Clone, Debug)]

@@ -1,16 +1,13 @@
 //! Parses and formats the `place` of clusters and vantage points: coordinates or a city.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::ConfigValue;
-use crate::config::text::wording::{closest_match, format_list, format_value};
-use crate::topology::geo::cities::{self, DataCenterCity};
-use crate::topology::geo::location::GeoPoint;
+use crate::diagnostic::Diagnostic;
+use crate::document::ConfigValue;
+use crate::text::wording::{closest_match, format_list, format_value};
+use steerdns_core::topology::geo::cities::{self, DataCenterCity};
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// Parses `[latitude, longitude]`, a city name or an airport code.
-pub(in crate::config) fn parse_location(
-    value: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<GeoPoint> {
+pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<GeoPoint> {
     if let Some(text) = value.as_str() {
         let (message, hint) = match (resolve_city(text), parse_coordinates(text)) {
             (Ok(city), _) => return Some(city.point()),
@@ -41,7 +38,7 @@ pub(in crate::config) fn parse_location(
 }
 
 /// Returns the point at these coordinates, or an error message and a hint if they are out of range.
-pub(in crate::config) fn validate_coordinates(lat: f64, lon: f64) -> Result<GeoPoint, (String, String)> {
+pub(crate) fn validate_coordinates(lat: f64, lon: f64) -> Result<GeoPoint, (String, String)> {
     GeoPoint::new(lat, lon).ok_or_else(|| {
         let hint = match GeoPoint::new(lon, lat) {
             Some(_) => format!("latitude comes first: `[{lon}, {lat}]`"),
@@ -52,7 +49,7 @@ pub(in crate::config) fn validate_coordinates(lat: f64, lon: f64) -> Result<GeoP
 }
 
 /// Returns the city that `text` names, or an error message and a hint if it is unknown or ambiguous.
-pub(in crate::config) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (String, String)> {
+pub(crate) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (String, String)> {
     match &cities::find_by_name(text)[..] {
         [city] => Ok(city),
         [] => {
@@ -72,13 +69,13 @@ pub(in crate::config) fn resolve_city(text: &str) -> Result<&'static DataCenterC
 
 /// Returns the city name that `text` may be a typo of. Airport codes get no suggestion, because almost any
 /// three letters have a close match.
-pub(in crate::config) fn suggest_city(text: &str) -> Option<&'static str> {
+pub(crate) fn suggest_city(text: &str) -> Option<&'static str> {
     let names = cities::all_cities().filter_map(|city| city.name.split(',').next());
     closest_match(text, names).filter(|_| text.chars().count() > 3)
 }
 
 /// Parses coordinates as copied from a map, such as `19.08, 72.88`, with or without brackets.
-pub(in crate::config) fn parse_coordinates(text: &str) -> Option<(f64, f64)> {
+pub(crate) fn parse_coordinates(text: &str) -> Option<(f64, f64)> {
     let (lat, lon) = text.trim().trim_matches(['[', ']']).split_once([',', '，'])?;
     lat.trim().parse().ok().zip(lon.trim().parse().ok())
 }
@@ -89,7 +86,7 @@ pub fn format_point(point: GeoPoint) -> String {
 }
 
 /// Formats a city as a TOML value for `place`. Adds the country if the name is ambiguous.
-pub(in crate::config) fn format_city(city: &DataCenterCity) -> String {
+pub(crate) fn format_city(city: &DataCenterCity) -> String {
     match cities::find_by_name(city.name).len() {
         1 => format!("\"{}\"", city.name),
         _ => format!("\"{}, {}\"", city.name, city.country()),

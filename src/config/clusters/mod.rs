@@ -16,21 +16,21 @@ use self::checks::{RawCheck, parse_check};
 use self::location::{format_city, parse_location};
 use self::nodes::{RawNode, parse_node, parse_override, parse_target_host};
 use self::policies::{RawPolicy, parse_policy};
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan, downgrade_errors, has_errors};
-use crate::config::document::{
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan, downgrade_errors, has_errors};
+use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, parse_document,
     reject_case_collisions,
 };
-use crate::config::schema;
-use crate::config::server::fleet::{RawVantage, parse_vantage};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::health::quorum::MAX_VANTAGES;
-use crate::topology::cluster::{
+use crate::schema;
+use crate::server::fleet::{RawVantage, parse_vantage};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::quorum::MAX_VANTAGES;
+use steerdns_core::topology::cluster::{
     CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
 };
-use crate::topology::geo::cities;
-use crate::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// Maximum number of checks; keeps check IDs small.
 pub const CHECKS_MAX: usize = 1024;
@@ -278,13 +278,13 @@ fn validate_min_nodes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::check::{
+    use std::time::Duration;
+    use steerdns_core::health::check::{
         CheckKind, DnsCheck, DnsCheckTransport, ExecCheck, ExpectedJsonValue, HttpMethod, HttpVersion,
         IcmpCheck, IcmpLossLimit, SrtCheck, SrtRejectPolicy,
     };
-    use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
-    use crate::topology::cluster::OverrideKind;
-    use std::time::Duration;
+    use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+    use steerdns_core::topology::cluster::OverrideKind;
 
     fn parse_valid_config(text: &str) -> ClustersConfig {
         let mut diagnostics = Vec::new();

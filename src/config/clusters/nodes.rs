@@ -3,11 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::topology::cluster::{Node, NodeAddress, OverrideKind, StaticOverride};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::{Node, NodeAddress, OverrideKind, StaticOverride};
 
 /// A parsed node with its source spans.
 #[derive(Clone, Debug)]

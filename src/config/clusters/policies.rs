@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::clusters::shares::{RawShare, parse_share};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
-use crate::config::text::geo_codes;
-use crate::config::text::networks;
-use crate::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
-use crate::topology::geo::location::Prefix;
+use crate::clusters::shares::{RawShare, parse_share};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
+use crate::text::geo_codes;
+use crate::text::networks;
+use steerdns_core::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
+use steerdns_core::topology::geo::location::Prefix;
 
 /// A parsed policy. Clusters are still names, not IDs, and referenced files have not been read.
 #[derive(Clone, Debug)]
@@ -159,7 +159,7 @@ fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) 
 }
 
 /// Parses a list of cluster names, and reports duplicates.
-pub(in crate::config) fn parse_cluster_list(
+pub(crate) fn parse_cluster_list(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> SpannedValue<Vec<SpannedValue<Arc<str>>>> {
@@ -262,7 +262,7 @@ fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &m
 }
 
 /// Takes the keys that match clients from `table`. Returns the match, and its prefixes with their spans.
-pub(in crate::config) fn parse_client_match(
+pub(crate) fn parse_client_match(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
@@ -293,8 +293,8 @@ pub(in crate::config) fn parse_client_match(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::clusters;
-    use crate::config::diagnostic::SourceFile;
+    use crate::clusters;
+    use crate::diagnostic::SourceFile;
 
     fn parse_valid_policy(text: &str) -> RawPolicy {
         let mut diagnostics = Vec::new();

@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use crate::config::text::wording::{closest_match, format_list};
-use crate::health::overrides::NodeSelector;
-use crate::topology::cluster::Inventory;
+use crate::text::wording::{closest_match, format_list};
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::topology::cluster::Inventory;
 
 /// Maximum number of nodes listed in the error for an ambiguous selector.
 const LISTED_NODES_MAX: usize = 5;
@@ -102,7 +102,7 @@ fn find_nodes_by_bare_key<'i>(selector: &NodeSelector, inventory: &'i Inventory)
     if &**node_pattern != "*" {
         return Vec::new();
     }
-    let matching_nodes = |cluster: &'i crate::topology::cluster::Cluster| {
+    let matching_nodes = |cluster: &'i steerdns_core::topology::cluster::Cluster| {
         let nodes = cluster.nodes.iter().filter(|node| node.key.eq_ignore_ascii_case(key));
         nodes.map(|node| (&*cluster.key, &*node.key))
     };
@@ -140,8 +140,8 @@ fn suggest_selector(input: &str, inventory: &Inventory) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topology::cluster::{Cluster, Node};
-    use crate::topology::geo::location::GeoPoint;
+    use steerdns_core::topology::cluster::{Cluster, Node};
+    use steerdns_core::topology::geo::location::GeoPoint;
 
     fn inventory() -> Inventory {
         let location = GeoPoint::new(1.35, 103.82).unwrap();

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue};
-use crate::config::text::wording::format_value;
-use crate::steering::slots::SHARE_BUCKETS;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue};
+use crate::text::wording::format_value;
+use steerdns_core::steering::slots::SHARE_BUCKETS;
 
 /// The group name for all of a policy's clusters that have their own nodes.
 pub const OWN_GROUP: &str = "own";

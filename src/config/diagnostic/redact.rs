@@ -2,13 +2,13 @@
 //! request comments.
 //!
 //! A file with a diagnostic may not parse, so the scanners work line by line and mask the rest of a line if
-//! they cannot find the end of a value. In TOML files, the schema in [`crate::config::schema`] defines which
+//! they cannot find the end of a value. In TOML files, the schema in [`crate::schema`] defines which
 //! values are secret. In other servers' files, secrets are recognized by the name of the setting.
 
 use std::ops::Range;
 
 use super::SourceFile;
-use crate::config::schema::{is_root_key, is_secret_key, is_secret_path};
+use crate::schema::{is_root_key, is_secret_key, is_secret_path};
 
 /// Replaces each character of a secret, so that column numbers stay correct.
 const MASK: char = '*';

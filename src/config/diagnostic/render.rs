@@ -8,12 +8,12 @@ use std::sync::Arc;
 use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
 use serde::Serialize;
 
-use crate::config::diagnostic::redact::SecretSpans;
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
-use crate::config::text::lines::{LineColumn, LineIndex};
-use crate::config::text::wording::format_count;
-use crate::config::zonefile::rdata;
-use crate::dns::zone::record::Record;
+use crate::diagnostic::redact::SecretSpans;
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::text::lines::{LineColumn, LineIndex};
+use crate::text::wording::format_count;
+use crate::zonefile::rdata;
+use steerdns_core::dns::zone::record::Record;
 
 /// The maximum number of diagnostics to render. Any more than that share a common cause.
 pub const RENDERED_MAX: usize = 1000;

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use toml::de::{DeTable, Error};
 
 use self::syntax::SyntaxReport;
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::schema;
-use crate::config::text::lines::LineIndex;
-use crate::config::text::wording::format_value;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::schema;
+use crate::text::lines::LineIndex;
+use crate::text::wording::format_value;
 
 mod paths;
 mod spanned;

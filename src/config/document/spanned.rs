@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{SourceFile, SourceSpan};
-use crate::config::schema;
+use crate::diagnostic::{SourceFile, SourceSpan};
+use crate::schema;
 
 /// A value and its span in the source file.
 #[derive(Clone, Debug)]

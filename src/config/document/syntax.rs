@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use toml::de::{DeTable, DeValue, Error};
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::schema::is_secret_key;
-use crate::config::text::confusables::ConfusableChar;
-use crate::config::text::lines::LineIndex;
-use crate::config::text::wording::{format_value, redact_query_string};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::schema::is_secret_key;
+use crate::text::confusables::ConfusableChar;
+use crate::text::lines::LineIndex;
+use crate::text::wording::{format_value, redact_query_string};
 
 /// Maximum number of syntax errors reported per file. A file with more is probably not TOML.
 const SYNTAX_ERRORS_MAX: usize = 20;

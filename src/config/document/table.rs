@@ -8,10 +8,10 @@ use toml::de::{DeTable, DeValue};
 
 use super::spanned::{DocumentContext, ParseStatus, SpannedValue};
 use super::value::{ConfigValue, lookup_variant};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::schema::{self, KeyPresence, KeySchema, ValueType};
-use crate::config::text::duration;
-use crate::config::text::wording::{closest_match, format_list, format_value};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::schema::{self, KeyPresence, KeySchema, ValueType};
+use crate::text::duration;
+use crate::text::wording::{closest_match, format_list, format_value};
 
 /// A key and its value, as the TOML parser returns them.
 type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);

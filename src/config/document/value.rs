@@ -10,10 +10,10 @@ use toml::de::DeValue;
 
 use super::paths::resolve_relative_path;
 use super::spanned::{DocumentContext, SpannedValue};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::schema::ValueType;
-use crate::config::text::duration;
-use crate::config::text::wording::{
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::schema::ValueType;
+use crate::text::duration;
+use crate::text::wording::{
     closest_match, format_list, format_value, invalid_key_reason, redact_query_string,
 };
 

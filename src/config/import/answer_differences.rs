@@ -6,9 +6,9 @@
 use std::net::IpAddr;
 
 use super::model::{ImportedRule, ImportedService, ImportedSite};
-use crate::config::diagnostic::Diagnostic;
-use crate::steering::rules::ClientMatch;
-use crate::topology::cluster::IpFamily;
+use crate::diagnostic::Diagnostic;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::IpFamily;
 
 /// The maximum number of values listed in a warning.
 const MAX_LISTED: usize = 6;

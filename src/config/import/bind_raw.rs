@@ -10,8 +10,8 @@
 use std::fmt::Write;
 
 use super::zonefile;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
 
 /// The IDs of the raw format, and of the map format that BIND had before 9.18.
 const FORMAT_RAW: u32 = 2;

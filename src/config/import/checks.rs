@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::lower::{sanitize_key, unique_key};
 use super::model::{ImportedProbe, ImportedService, ImportedSite};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::duration::format_duration;
-use crate::health::check::{CheckKind, HealthCheck, HoldDown};
-use crate::health::detection_bound::DetectionBound;
+use crate::diagnostic::Diagnostic;
+use crate::text::duration::format_duration;
+use steerdns_core::health::check::{CheckKind, HealthCheck, HoldDown};
+use steerdns_core::health::detection_bound::DetectionBound;
 
 /// Interval, timeout and `fall` (the number of failures that mark a node down).
 pub(super) type ProbeTiming = (Duration, Duration, u32);

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 
 use super::model::{HostnameTarget, ImportedNode, ImportedService, ImportedSite, ImportedZone, add_node};
 use super::zonefile;
-use crate::config::diagnostic::Diagnostic;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::Diagnostic;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 /// The longest CNAME chain that is followed. Resolvers limit theirs too.
 const MAX_CNAME_CHAIN: usize = 8;

@@ -1,7 +1,7 @@
 //! Renders the generated TOML files in the style an operator would write: clusters.toml, the per-zone files
 //! and steerdns.toml.
 //!
-//! This module only produces text. Parsing TOML is left to [`config`](crate::config).
+//! This module only produces text. Parsing TOML is left to [`config`](crate).
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -11,10 +11,12 @@ use std::time::Duration;
 use super::checks::{OutputCheck, OutputCheckBody};
 use super::lower::{OutputCluster, OutputConfig, OutputPolicy, OutputRule, OutputService};
 use super::model::ImportedNode;
-use crate::config::text::duration::format_duration;
-use crate::dns::wire::name::Name;
-use crate::health::check::{CheckKind, CheckTlsConfig, ExecCheck, HealthCheck, HttpCheck, HttpMethod};
-use crate::steering::rules::ClientMatch;
+use crate::text::duration::format_duration;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::{
+    CheckKind, CheckTlsConfig, ExecCheck, HealthCheck, HttpCheck, HttpMethod,
+};
+use steerdns_core::steering::rules::ClientMatch;
 
 /// The maximum line length in bytes. Longer lists are wrapped.
 const MAX_LINE_LEN: usize = 110;

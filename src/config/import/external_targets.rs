@@ -8,16 +8,16 @@ use std::collections::HashMap;
 
 use super::model::{CommentReason, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
 use super::zonefile::remove_record;
-use crate::config::diagnostic::render;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
-use crate::dns::zone::tree::non_alias_target;
-use crate::steering::rules::ClientMatch;
-use crate::steering::service::GENERATED_LABEL;
-use crate::steering::slots::SHARE_BUCKETS;
-use crate::topology::cluster::IpFamily;
+use crate::diagnostic::render;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
+use steerdns_core::dns::zone::tree::non_alias_target;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::steering::service::GENERATED_LABEL;
+use steerdns_core::steering::slots::SHARE_BUCKETS;
+use steerdns_core::topology::cluster::IpFamily;
 
 /// Returns whether a service sends some clients to a host name, and therefore answers all clients with a
 /// CNAME.

@@ -2,9 +2,9 @@
 
 use super::external_targets::provider_name;
 use super::model::{ImportedRule, ImportedService};
-use crate::topology::geo::location::{Continent, GeoPoint};
-use crate::topology::geo::location_table::LocationTable;
-use crate::topology::geo::{cities, countries};
+use steerdns_core::topology::geo::location::{Continent, GeoPoint};
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::{cities, countries};
 
 /// A cluster's location, and how it was determined.
 pub(super) struct LocationGuess {

@@ -2,8 +2,8 @@
 
 use url::{Position, Url};
 
-use crate::base::uri;
-use crate::health::check::{CheckKind, CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
+use steerdns_core::base::uri;
+use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
 
 /// The default of `expires_within`, so the key is omitted from the output.
 const DEFAULT_EXPIRES_WITHIN: std::time::Duration = std::time::Duration::from_secs(14 * 86_400);

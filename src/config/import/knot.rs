@@ -11,14 +11,14 @@ use super::model::{
 use super::unsupported_settings::{self, UnsupportedSettings};
 use super::value::{SourceContent, SourceEntry, SourceValue};
 use super::{yaml, zonefile};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::ZoneDialect;
-use crate::config::zonefile::ttl::parse_seconds;
-use crate::dns::wire::name::Name;
-use crate::steering::rules::ClientMatch;
-use crate::topology::cluster::IpFamily;
-use crate::topology::geo::location::{Continent, Country, Prefix, Subdivision};
+use crate::diagnostic::Diagnostic;
+use crate::text::wording::format_value;
+use crate::zonefile::ZoneDialect;
+use crate::zonefile::ttl::parse_seconds;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivision};
 
 /// The default of `storage`, the directory of Knot's zone files.
 const DEFAULT_STORAGE_DIR: &str = "/var/lib/knot";

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use super::bind_raw;
 use super::relocated_paths::PathRelocator;
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::read::{FileSystem, parent_directory};
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::encoding;
+use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::read::{FileSystem, parent_directory};
+use crate::text::wording::format_value;
+use crate::zonefile::encoding;
 
 /// The maximum number of files read in one import. Mutual includes could otherwise multiply.
 const MAX_FILES: usize = 10_000;

@@ -11,12 +11,12 @@ use super::format_truncated_list;
 use super::guess_location::{LocationGuess, guess_site_location};
 use super::model::{ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
 use super::simplify::simplify_service;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::dns::wire::name::Name;
-use crate::steering::rules::ClientMatch;
-use crate::topology::cluster::IpFamily;
-use crate::topology::geo::location::GeoPoint;
-use crate::topology::geo::location_table::LocationTable;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// The maximum number of addresses in an answer.
 const MAX_ANSWERS: usize = 64;

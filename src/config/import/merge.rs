@@ -1,8 +1,8 @@
 //! Merges the routing rules of names, records and datacenters that refer to each other.
 
 use super::model::{ImportedRule, ImportedSite};
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::location::Prefix;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The maximum number of rules after merging, which multiplies the rule counts of the parts.
 pub(super) const MAX_RULES: usize = 1000;

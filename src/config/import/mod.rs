@@ -56,11 +56,11 @@ use std::path::{Path, PathBuf};
 
 use self::loader::ImportFileLoader;
 use self::model::{CommentReason, ImportModel, ImportedZone};
-use crate::config::diagnostic::{Diagnostic, Severity, SourceSpan, has_errors};
-use crate::config::read::FileSystem;
-use crate::config::text::wording::{format_list, format_value};
-use crate::dns::wire::name::Name;
-use crate::topology::geo::embedded::BuiltinTable;
+use crate::diagnostic::{Diagnostic, Severity, SourceSpan, has_errors};
+use crate::read::FileSystem;
+use crate::text::wording::{format_list, format_value};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 const NO_ZONE_MESSAGE: &str = "these files hold no zone that could be carried over";
 

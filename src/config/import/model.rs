@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::merge::SiteRouting;
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
-use crate::health::check::HealthCheck;
-use crate::steering::rules::ClientMatch;
-use crate::topology::cluster::IpFamily;
-use crate::topology::geo::location::GeoPoint;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
+use steerdns_core::health::check::HealthCheck;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// Everything that an importer read from the source configuration.
 #[derive(Default)]

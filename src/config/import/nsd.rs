@@ -7,10 +7,10 @@ use super::model::ImportModel;
 use super::unsupported_settings::{self, UnsupportedSettings};
 use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use super::zonefile;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::ZoneDialect;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::Diagnostic;
+use crate::text::wording::format_value;
+use crate::zonefile::ZoneDialect;
+use steerdns_core::dns::wire::name::Name;
 
 /// Zone settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 4] = [

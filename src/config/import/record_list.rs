@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::lower::unique_key;
 use super::model::{ImportedNode, ImportedService, ImportedSite, ImportedZone, add_service};
 use super::zonefile;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::dns::wire::name::Name;
-use crate::topology::cluster::IpFamily;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::IpFamily;
 
 /// The records and services of a zone that have been collected so far.
 pub(super) struct ImportedZoneBuilder {

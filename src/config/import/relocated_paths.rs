@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use super::{format_truncated_list, global_warning};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::read::parent_directory;
+use crate::diagnostic::Diagnostic;
+use crate::read::parent_directory;
 
 /// The system configuration directories, and the subdirectories where packages install a nameserver's
 /// configuration.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::model::{ImportedRule, ImportedService};
-use crate::steering::rules::ClientMatch;
-use crate::topology::cluster::WEIGHT_MAX;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::WEIGHT_MAX;
 
 /// The reason for draining a node with weight 0. The minimum weight in steerdns is 1.
 const ZERO_WEIGHT_REASON: &str = "its weight was 0";

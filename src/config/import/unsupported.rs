@@ -5,11 +5,11 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use super::model::{ImportedProbe, ImportedService, ImportedZone};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::health::check::CheckKind;
+use crate::diagnostic::Diagnostic;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::health::check::CheckKind;
 
 /// Removes duplicate and unreachable services, invalid addresses, and invalid parts of HTTP checks from all
 /// zones.

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::format_truncated_list;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// The hint for a zone that the old server transferred from a primary.
 pub(super) const SECONDARY_HINT: &str =

@@ -3,8 +3,8 @@
 
 use serde_json::Value as Json;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::text::wording::format_value;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::text::wording::format_value;
 
 /// The maximum nesting depth of lists and tables. Hand-written files never exceed it.
 pub(super) const MAX_NESTING_DEPTH: usize = 64;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::loader::ImportFileLoader;
 use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::dns::wire::name::parse_escape;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use steerdns_core::dns::wire::name::parse_escape;
 
 /// The characters, other than whitespace, that end an unquoted scalar.
 const DELIMITERS: &[u8] = b"][}{;#,\"=";

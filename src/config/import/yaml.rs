@@ -7,8 +7,8 @@ use saphyr_parser::{Event, Parser, ScanError, Span};
 
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::text::wording::format_value;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::text::wording::format_value;
 
 /// The maximum number of values in a file, enough for 100,000 records. Each alias counts all values of its
 /// anchor.

@@ -9,19 +9,17 @@ use std::sync::Arc;
 use super::emit::format_relative_name;
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::{CommentReason, ImportedNode, ImportedService, ImportedZone, OriginalZoneFile};
-use crate::config::diagnostic::render;
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
-use crate::config::read::zone_filename::ZoneGuess;
-use crate::config::text::lines::LineIndex;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::normalize::{
+use crate::diagnostic::render;
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
+use crate::read::zone_filename::ZoneGuess;
+use crate::text::lines::LineIndex;
+use crate::text::wording::format_value;
+use crate::zonefile::normalize::{
     NormalizedZoneFile, ZoneSyntax, normalize_zone_file, quote_character_string,
 };
-use crate::config::zonefile::{
-    VendorRecord, ZoneDialect, ZoneFile, parse_zone_file, parse_zone_file_with_dialect,
-};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::{Record, rtype};
+use crate::zonefile::{VendorRecord, ZoneDialect, ZoneFile, parse_zone_file, parse_zone_file_with_dialect};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// The comments after the numeric fields of a SOA.
 const SOA_FIELD_COMMENTS: [&str; 5] = [

@@ -3,13 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::{InitLocation, InitNameserver, InitNode, InitService};
-use crate::config::clusters::location::{
-    parse_coordinates, resolve_city, suggest_city, validate_coordinates,
-};
-use crate::config::text::idn;
-use crate::config::text::wording::{format_list, format_value, invalid_key_reason};
-use crate::dns::wire::name::Name;
-use crate::topology::geo::cities;
+use crate::clusters::location::{parse_coordinates, resolve_city, suggest_city, validate_coordinates};
+use crate::text::idn;
+use crate::text::wording::{format_list, format_value, invalid_key_reason};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::geo::cities;
 
 /// Whether a check kind takes a request path.
 #[derive(Clone, Copy, PartialEq)]

@@ -12,8 +12,8 @@ mod templates;
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::topology::geo::cities::DataCenterCity;
-use crate::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::cities::DataCenterCity;
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// The settings from which the initial configuration is generated.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::comments::{CHINESE, ENGLISH, TemplateComments};
 use super::input::kind_for_port;
 use super::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitNameserver, InitService};
-use crate::config::clusters::location::{format_city, format_point};
+use crate::clusters::location::{format_city, format_point};
 
 /// The column at which trailing comments start.
 const COMMENT_COLUMN: usize = 36;

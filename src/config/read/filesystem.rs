@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::Name;
 
 /// The name of the cluster definition file in the zone directory.
 pub(super) const CLUSTERS_FILE: &str = "clusters.toml";

@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::zone_filename::{ZoneGuess, is_backup_name, looks_like_zone_file_name, normalize_toml_name};
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile};
-use crate::config::document::SpannedValue;
-use crate::config::read::filesystem::{CLUSTERS_FILE, FileSystem, has_config_extension};
-use crate::config::schema::EXPECTATIONS_SUFFIX;
-use crate::config::tables::csv;
-use crate::config::text::archives::ArchiveFormat;
-use crate::config::text::wording::{closest_match, format_and_more, format_value};
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, Severity, SourceFile};
+use crate::document::SpannedValue;
+use crate::read::filesystem::{CLUSTERS_FILE, FileSystem, has_config_extension};
+use crate::schema::EXPECTATIONS_SUFFIX;
+use crate::tables::csv;
+use crate::text::archives::ArchiveFormat;
+use crate::text::wording::{closest_match, format_and_more, format_value};
+use steerdns_core::dns::wire::name::Name;
 
 /// A zone file has one of these among its first tokens, including comments.
 const ZONE_FILE_KEYWORDS: [&str; 3] = ["SOA", INCLUDE, "$ORIGIN"];

@@ -7,10 +7,10 @@
 //! This module does no I/O itself. The caller provides a [`FileSystem`].
 
 pub mod empty_file;
-pub(super) mod filesystem;
-pub(super) mod ignored_files;
-pub(super) mod secrets;
-pub(super) mod zone_filename;
+pub(crate) mod filesystem;
+pub(crate) mod ignored_files;
+pub(crate) mod secrets;
+pub(crate) mod zone_filename;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -18,26 +18,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::filesystem::CLUSTERS_FILE;
-use crate::config::clusters::policies::RawPolicy;
-use crate::config::clusters::{self, ClustersConfig};
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan, has_errors};
-use crate::config::document::{ParseStatus, SpannedValue};
-use crate::config::expect;
-use crate::config::schema;
-use crate::config::server::git::GitConfig;
-use crate::config::server::{self, ServerConfig, alerts};
-use crate::config::tables::{csv, rtt};
-use crate::config::text::archives::ArchiveFormat;
-use crate::config::text::idn;
-use crate::config::text::lines::lint_missing_final_newline;
-use crate::config::text::networks;
-use crate::config::text::wording::format_value;
-use crate::config::validate::{ParsedConfig, RawZone, ReferencedFiles, ValidatedConfig, validate_config};
-use crate::config::zone_config::{self, ServicePolicy, ZoneConfig};
-use crate::config::zonefile::encoding;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
-use crate::topology::cluster::ClusterId;
+use crate::clusters::policies::RawPolicy;
+use crate::clusters::{self, ClustersConfig};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan, has_errors};
+use crate::document::{ParseStatus, SpannedValue};
+use crate::expect;
+use crate::schema;
+use crate::server::git::GitConfig;
+use crate::server::{self, ServerConfig, alerts};
+use crate::tables::{csv, rtt};
+use crate::text::archives::ArchiveFormat;
+use crate::text::idn;
+use crate::text::lines::lint_missing_final_newline;
+use crate::text::networks;
+use crate::text::wording::format_value;
+use crate::validate::{ParsedConfig, RawZone, ReferencedFiles, ValidatedConfig, validate_config};
+use crate::zone_config::{self, ServicePolicy, ZoneConfig};
+use crate::zonefile::encoding;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
+use steerdns_core::topology::cluster::ClusterId;
 
 pub use self::filesystem::{FileSystem, has_config_extension, parent_directory, zone_file_stem};
 
@@ -478,7 +478,7 @@ fn dedup_paths<'w>(paths: impl Iterator<Item = &'w SpannedValue<PathBuf>>) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::schema::{FileSchema, KeyPresence, TableSchema, ValueType};
+    use crate::schema::{FileSchema, KeyPresence, TableSchema, ValueType};
 
     /// Returns an example value that includes all nested tables, with one table for each `kind`.
     fn expanded_example(form: &'static ValueType) -> String {

@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
-use crate::dns::wire::name::Name;
+use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
+use steerdns_core::dns::wire::name::Name;
 
 /// The minimum length of a key's secret or a token. A shorter one could be guessed.
 const KEY_BYTES_MIN: usize = 16;
@@ -14,7 +14,7 @@ const KEY_BYTES_MAX: usize = 1024;
 const COOKIE_SECRETS_MAX: usize = 8;
 
 /// Decodes a base64 TSIG secret and validates its length. The error describes the problem.
-pub(in crate::config) fn decode_tsig_secret(text: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn decode_tsig_secret(text: &str) -> Result<Vec<u8>, String> {
     let plain: String = text.split_whitespace().collect();
     let bytes = STANDARD.decode(plain).map_err(|_| "is not base64 (RFC 4648 §4)".to_owned())?;
     match bytes.len() {
@@ -27,19 +27,19 @@ pub(in crate::config) fn decode_tsig_secret(text: &str) -> Result<Vec<u8>, Strin
 
 /// A TSIG key parsed from a key file.
 #[derive(Clone, Default)]
-pub(in crate::config) struct TsigKeyFile {
+pub(crate) struct TsigKeyFile {
     /// The key name, if the file specifies one.
-    pub(in crate::config) name: Option<Name>,
+    pub(crate) name: Option<Name>,
     /// The algorithm in lowercase, if the file specifies one.
-    pub(in crate::config) algorithm: Option<String>,
+    pub(crate) algorithm: Option<String>,
     /// The decoded secret.
-    pub(in crate::config) secret: Vec<u8>,
+    pub(crate) secret: Vec<u8>,
 }
 
 /// Parses a TSIG key file: bare base64, the output of BIND's `tsig-keygen` or Knot's `keymgr -t`, or
 /// `algorithm:name:secret` as for `dig -y`. If there are several keys, returns the one called `name`, or else
 /// the first.
-pub(in crate::config) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFile, String> {
+pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFile, String> {
     let text =
         std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?.trim_start_matches('\u{feff}');
     // Try bare base64 first, because a secret can start with `//` like a comment.
@@ -106,7 +106,7 @@ fn tokenize_key_file(mut text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Parses a file of server cookie secrets: 32 hexadecimal digits per line, with `#` starting a comment.
-pub(in crate::config) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRET_LEN]>, String> {
+pub(crate) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRET_LEN]>, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?;
     let mut secrets = Vec::new();
     for (line, number) in text.lines().zip(1..) {
@@ -130,7 +130,7 @@ pub(in crate::config) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; C
 }
 
 /// Parses a token file, which contains one line of visible ASCII.
-pub(in crate::config) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
+pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?.trim();
     match text.len() {
         0 => Err("holds no token".into()),
@@ -147,7 +147,7 @@ pub(in crate::config) fn parse_admin_token(bytes: &[u8]) -> Result<String, Strin
 
 /// Parses the key file of a health check, which contains one word of visible ASCII. The media server
 /// determines its length.
-pub(in crate::config) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
+pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
     match parse_single_line(bytes)? {
         "" => Err("holds no key".into()),
         key if key.len() > KEY_BYTES_MAX => Err(format!("holds more than {KEY_BYTES_MAX} characters")),
@@ -157,7 +157,7 @@ pub(in crate::config) fn parse_check_key(bytes: &[u8]) -> Result<String, String>
 }
 
 /// Parses an SRT passphrase file, which contains one line of 10 to 79 bytes, as libsrt requires.
-pub(in crate::config) fn parse_srt_passphrase(bytes: &[u8]) -> Result<String, String> {
+pub(crate) fn parse_srt_passphrase(bytes: &[u8]) -> Result<String, String> {
     match parse_single_line(bytes)? {
         text if (10..=79).contains(&text.len()) => Ok(text.into()),
         _ => Err("holds no passphrase of 10 to 79 octets".into()),

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use crate::config::read::filesystem::{CLUSTERS_FILE, zone_file_stem};
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::lint_targets::has_well_known_tld;
-use crate::config::zonefile::reverse;
-use crate::dns::wire::name::Name;
-use crate::topology::geo::location::Prefix;
+use crate::read::filesystem::{CLUSTERS_FILE, zone_file_stem};
+use crate::text::wording::format_value;
+use crate::zonefile::lint_targets::has_well_known_tld;
+use crate::zonefile::reverse;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// Common prefixes before the zone name in a file name.
 const COMMON_PREFIXES: [&str; 9] =
@@ -28,16 +28,16 @@ const COMMON_REVERSE_BLOCKS: [&[u8]; 5] =
     [&[192, 168], &[192, 0, 2], &[198, 51, 100], &[203, 0, 113], &[172, 16]];
 
 /// The zone that a zone file probably belongs to.
-pub(in crate::config) struct ZoneGuess {
+pub(crate) struct ZoneGuess {
     /// The correct stem of the zone's file names.
-    pub(in crate::config) stem: String,
+    pub(crate) stem: String,
     /// The network, if the file is named after it instead of after its reverse zone.
-    pub(in crate::config) network: Option<Prefix>,
+    pub(crate) network: Option<Prefix>,
 }
 
 impl ZoneGuess {
     /// Guesses the zone from a file's `text`, or else from its `name`.
-    pub(in crate::config) fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
+    pub(crate) fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
         if let Some(apex) = find_apex(text) {
             return Some(ZoneGuess { stem: zone_file_stem(&apex), network: None });
         }

@@ -3,9 +3,9 @@
 use super::checks::{JSON_VALUES, STATUS_CODES};
 use super::key::ValueType::{Boolean, Duration, Enum, List, Map, NonEmptyList, Secret, Text};
 use super::key::{TableSchema, ValueType, enum_keywords, optional_key, required_key};
-use crate::observability::alert::condition::AlertSeverity;
-use crate::observability::alert::receiver::MailTls;
-use crate::observability::alert::runbook::DEFAULT_RUNBOOK_PATH;
+use steerdns_core::observability::alert::condition::AlertSeverity;
+use steerdns_core::observability::alert::receiver::MailTls;
+use steerdns_core::observability::alert::runbook::DEFAULT_RUNBOOK_PATH;
 
 pub(super) static ALERT: TableSchema = TableSchema::new(&[
     optional_key(

@@ -4,7 +4,7 @@ use super::key::ValueType::{
     AnyOf, Boolean, Duration, Enum, Integer, Map, NonEmptyList, Number, Secret, Text,
 };
 use super::key::{TableSchema, ValueType, enum_keywords, optional_key, required_key, required_key_unless};
-use crate::health::check::RCODES;
+use steerdns_core::health::check::RCODES;
 
 /// The kinds that send probes.
 const PROBE_KINDS: &[&str] = &[

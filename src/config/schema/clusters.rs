@@ -4,7 +4,7 @@ use super::checks;
 use super::key::ValueType::{AnyOf, Boolean, Duration, Enum, Integer, Map, NonEmptyList, Number, Text};
 use super::key::{TableSchema, ValueType, optional_key, required_key, required_key_unless};
 use super::policies::POLICY;
-use crate::topology::cluster::{FAMILY_ADDRESSES_MAX, WEIGHT_MAX};
+use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, WEIGHT_MAX};
 
 pub(super) static ROOT: TableSchema = TableSchema::new(&[
     optional_key(

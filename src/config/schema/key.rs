@@ -260,8 +260,8 @@ impl KeySchema {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::schema::FILES;
-    use crate::config::text::duration;
+    use crate::schema::FILES;
+    use crate::text::duration;
 
     /// Returns whether `default` is a valid value of `value_type`.
     fn is_valid_default(value_type: &'static ValueType, default: &str) -> bool {

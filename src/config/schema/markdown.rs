@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::file::{FILES, FileSchema};
 use super::key::{KeyPresence, KeySchema, TableSchema, ValueType, format_toml_key};
-use crate::config::text::wording::format_list;
+use crate::text::wording::format_list;
 
 const INTRODUCTION: &str = "\
 # Every key of every file

@@ -5,10 +5,10 @@ use super::key::ValueType::{
     AnyOf, Boolean, Duration, Enum, Integer, List, Map, NonEmptyList, Number, Secret, Text,
 };
 use super::key::{TableSchema, ValueType, enum_keywords, optional_key, required_key, required_key_unless};
-use crate::config::server::RemovalPolicy;
-use crate::config::server::https::ClientHeader;
-use crate::dns::wire::tsig::TsigAlgorithm;
-use crate::topology::geo::embedded::BuiltinTable;
+use crate::server::RemovalPolicy;
+use crate::server::https::ClientHeader;
+use steerdns_core::dns::wire::tsig::TsigAlgorithm;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 /// An address to listen on.
 const SOCKET: ValueType = Text("address and port", "127.0.0.1:5300");

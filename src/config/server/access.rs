@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::authority::plan::access::AdminRole;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use steerdns_core::authority::plan::access::AdminRole;
 
 /// The parsed access settings of the admin listener. Token files have not been read.
 #[derive(Clone, Debug, Default)]

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::server::access::{RawAdminAccess, parse_admin_access};
-use crate::config::text::values::parse_listen_address;
-use crate::config::text::wording::invalid_key_reason;
-use crate::steering::client::unroutable_prefix_len;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::server::access::{RawAdminAccess, parse_admin_access};
+use crate::text::values::parse_listen_address;
+use crate::text::wording::invalid_key_reason;
+use steerdns_core::steering::client::unroutable_prefix_len;
 
 /// The settings of the admin listener.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::config::clusters::location::parse_location;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::text::values::parse_listen_address;
-use crate::config::text::wording::{format_value, invalid_key_reason};
-use crate::topology::geo::location::GeoPoint;
+use crate::clusters::location::parse_location;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::values::parse_listen_address;
+use crate::text::wording::{format_value, invalid_key_reason};
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// This server's identity in the fleet, and how it reaches its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct RawVantage {
 }
 
 /// Parses a `[vantage.…]` table of clusters.toml. Returns `None` if it has no valid `place`.
-pub(in crate::config) fn parse_vantage(
+pub(crate) fn parse_vantage(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<RawVantage> {

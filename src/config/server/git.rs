@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader, resolve_relative_path};
-use crate::config::text::wording::format_value;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader, resolve_relative_path};
+use crate::text::wording::format_value;
 
 /// The name of the link to the active working copy, in the directory of working copies.
 pub const CURRENT_LINK: &str = "current";

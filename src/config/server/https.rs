@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{SpannedValue, TableReader, reject_duplicates};
-use crate::config::text::networks::take_prefix_list;
-use crate::config::text::values::{parse_listen_address, take_ttl};
-use crate::steering::client::unroutable_prefix_len;
-use crate::topology::geo::location::Prefix;
+use crate::diagnostic::Diagnostic;
+use crate::document::{SpannedValue, TableReader, reject_duplicates};
+use crate::text::networks::take_prefix_list;
+use crate::text::values::{parse_listen_address, take_ttl};
+use steerdns_core::steering::client::unroutable_prefix_len;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The settings of the HTTPS, DNS over TLS and DNS over QUIC listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::document::{TableReader, parse_document};
-use crate::config::schema;
-use crate::config::text::values::parse_peer_address;
+use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::document::{TableReader, parse_document};
+use crate::schema;
+use crate::text::values::parse_peer_address;
 
 /// Logging settings.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -26,17 +26,17 @@ use self::logs::{DnstapConfig, LogConfig};
 use self::rrl_cookies::{CookiesSection, RrlSection};
 use self::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret, parse_transfer, parse_tsig_key};
 use self::udp::{UdpConfig, parse_udp};
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::document::{
+use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, normalize_path, parse_document,
     reject_duplicates, resolve_relative_path,
 };
-use crate::config::schema;
-use crate::config::text::networks::take_prefix_list;
-use crate::config::text::values::{parse_listen_address, parse_peer_address};
-use crate::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
-use crate::topology::geo::embedded::BuiltinTable;
-use crate::topology::geo::location::Prefix;
+use crate::schema;
+use crate::text::networks::take_prefix_list;
+use crate::text::values::{parse_listen_address, parse_peer_address};
+use steerdns_core::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// Maximum NSID length: it must fit in a 512-byte response together with the longest name.
 const NSID_BYTES_MAX: usize = 64;
@@ -130,7 +130,7 @@ impl ServerConfig {
 
     /// Resolves the relative paths of zones, databases and geofeeds against a Git working copy. Absolute
     /// paths are unchanged.
-    pub(super) fn set_working_copy(&mut self, working_copy: PathBuf) {
+    pub(crate) fn set_working_copy(&mut self, working_copy: PathBuf) {
         let databases = self.geoip.databases.iter_mut().chain(&mut self.geoip.geofeeds);
         databases.chain([&mut self.zones]).for_each(|path| path.value = working_copy.join(&path.value));
         self.working_copy = Some(working_copy);

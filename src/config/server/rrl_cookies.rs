@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{SpannedValue, TableReader};
-use crate::config::text::networks::take_prefix_list;
-use crate::topology::geo::location::Prefix;
+use crate::diagnostic::Diagnostic;
+use crate::document::{SpannedValue, TableReader};
+use crate::text::networks::take_prefix_list;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The `[rrl]` settings: response rate limiting.
 #[derive(Clone, Debug, PartialEq)]

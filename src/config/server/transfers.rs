@@ -3,14 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::read::secrets;
-use crate::config::text::networks::parse_prefix;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::TsigAlgorithm;
-use crate::topology::geo::location::Prefix;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::read::secrets;
+use crate::text::networks::parse_prefix;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::TsigAlgorithm;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The default port of a secondary.
 const DEFAULT_PORT: u16 = 53;
@@ -169,7 +169,7 @@ fn parse_notify_target(
 }
 
 /// Parses a nameserver's IP address, with an optional port that defaults to 53.
-pub(in crate::config) fn parse_nameserver_address(
+pub(crate) fn parse_nameserver_address(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<SocketAddr> {
@@ -189,7 +189,7 @@ pub(in crate::config) fn parse_nameserver_address(
 }
 
 /// Parses a string value as a TSIG key name: a domain name, with an optional trailing dot.
-pub(in crate::config) fn parse_tsig_key_name(
+pub(crate) fn parse_tsig_key_name(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<SpannedValue<Name>> {

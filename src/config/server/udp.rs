@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
 
 /// Maximum length of an interface name (Linux `IFNAMSIZ`, without the terminating NUL).
 const INTERFACE_BYTES_MAX: usize = 15;

@@ -11,8 +11,8 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
-use crate::config::text::wording::format_count;
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::text::wording::format_count;
 
 /// The possible field separators. `CsvLine::detect_separator` detects the one that a line uses.
 pub const SEPARATORS: [u8; 3] = *b",;\t";

@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::tables::csv::{CsvDiagnostics, CsvField, CsvLine, data_lines};
-use crate::config::text::geo_codes::parse_country_lenient;
-use crate::config::text::wording::{format_and_more, format_value};
-use crate::topology::geo::countries;
-use crate::topology::geo::geofeed::{Geofeed, GeofeedEntry};
-use crate::topology::geo::location::{Country, Prefix, Subdivision};
-use crate::topology::geo::subnet_locations::enclosing_subnet;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::tables::csv::{CsvDiagnostics, CsvField, CsvLine, data_lines};
+use crate::text::geo_codes::parse_country_lenient;
+use crate::text::wording::{format_and_more, format_value};
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::geofeed::{Geofeed, GeofeedEntry};
+use steerdns_core::topology::geo::location::{Country, Prefix, Subdivision};
+use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 
 /// The longest IPv6 prefix that gets its own location. A /64 with several locations gets the one that covers
 /// most of its addresses.
@@ -266,7 +266,7 @@ fn enclosing_network(text: &str) -> Option<Prefix> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::diagnostic::Severity;
+    use crate::diagnostic::Severity;
     use proptest::prelude::*;
 
     fn parse_text(text: &str) -> (Geofeed, Vec<Diagnostic>) {

@@ -26,16 +26,16 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use jiff::Timestamp;
 
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
-use crate::config::document::SpannedValue;
-use crate::config::tables::csv::{CsvDiagnostics, CsvField, CsvLine, SEPARATORS, data_lines};
-use crate::config::text::geo_codes::{parse_country_lenient, unknown_subdivision_message};
-use crate::config::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
-use crate::config::text::wording::{closest_match, format_value};
-use crate::steering::rules::{RttRow, RttSource, RttTableDate};
-use crate::topology::cluster::ClusterId;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Country, GeoPoint, Prefix, Subdivision};
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::document::SpannedValue;
+use crate::tables::csv::{CsvDiagnostics, CsvField, CsvLine, SEPARATORS, data_lines};
+use crate::text::geo_codes::{parse_country_lenient, unknown_subdivision_message};
+use crate::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
+use crate::text::wording::{closest_match, format_value};
+use steerdns_core::steering::rules::{RttRow, RttSource, RttTableDate};
+use steerdns_core::topology::cluster::ClusterId;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Country, GeoPoint, Prefix, Subdivision};
 
 /// The required columns.
 const REQUIRED_COLUMNS: [&str; 3] = ["from", "cluster", "ms"];

@@ -3,7 +3,7 @@
 
 /// A kind of character that looks like an ASCII character or is invisible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::config) enum ConfusableChar {
+pub(crate) enum ConfusableChar {
     /// A space other than U+0020.
     Space,
     /// A zero-width character.
@@ -16,7 +16,7 @@ pub(in crate::config) enum ConfusableChar {
 
 impl ConfusableChar {
     /// Classifies a character. Returns `None` if it is not confusable.
-    pub(in crate::config) fn classify(character: char) -> Option<ConfusableChar> {
+    pub(crate) fn classify(character: char) -> Option<ConfusableChar> {
         Some(match character {
             '\t' | '\n' | '\r' | ' '..='~' => return None,
             blank if blank.is_whitespace() && !blank.is_control() => ConfusableChar::Space,
@@ -37,12 +37,12 @@ impl ConfusableChar {
     }
 
     /// Returns whether the character is invisible or indistinguishable from a space.
-    pub(in crate::config) fn is_invisible(self) -> bool {
+    pub(crate) fn is_invisible(self) -> bool {
         matches!(self, ConfusableChar::Space | ConfusableChar::Invisible)
     }
 
     /// Describes `character` for a message, such as `a non-breaking space (U+00A0)`.
-    pub(in crate::config) fn describe(self, character: char) -> String {
+    pub(crate) fn describe(self, character: char) -> String {
         let name = match (self, character) {
             (ConfusableChar::Space, '\u{a0}' | '\u{2007}' | '\u{202f}') => "a non-breaking space".into(),
             (ConfusableChar::Space, _) => "a typographic space that is not a blank".into(),
@@ -55,7 +55,7 @@ impl ConfusableChar {
     }
 
     /// Returns a hint that says what to type instead.
-    pub(in crate::config) fn hint(self) -> String {
+    pub(crate) fn hint(self) -> String {
         match self {
             ConfusableChar::Space => "type a plain blank in its place".into(),
             ConfusableChar::Invisible => "delete it, or type the word again".into(),
@@ -66,7 +66,7 @@ impl ConfusableChar {
 }
 
 /// Returns the confusable characters in `text`, each with its byte offset and kind.
-pub(in crate::config) fn find_confusables(text: &str) -> impl Iterator<Item = (usize, char, ConfusableChar)> {
+pub(crate) fn find_confusables(text: &str) -> impl Iterator<Item = (usize, char, ConfusableChar)> {
     text.char_indices()
         .filter_map(|(offset, character)| Some((offset, character, ConfusableChar::classify(character)?)))
 }

@@ -1,10 +1,10 @@
 //! Parses the geographic codes used in rules: continents, countries, subdivisions and autonomous systems.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::ConfigValue;
-use crate::config::text::wording::{format_list, format_value};
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, Subdivision};
+use crate::diagnostic::Diagnostic;
+use crate::document::ConfigValue;
+use crate::text::wording::{format_list, format_value};
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
 
 /// The officially assigned ISO 3166-1 alpha-2 codes, and `XK` (Kosovo), which GeoIP databases use.
 const COUNTRIES: &str = "AD AE AF AG AI AL AM AO AQ AR AS AT AU AW AX AZ BA BB BD BE BF BG BH BI BJ BL BM BN BO BQ \

@@ -2,7 +2,7 @@
 //! RFC 3492).
 
 /// Returns a hint that suggests the `xn--` form of a name with non-ASCII characters.
-pub(in crate::config) fn ascii_form_hint(name: &str) -> String {
+pub(crate) fn ascii_form_hint(name: &str) -> String {
     match to_ascii_name(name) {
         Some(ascii) => format!("write `{ascii}`: browsers ask for that form (RFC 5891)"),
         None => "browsers ask for the `xn--` form (RFC 5891)".into(),

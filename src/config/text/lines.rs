@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 
 /// Returns a warning if a file does not end with a newline, because it may have been truncated while it was
 /// written or copied.

@@ -1,7 +1,7 @@
 //! Value parsers and message formatting helpers shared by several file formats.
 
 pub mod archives;
-pub(super) mod confusables;
+pub(crate) mod confusables;
 pub mod duration;
 pub mod geo_codes;
 pub mod idn;

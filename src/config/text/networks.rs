@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::text::wording::{format_and_more, format_value};
-use crate::topology::geo::location::Prefix;
-use crate::topology::geo::subnet_locations::enclosing_subnet;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::wording::{format_and_more, format_value};
+use steerdns_core::topology::geo::location::Prefix;
+use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 
 /// Parses a prefix file. Invalid lines are reported and skipped.
 pub fn parse_prefix_file(

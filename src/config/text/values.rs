@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::text::duration;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::duration;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// Parses a unicast address and port to listen on.
 pub fn parse_listen_address(

@@ -1,12 +1,12 @@
 //! Resolves the tokens and roles of the admin listener.
 
 use super::parsed_config::ParsedConfig;
-use crate::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::read::secrets;
-use crate::config::server::access::RawAdminToken;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::digest::HashedToken;
+use crate::diagnostic::Diagnostic;
+use crate::read::secrets;
+use crate::server::access::RawAdminToken;
+use crate::text::wording::format_value;
+use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
+use steerdns_core::dns::wire::digest::HashedToken;
 
 /// Parses the admin tokens from the contents of their files. Missing or invalid tokens are reported and
 /// skipped.

@@ -8,12 +8,12 @@ use hashbrown::HashMap;
 use super::parsed_config::{ParsedConfig, RawZone};
 use super::secondaries;
 use super::services::{RecordConflictIndex, find_child_zone};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::zone_config::acme::RawChallenge;
-use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::TsigKey;
-use crate::dns::zone::acme_challenge::ChallengeName;
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::Diagnostic;
+use crate::zone_config::acme::RawChallenge;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::TsigKey;
+use steerdns_core::dns::zone::acme_challenge::ChallengeName;
+use steerdns_core::dns::zone::record::rtype;
 
 /// Returns the ACME challenge names of each zone, in the order of `config.zones`.
 pub(super) fn resolve_challenges(

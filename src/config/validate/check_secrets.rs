@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::parsed_config::ParsedConfig;
-use crate::base::tls_client::{ClientIdentity, ClientIdentityError};
-use crate::config::clusters::checks::{ClientIdentityFiles, RawCheck};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::SpannedValue;
-use crate::config::read::secrets;
-use crate::config::text::wording::format_value;
-use crate::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
+use crate::clusters::checks::{ClientIdentityFiles, RawCheck};
+use crate::diagnostic::Diagnostic;
+use crate::document::SpannedValue;
+use crate::read::secrets;
+use crate::text::wording::format_value;
+use steerdns_core::base::tls_client::{ClientIdentity, ClientIdentityError};
+use steerdns_core::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
 
 /// Returns the secrets of a check. A secret whose file is unreadable or invalid is reported and omitted.
 pub(super) fn resolve_check_secrets(

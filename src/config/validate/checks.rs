@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::check_secrets::resolve_check_secrets;
 use super::ids::KeyIndex;
 use super::parsed_config::ParsedConfig;
-use crate::config::clusters::checks::RawCheck;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_value;
-use crate::health::check::{CheckKind, HealthCheck};
-use crate::topology::cluster::CheckId;
+use crate::clusters::checks::RawCheck;
+use crate::diagnostic::Diagnostic;
+use crate::text::wording::format_value;
+use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::topology::cluster::CheckId;
 
 /// The maximum number of probes in one check. Every verdict iterates over all of them.
 const PROBES_MAX: usize = 64;

@@ -8,13 +8,13 @@ use super::ids::KeyIndex;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::{ResolvedService, format_service_name};
-use crate::config::clusters::policies::{RawClusterOrder, RawPolicy};
-use crate::config::diagnostic::{Diagnostic, Severity, SourceSpan, downgrade_errors, has_errors};
-use crate::config::document::SpannedValue;
-use crate::config::text::wording::format_list;
-use crate::steering::rules::{Policy, RuleOrder};
-use crate::steering::service::Ipv6Mode;
-use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
+use crate::clusters::policies::{RawClusterOrder, RawPolicy};
+use crate::diagnostic::{Diagnostic, Severity, SourceSpan, downgrade_errors, has_errors};
+use crate::document::SpannedValue;
+use crate::text::wording::format_list;
+use steerdns_core::steering::rules::{Policy, RuleOrder};
+use steerdns_core::steering::service::Ipv6Mode;
+use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 
 /// The maximum number of clusters listed in a message.
 const LISTED_CLUSTERS_MAX: usize = 4;
@@ -167,7 +167,7 @@ fn check_fallback_families(
     inventory: &Inventory,
     diagnostics: &mut Vec<Diagnostic>,
 ) {
-    use crate::config::zone_config::RawAllDown::Fallback;
+    use crate::zone_config::RawAllDown::Fallback;
     let Fallback(key) = &service.raw.all_down else { return };
     let Some(id) = service.fallback() else { return };
     let is_external = inventory.cluster(id).target.is_some();

@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::{ResolvedService, format_service_name};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::duration::format_duration;
-use crate::health::check::{HealthCheck, leaf_checks};
-use crate::health::detection_bound::DetectionBound;
-use crate::health::quorum::MAX_VOTE_PROPAGATION;
-use crate::topology::cluster::Inventory;
+use crate::diagnostic::Diagnostic;
+use crate::text::duration::format_duration;
+use steerdns_core::health::check::{HealthCheck, leaf_checks};
+use steerdns_core::health::detection_bound::DetectionBound;
+use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
+use steerdns_core::topology::cluster::Inventory;
 
 /// The longest TTL that does not cause a warning.
 const TTL_MAX: Duration = Duration::from_secs(300);
@@ -193,9 +193,9 @@ fn suggest_settings(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::text::duration::parse_duration;
-    use crate::health::check::{CheckKind, HoldDown};
+    use crate::text::duration::parse_duration;
     use proptest::prelude::*;
+    use steerdns_core::health::check::{CheckKind, HoldDown};
 
     fn tcp_check(interval_ms: u64, timeout_ms: u64, fall: u32) -> HealthCheck {
         HealthCheck {

@@ -6,10 +6,10 @@ use std::collections::HashSet;
 use hashbrown::HashMap;
 
 use super::parsed_config::{ParsedConfig, RawZone};
-use crate::config::diagnostic::Diagnostic;
-use crate::dns::dnssec::signer::RENEW_BEFORE_EXPIRY_SECS;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::Diagnostic;
+use steerdns_core::dns::dnssec::signer::RENEW_BEFORE_EXPIRY_SECS;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 /// Reports records in signed zones that steerdns generates itself, and child zones without a delegation.
 pub(super) fn check_signed_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {

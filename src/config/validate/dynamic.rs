@@ -14,21 +14,21 @@ use std::sync::Arc;
 use super::parsed_config::{ParsedConfig, RawZone};
 use super::secondaries;
 use super::services::find_child_zone;
-use crate::authority::plan::dynamic::{DynamicService, DynamicZoneConfig, WritingCluster};
-use crate::authority::plan::input::PlanInput;
-use crate::authority::plan::zones::SecondariesConfig;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ParseStatus, SpannedValue};
-use crate::config::text::wording::format_value;
-use crate::config::zone_config::RawService;
-use crate::config::zone_config::dynamic::{ClusterTsigKeys, RawDynamicConfig};
-use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::TsigKey;
-use crate::dns::zone::record::rtype;
-use crate::health::check::{HealthCheck, leaf_checks};
-use crate::steering::rules::{Policy, PolicyId, RuleOrder};
-use crate::steering::service::Service;
-use crate::topology::cluster::{
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ParseStatus, SpannedValue};
+use crate::text::wording::format_value;
+use crate::zone_config::RawService;
+use crate::zone_config::dynamic::{ClusterTsigKeys, RawDynamicConfig};
+use steerdns_core::authority::plan::dynamic::{DynamicService, DynamicZoneConfig, WritingCluster};
+use steerdns_core::authority::plan::input::PlanInput;
+use steerdns_core::authority::plan::zones::SecondariesConfig;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::TsigKey;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::health::check::{HealthCheck, leaf_checks};
+use steerdns_core::steering::rules::{Policy, PolicyId, RuleOrder};
+use steerdns_core::steering::service::Service;
+use steerdns_core::topology::cluster::{
     CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, Node, NodeAddress, placeholder_address,
 };
 

@@ -2,12 +2,12 @@
 //! always pass or always fail.
 
 use super::parsed_config::ParsedConfig;
-use crate::config::clusters::selectors::resolve_selector;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ParseStatus, SpannedValue};
-use crate::config::expect::{RawExpectation, node_in_gets_error};
-use crate::health::overrides::NodeSelector;
-use crate::topology::cluster::Inventory;
+use crate::clusters::selectors::resolve_selector;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ParseStatus, SpannedValue};
+use crate::expect::{RawExpectation, node_in_gets_error};
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::topology::cluster::Inventory;
 
 /// Reports names that match no node, and node names in `gets`, which accepts only clusters.
 pub(super) fn check_expectations(

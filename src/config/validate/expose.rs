@@ -7,18 +7,18 @@ use std::sync::Arc;
 use super::ids::KeyIndex;
 use super::parsed_config::{ParsedConfig, RawZone};
 use super::services::RecordConflictIndex;
-use crate::config::clusters::policies::RawPolicy;
-use crate::config::clusters::{ClustersConfig, RawCluster};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::SpannedValue;
-use crate::config::zone_config::expose::{ClusterAnswerMode, RawExposeConfig};
-use crate::config::zone_config::{RawAllDown, RawService, ServicePolicy, ZoneConfig};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::{Record, rtype};
-use crate::health::check::CheckKind;
-use crate::topology::cluster::FailbackMode;
+use crate::clusters::policies::RawPolicy;
+use crate::clusters::{ClustersConfig, RawCluster};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::SpannedValue;
+use crate::zone_config::expose::{ClusterAnswerMode, RawExposeConfig};
+use crate::zone_config::{RawAllDown, RawService, ServicePolicy, ZoneConfig};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::topology::cluster::FailbackMode;
 
-use crate::steering::service::Ipv6Mode;
+use steerdns_core::steering::service::Ipv6Mode;
 
 /// The maximum number of addresses in an answer for a cluster name.
 const ANSWERS_MAX: u8 = 8;

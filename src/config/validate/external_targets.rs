@@ -6,15 +6,17 @@ use std::collections::{HashMap, HashSet};
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::{ResolvedService, format_service_name};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::zonefile::rdata::type_mnemonic;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::dns::zone::tree::non_alias_target;
-use crate::steering::rules::Policy;
-use crate::steering::service::{AllDownAction, GENERATED_LABEL, generate_cluster_name, has_external_target};
-use crate::steering::svcb_srv::BindingRecords;
-use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::zonefile::rdata::type_mnemonic;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::dns::zone::tree::non_alias_target;
+use steerdns_core::steering::rules::Policy;
+use steerdns_core::steering::service::{
+    AllDownAction, GENERATED_LABEL, generate_cluster_name, has_external_target,
+};
+use steerdns_core::steering::svcb_srv::BindingRecords;
+use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 
 /// Validates the services that may select an external target, and the records that conflict with or point to
 /// them.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::ResolvedService;
-use crate::config::diagnostic::{Diagnostic, SourceSpan, has_errors};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::health::check::{CheckKind, HealthCheck, leaf_checks};
-use crate::topology::cluster::{CheckId, Inventory};
+use crate::diagnostic::{Diagnostic, SourceSpan, has_errors};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::health::check::{CheckKind, HealthCheck, leaf_checks};
+use steerdns_core::topology::cluster::{CheckId, Inventory};
 
 /// The default ports of `http://` and `https://` URLs.
 const HTTP_PORT: u16 = 80;

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::config::clusters::ClustersConfig;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ParseStatus, SpannedValue};
-use crate::config::text::wording::{closest_match, format_list, format_value};
-use crate::topology::cluster::{CheckId, ClusterId};
+use crate::clusters::ClustersConfig;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ParseStatus, SpannedValue};
+use crate::text::wording::{closest_match, format_list, format_value};
+use steerdns_core::topology::cluster::{CheckId, ClusterId};
 
 /// The maximum number of names that a hint lists when none resembles the unknown name.
 const LISTED_MAX: usize = 8;

@@ -3,14 +3,14 @@
 use std::cell::LazyCell;
 use std::collections::HashSet;
 
-use crate::config::clusters::ClustersConfig;
-use crate::config::clusters::location::format_point;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::text::wording::format_value;
-use crate::topology::cluster::ClusterId;
-use crate::topology::geo::cities;
-use crate::topology::geo::location::GeoPoint;
-use crate::topology::geo::plausibility::{LandPoints, is_within_km, typo_corrections};
+use crate::clusters::ClustersConfig;
+use crate::clusters::location::format_point;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::text::wording::format_value;
+use steerdns_core::topology::cluster::ClusterId;
+use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::plausibility::{LandPoints, is_within_km, typo_corrections};
 
 /// A location within this distance of a city belongs to it, because data centers are built in the surrounding
 /// area.

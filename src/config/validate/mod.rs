@@ -29,25 +29,25 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::authority::plan::access::AdminAccess;
-use crate::authority::plan::input::{self, PlanInput, RrlConfig, ServiceInput, VERSION, ZoneInput};
-use crate::authority::plan::zones::SecondariesConfig;
-use crate::config::clusters::ClustersConfig;
-use crate::config::clusters::checks::RawCheck;
-use crate::config::diagnostic::{Diagnostic, SourceSpan, has_errors};
-use crate::config::document::ParseStatus;
-use crate::config::expect::RawExpectation;
-use crate::config::server::ServerConfig;
-use crate::config::text::wording::format_list;
-use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
-use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::TsigKey;
-use crate::dns::zone::compile::AdditionalRecords;
-use crate::health::check::CheckKind;
-use crate::observability::alert::receiver::AlertingConfig;
-use crate::steering::balance::settings::BalanceConfig;
-use crate::steering::node_assignment::AssignmentCache;
-use crate::topology::cluster::{Cluster, Inventory};
+use crate::clusters::ClustersConfig;
+use crate::clusters::checks::RawCheck;
+use crate::diagnostic::{Diagnostic, SourceSpan, has_errors};
+use crate::document::ParseStatus;
+use crate::expect::RawExpectation;
+use crate::server::ServerConfig;
+use crate::text::wording::format_list;
+use steerdns_core::authority::plan::access::AdminAccess;
+use steerdns_core::authority::plan::input::{self, PlanInput, RrlConfig, ServiceInput, VERSION, ZoneInput};
+use steerdns_core::authority::plan::zones::SecondariesConfig;
+use steerdns_core::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::TsigKey;
+use steerdns_core::dns::zone::compile::AdditionalRecords;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::steering::balance::settings::BalanceConfig;
+use steerdns_core::steering::node_assignment::AssignmentCache;
+use steerdns_core::topology::cluster::{Cluster, Inventory};
 
 mod access;
 mod acme;
@@ -354,13 +354,13 @@ fn build_inventory(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::clusters;
-    use crate::config::diagnostic::SourceFile;
-    use crate::config::diagnostic::render;
-    use crate::config::server;
-    use crate::config::zone_config;
-    use crate::steering::rules::RuleOrder;
-    use crate::steering::service::{AllDownAction, Service};
+    use crate::clusters;
+    use crate::diagnostic::SourceFile;
+    use crate::diagnostic::render;
+    use crate::server;
+    use crate::zone_config;
+    use steerdns_core::steering::rules::RuleOrder;
+    use steerdns_core::steering::service::{AllDownAction, Service};
 
     const CLUSTERS: &str = "
         check = { tcp = { kind = \"tcp\", port = 80 }, other = { kind = \"http\" } }

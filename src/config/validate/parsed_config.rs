@@ -4,17 +4,17 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::config::clusters::ClustersConfig;
-use crate::config::diagnostic::SourceSpan;
-use crate::config::document::{ParseStatus, SpannedValue};
-use crate::config::expect::RawExpectation;
-use crate::config::server::ServerConfig;
-use crate::config::tables::rtt::ParsedRttTable;
-use crate::config::zone_config::ZoneConfig;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
-use crate::observability::alert::receiver::AlertingConfig;
-use crate::topology::geo::location::Prefix;
+use crate::clusters::ClustersConfig;
+use crate::diagnostic::SourceSpan;
+use crate::document::{ParseStatus, SpannedValue};
+use crate::expect::RawExpectation;
+use crate::server::ServerConfig;
+use crate::tables::rtt::ParsedRttTable;
+use crate::zone_config::ZoneConfig;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
+use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// All configuration files, each parsed and validated on its own.
 #[derive(Debug)]

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use super::ids::KeyIndex;
 use super::parsed_config::ParsedConfig;
 use super::shares;
-use crate::config::clusters::policies::{RawClusterOrder, RawPolicy, RawRule};
-use crate::config::clusters::shares::RawShare;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ParseStatus, SpannedValue};
-use crate::config::text::networks::warn_long_prefixes;
-use crate::config::text::wording::format_value;
-use crate::config::zone_config::{RawService, ServicePolicy};
-use crate::steering::rules::{Policy, PolicyId, PolicyRule, RuleOrder};
-use crate::steering::shares::{SHARES_MAX, ShareId, TrafficShare};
-use crate::topology::cluster::ClusterId;
+use crate::clusters::policies::{RawClusterOrder, RawPolicy, RawRule};
+use crate::clusters::shares::RawShare;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ParseStatus, SpannedValue};
+use crate::text::networks::warn_long_prefixes;
+use crate::text::wording::format_value;
+use crate::zone_config::{RawService, ServicePolicy};
+use steerdns_core::steering::rules::{Policy, PolicyId, PolicyRule, RuleOrder};
+use steerdns_core::steering::shares::{SHARES_MAX, ShareId, TrafficShare};
+use steerdns_core::topology::cluster::ClusterId;
 
 /// The maximum number of distinct policies in use. Each needs a map of the whole address space.
 pub const POLICIES_MAX: usize = 4096;
@@ -399,7 +399,7 @@ fn resolve_client_match(
     ecs: bool,
     config: &ParsedConfig,
     diagnostics: &mut Vec<Diagnostic>,
-) -> crate::steering::rules::ClientMatch {
+) -> steerdns_core::steering::rules::ClientMatch {
     let file = rule.prefix_file.as_ref().and_then(|path| config.includes.prefixes.get(&path.value));
     let file = file.map(Vec::as_slice).unwrap_or_default();
     if ecs {

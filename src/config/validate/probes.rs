@@ -7,10 +7,10 @@ use super::ids::KeyIndex;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::ResolvedService;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_value;
-use crate::health::check::{CheckKind, HealthCheck, leaf_checks};
-use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
+use crate::diagnostic::Diagnostic;
+use crate::text::wording::format_value;
+use steerdns_core::health::check::{CheckKind, HealthCheck, leaf_checks};
+use steerdns_core::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
 
 /// Reports unknown or composite checks in `probe`, and notes probe ports that represent several services of a
 /// node.

@@ -1,9 +1,9 @@
 //! Validates the region filters of alert receivers.
 
 use super::ParsedConfig;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::ParseStatus;
-use crate::config::text::wording::{closest_match, format_value};
+use crate::diagnostic::Diagnostic;
+use crate::document::ParseStatus;
+use crate::text::wording::{closest_match, format_value};
 
 /// Warns about regions that have no cluster. This is not an error, so that removing the last cluster of a
 /// region does not require updating steerdns.toml on every server first.

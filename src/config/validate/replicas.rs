@@ -1,10 +1,10 @@
 //! Reports dynamic zones whose other nameservers cannot receive the records.
 
 use super::parsed_config::ParsedConfig;
-use crate::authority::plan::zones::SecondariesConfig;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::ParseStatus;
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::Diagnostic;
+use crate::document::ParseStatus;
+use steerdns_core::authority::plan::zones::SecondariesConfig;
+use steerdns_core::dns::zone::record::rtype;
 
 /// Adds a note for each dynamic zone that has several NS records but neither a fleet nor secondaries.
 /// `secondaries` has one entry per zone.

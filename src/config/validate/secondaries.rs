@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::parsed_config::{ParsedConfig, RawZone};
-use crate::authority::plan::zones::{NotifyTarget, SecondariesConfig, TransferGrant};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::SpannedValue;
-use crate::config::read::secrets;
-use crate::config::server::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret};
-use crate::config::text::wording::{closest_match, format_list, format_value};
-use crate::config::zone_config::ExportMode;
-use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
-use crate::dns::wire::name::Name;
-use crate::dns::wire::tsig::{TsigAlgorithm, TsigKey};
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::Diagnostic;
+use crate::document::SpannedValue;
+use crate::read::secrets;
+use crate::server::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret};
+use crate::text::wording::{closest_match, format_list, format_value};
+use crate::zone_config::ExportMode;
+use steerdns_core::authority::plan::zones::{NotifyTarget, SecondariesConfig, TransferGrant};
+use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey};
+use steerdns_core::dns::zone::record::rtype;
 
 /// Returns the TSIG keys in file order. A key whose secret cannot be read is reported and gets an empty
 /// secret.

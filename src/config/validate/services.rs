@@ -5,16 +5,16 @@ use hashbrown::HashMap;
 use super::ids::KeyIndex;
 use super::parsed_config::{ParsedConfig, RawZone};
 use super::policies::PolicyTable;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::text::wording::format_value;
-use crate::config::zone_config::{RawAllDown, RawService};
-use crate::config::zonefile::rdata::type_mnemonic;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::steering::rules::PolicyId;
-use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
-use crate::steering::svcb_srv::BindingRecords;
-use crate::topology::cluster::{CheckId, ClusterId};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::text::wording::format_value;
+use crate::zone_config::{RawAllDown, RawService};
+use crate::zonefile::rdata::type_mnemonic;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::steering::rules::PolicyId;
+use steerdns_core::steering::service::{AllDownAction, Ipv6Mode, Service};
+use steerdns_core::steering::svcb_srv::BindingRecords;
+use steerdns_core::topology::cluster::{CheckId, ClusterId};
 
 /// A service with its policy, check and fallback resolved.
 pub(super) struct ResolvedService<'w> {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::ids::KeyIndex;
-use crate::config::clusters::shares::{OWN_GROUP, RawShare};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::SpannedValue;
-use crate::config::text::wording::format_value;
-use crate::steering::shares::{ShareGroup, TrafficShare};
-use crate::topology::cluster::ClusterId;
+use crate::clusters::shares::{OWN_GROUP, RawShare};
+use crate::diagnostic::Diagnostic;
+use crate::document::SpannedValue;
+use crate::text::wording::format_value;
+use steerdns_core::steering::shares::{ShareGroup, TrafficShare};
+use steerdns_core::topology::cluster::ClusterId;
 
 /// Resolves a share of a policy or rule, given the policy's `clusters`. Reports unknown names, and clusters
 /// that are not in the policy or are in two groups.

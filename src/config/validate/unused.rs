@@ -7,12 +7,12 @@ use super::locations;
 use super::parsed_config::ParsedConfig;
 use super::policies::{PolicyTable, ResolvedPolicy};
 use super::services::ResolvedService;
-use crate::config::clusters::ClustersConfig;
-use crate::config::clusters::policies::RawPolicy;
-use crate::config::diagnostic::{Diagnostic, SourceSpan, has_errors};
-use crate::config::text::wording::format_value;
-use crate::steering::rules::RuleOrder;
-use crate::topology::cluster::ClusterId;
+use crate::clusters::ClustersConfig;
+use crate::clusters::policies::RawPolicy;
+use crate::diagnostic::{Diagnostic, SourceSpan, has_errors};
+use crate::text::wording::format_value;
+use steerdns_core::steering::rules::RuleOrder;
+use steerdns_core::topology::cluster::ClusterId;
 
 /// Warns about unused definitions, and reports duplicate addresses and suspicious coordinates.
 pub(super) fn check_unused(

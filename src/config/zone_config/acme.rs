@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue};
-use crate::config::server::transfers::parse_tsig_key_name;
-use crate::config::text::values::parse_name_in_zone;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue};
+use crate::server::transfers::parse_tsig_key_name;
+use crate::text::values::parse_name_in_zone;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// The label of DNS-01 challenge records (RFC 8555 §8.4).
 const CHALLENGE_LABEL: &str = "_acme-challenge";

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{IPV6_MODES, RawAllDown, RawService, ServicePolicy};
-use crate::config::clusters::policies::{self, RawPolicy};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue, TableReader, reject_case_collisions};
-use crate::config::server::transfers::parse_tsig_key_name;
-use crate::config::text::networks::parse_prefix;
-use crate::config::text::values::{parse_name_in_zone, take_ttl};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::steering::service::Ipv6Mode;
-use crate::topology::cluster::FailbackMode;
-use crate::topology::geo::location::Prefix;
+use crate::clusters::policies::{self, RawPolicy};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue, TableReader, reject_case_collisions};
+use crate::server::transfers::parse_tsig_key_name;
+use crate::text::networks::parse_prefix;
+use crate::text::values::{parse_name_in_zone, take_ttl};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::service::Ipv6Mode;
+use steerdns_core::topology::cluster::FailbackMode;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The demand of dynamic names relative to a service. It is close to zero, because their load is unknown and
 /// must not displace other clients.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, SpannedValue};
-use crate::config::text::values::take_ttl;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, SpannedValue};
+use crate::text::values::take_ttl;
 
 /// The parsed `expose` setting.
 #[derive(Clone, Debug)]

@@ -12,21 +12,21 @@ use self::acme::{RawChallenge, parse_challenge};
 use self::dynamic::{RawDynamicConfig, parse_dynamic};
 use self::expose::{RawExposeConfig, parse_expose};
 use self::svcb_srv::RawServiceBinding;
-use crate::config::clusters::policies::{self, RawPolicy, parse_policy};
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::document::{
+use crate::clusters::policies::{self, RawPolicy, parse_policy};
+use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, parse_document, reject_case_collisions,
 };
-use crate::config::schema;
-use crate::config::server::transfers::{RawTransferConfig, parse_nameserver_address, parse_transfer};
-use crate::config::text::values::{parse_name_in_zone, take_ttl};
-use crate::config::text::wording::{closest_match, format_value};
-use crate::dns::dnssec::key::DnssecAlgorithm;
-use crate::dns::dnssec::signer::SigningPolicy;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::denial::DenialMethod;
-use crate::steering::service::Ipv6Mode;
-use crate::topology::cluster::FailbackMode;
+use crate::schema;
+use crate::server::transfers::{RawTransferConfig, parse_nameserver_address, parse_transfer};
+use crate::text::values::{parse_name_in_zone, take_ttl};
+use crate::text::wording::{closest_match, format_value};
+use steerdns_core::dns::dnssec::key::DnssecAlgorithm;
+use steerdns_core::dns::dnssec::signer::SigningPolicy;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::denial::DenialMethod;
+use steerdns_core::steering::service::Ipv6Mode;
+use steerdns_core::topology::cluster::FailbackMode;
 
 /// A zone's parsed TOML file. References are still names, not IDs.
 #[derive(Clone, Debug, Default)]

@@ -1,11 +1,11 @@
 //! Parses a service's `https`, `svcb` and `srv` settings, which define its HTTPS, SVCB and SRV records.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::steering::svcb_srv::BindingRecords;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::steering::svcb_srv::BindingRecords;
 
 /// SvcParamKeys (RFC 9460 §14.3.2).
 const SVC_PARAM_ALPN: u16 = 1;

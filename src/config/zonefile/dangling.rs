@@ -3,16 +3,14 @@
 
 use hashbrown::{HashMap, HashSet};
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
-use crate::config::zonefile::file::ZoneFile;
-use crate::config::zonefile::lint_targets::{
-    guess_intended_fqdn, lint_non_hostname_target, relative_part_as_fqdn,
-};
-use crate::config::zonefile::rdata::{embedded_names, mnemonic_with_article};
-use crate::config::zonefile::reverse::is_reverse_name;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::{Record, rtype};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
+use crate::zonefile::file::ZoneFile;
+use crate::zonefile::lint_targets::{guess_intended_fqdn, lint_non_hostname_target, relative_part_as_fqdn};
+use crate::zonefile::rdata::{embedded_names, mnemonic_with_article};
+use crate::zonefile::reverse::is_reverse_name;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// The maximum number of notes per record type. The last note includes a count of the rest.
 const NOTES_PER_TYPE_MAX: usize = 10;

@@ -1,7 +1,7 @@
 //! Collects the diagnostics of a zone file and its includes. Only the first ones are reported and the rest
 //! are counted, so that a file of the wrong kind does not flood the output.
 
-use crate::config::diagnostic::{Diagnostic, Severity};
+use crate::diagnostic::{Diagnostic, Severity};
 
 /// The maximum number of diagnostics per severity that [`DiagnosticCollector`] reports. It only counts the
 /// rest.

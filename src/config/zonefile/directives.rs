@@ -4,11 +4,11 @@ use super::{
     CurrentOrigin, CurrentOwner, EntryContext, GENERATED_RECORDS_MAX, INCLUDE_DEPTH_MAX, INCLUDE_FILES_MAX,
     SourceText, ZoneParser,
 };
-use crate::config::zonefile::generate::GenerateDirective;
-use crate::config::zonefile::lexer::{ZoneLexer, ZoneSyntaxError, ZoneToken, truncate_token};
-use crate::config::zonefile::lint_targets::looks_fully_qualified;
-use crate::config::zonefile::{lint_typos, record_header};
-use crate::dns::wire::name::{Name, encode_name};
+use crate::zonefile::generate::GenerateDirective;
+use crate::zonefile::lexer::{ZoneLexer, ZoneSyntaxError, ZoneToken, truncate_token};
+use crate::zonefile::lint_targets::looks_fully_qualified;
+use crate::zonefile::{lint_typos, record_header};
+use steerdns_core::dns::wire::name::{Name, encode_name};
 
 impl ZoneParser<'_> {
     /// Parses and applies a directive. The first of `tokens` is its keyword.

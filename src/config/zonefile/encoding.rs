@@ -4,8 +4,8 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::text::archives::ArchiveFormat;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::text::archives::ArchiveFormat;
 
 /// The UTF-16 byte order marks, in both byte orders.
 const UTF_16_BOMS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];

@@ -1,8 +1,8 @@
 //! The parsed records of a zone file.
 
-use crate::config::diagnostic::SourceSpan;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::Record;
+use crate::diagnostic::SourceSpan;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::Record;
 
 /// The records of a zone file, without duplicates.
 #[derive(Debug)]

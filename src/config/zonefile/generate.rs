@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 
-use crate::config::zonefile::lexer::{ZoneSyntaxError, ZoneToken, parse_decimal, truncate_token};
+use crate::zonefile::lexer::{ZoneSyntaxError, ZoneToken, parse_decimal, truncate_token};
 
 /// The maximum width to which a number is padded.
 const WIDTH_MAX: usize = 255;

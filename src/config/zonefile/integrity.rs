@@ -7,13 +7,13 @@ use std::sync::Arc;
 use hashbrown::hash_map::Entry;
 use hashbrown::{HashMap, HashSet};
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
-use crate::config::zonefile::file::ZoneFile;
-use crate::config::zonefile::rdata::{mnemonic_with_article, type_mnemonic};
-use crate::dns::wire::name::{Name, wire_len};
-use crate::dns::zone::precompiled::BODY_LEN_MAX;
-use crate::dns::zone::record::{Record, rtype};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
+use crate::zonefile::file::ZoneFile;
+use crate::zonefile::rdata::{mnemonic_with_article, type_mnemonic};
+use steerdns_core::dns::wire::name::{Name, wire_len};
+use steerdns_core::dns::zone::precompiled::BODY_LEN_MAX;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// Removes duplicates, gives each RRset a single TTL, and reports and removes records that are invalid in any
 /// zone.

@@ -3,12 +3,12 @@
 
 use std::ops::Range;
 
-use crate::config::zonefile::diagnostics::SharedCause;
-use crate::dns::wire::name::parse_escape;
+use crate::zonefile::diagnostics::SharedCause;
+use steerdns_core::dns::wire::name::parse_escape;
 
 /// A word or quoted string in an entry, stored as a byte range in the source text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::config) struct ZoneToken {
+pub(crate) struct ZoneToken {
     start: usize,
     end: usize,
     is_quoted: bool,
@@ -72,7 +72,7 @@ impl ZoneToken {
 
 /// A problem in a zone file entry, and the byte range that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::config) struct ZoneSyntaxError {
+pub(crate) struct ZoneSyntaxError {
     /// The byte range of the offending text.
     pub(super) range: Range<usize>,
     /// The message of the diagnostic.

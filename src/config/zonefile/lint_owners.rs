@@ -3,10 +3,10 @@
 use super::diagnostics::SharedCause;
 use super::lexer::{ZoneSyntaxError, ZoneToken, truncate_token};
 use super::{CurrentOwner, EntryContext, SourceText, ZoneParser, lint_typos, reverse};
-use crate::config::diagnostic::{Diagnostic, Severity};
-use crate::config::text::idn;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::{Diagnostic, Severity};
+use crate::text::idn;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 impl ZoneParser<'_> {
     /// Reports likely errors in the explicit owner of a record of type `rtype`.

@@ -3,16 +3,16 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::config::zonefile::rdata::mnemonic_with_article;
-use crate::config::zonefile::reverse::is_reverse_name;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::{Record, rtype};
+use crate::zonefile::rdata::mnemonic_with_article;
+use crate::zonefile::reverse::is_reverse_name;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// Top-level domains that, unlike `de`, `dev` or `app`, are rarely used as a label within a zone.
 const WELL_KNOWN_TLDS: [&str; 7] = ["arpa", "biz", "com", "edu", "gov", "net", "org"];
 
 /// Returns whether a name ends with a well-known top-level domain.
-pub(in crate::config) fn has_well_known_tld(name: &str) -> bool {
+pub(crate) fn has_well_known_tld(name: &str) -> bool {
     name.rsplit_once('.')
         .is_some_and(|(_, last)| WELL_KNOWN_TLDS.iter().any(|tld| tld.eq_ignore_ascii_case(last)))
 }

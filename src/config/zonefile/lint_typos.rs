@@ -5,8 +5,8 @@
 //! does not parse, the typo is reported instead of the error that it causes.
 
 use super::lexer::{ZoneSyntaxError, ZoneToken, truncate_token};
-use crate::config::text::confusables::{ConfusableChar, find_confusables};
-use crate::dns::zone::record::rtype;
+use crate::text::confusables::{ConfusableChar, find_confusables};
+use steerdns_core::dns::zone::record::rtype;
 
 /// The comment markers of shells, TOML and named.conf.
 const FOREIGN_COMMENT_MARKERS: [&str; 3] = ["#", "//", "/*"];

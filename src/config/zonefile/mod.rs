@@ -6,21 +6,21 @@
 //!                                           all records -> integrity: rules for the zone as a whole
 //! ```
 
-pub(super) mod dangling;
-pub(super) mod diagnostics;
+pub(crate) mod dangling;
+pub(crate) mod diagnostics;
 pub mod encoding;
-pub(super) mod generate;
-pub(super) mod integrity;
-pub(super) mod lexer;
-pub(super) mod lint_targets;
+pub(crate) mod generate;
+pub(crate) mod integrity;
+pub(crate) mod lexer;
+pub(crate) mod lint_targets;
 pub mod normalize;
 pub mod rdata;
-pub(super) mod record_header;
-pub(super) mod reverse;
+pub(crate) mod record_header;
+pub(crate) mod reverse;
 pub mod ttl;
 
 mod directives;
-pub(super) mod file;
+pub(crate) mod file;
 mod lint_owners;
 mod lint_typos;
 mod out_of_zone;
@@ -36,10 +36,10 @@ use self::normalize::ZoneSyntax;
 use self::out_of_zone::{OutOfZoneRecord, OutOfZoneRecords};
 use self::record_header::RawRecordHeader;
 use self::ttl::TTL_SECS_MAX;
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
-use crate::config::text::lines::lint_missing_final_newline;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::{Record, rtype};
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::text::lines::lint_missing_final_newline;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 pub use self::dangling::lint_dangling_targets;
 pub use self::file::ZoneFile;

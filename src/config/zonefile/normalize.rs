@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::zonefile::lexer::{ZoneLexer, ZoneToken, parse_decimal};
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::zonefile::lexer::{ZoneLexer, ZoneToken, parse_decimal};
+use steerdns_core::dns::wire::name::Name;
 
 /// How another server's zone file syntax differs from RFC 1035. TXT strings longer than 255 bytes are split
 /// for every variant.

@@ -1,11 +1,11 @@
 //! Reports records whose owner is outside the zone. They are skipped, as in BIND and Knot.
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::read::filesystem::zone_file_stem;
-use crate::config::zonefile::diagnostics::DiagnosticCollector;
-use crate::config::zonefile::file::ZoneFile;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::read::filesystem::zone_file_stem;
+use crate::zonefile::diagnostics::DiagnosticCollector;
+use crate::zonefile::file::ZoneFile;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 /// The out-of-zone records of one zone file.
 #[derive(Default)]

@@ -3,12 +3,12 @@
 
 use std::ops::Range;
 
-use crate::config::zonefile::diagnostics::SharedCause;
-use crate::config::zonefile::lexer::{ZoneSyntaxError, ZoneToken, parse_decimal, truncate_token};
-use crate::config::zonefile::rdata;
-use crate::config::zonefile::ttl::{ParseTtlError, TTL_SECS_MAX, parse_seconds};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
+use crate::zonefile::diagnostics::SharedCause;
+use crate::zonefile::lexer::{ZoneSyntaxError, ZoneToken, parse_decimal, truncate_token};
+use crate::zonefile::rdata;
+use crate::zonefile::ttl::{ParseTtlError, TTL_SECS_MAX, parse_seconds};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 /// The fields between a record's owner and its RDATA.
 pub(super) struct RawRecordHeader {

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::config::text::wording::format_count;
-use crate::dns::wire::name::Name;
-use crate::topology::geo::location::Prefix;
+use crate::text::wording::format_count;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::geo::location::Prefix;
 
 const IN_ADDR_ARPA: &[u8] = b"\x07in-addr\x04arpa\0";
 const IP6_ARPA: &[u8] = b"\x03ip6\x04arpa\0";
@@ -12,13 +12,13 @@ const IP6_ARPA: &[u8] = b"\x03ip6\x04arpa\0";
 const IPV6_NIBBLES: usize = 32;
 
 /// Returns whether a name is in `in-addr.arpa` or `ip6.arpa`.
-pub(in crate::config) fn is_reverse_name(name: &Name) -> bool {
+pub(crate) fn is_reverse_name(name: &Name) -> bool {
     name.as_wire().ends_with(IN_ADDR_ARPA) || name.as_wire().ends_with(IP6_ARPA)
 }
 
 /// Returns the reverse name of a prefix without the trailing dot, using only its complete bytes (IPv4) or
 /// nibbles (IPv6).
-pub(in crate::config) fn reverse_name(prefix: Prefix) -> String {
+pub(crate) fn reverse_name(prefix: Prefix) -> String {
     let bits = usize::from(prefix.prefix_len());
     let (labels, top): (Vec<String>, _) = match prefix.address() {
         IpAddr::V4(v4) => (v4.octets().iter().take(bits / 8).map(u8::to_string).collect(), "in-addr.arpa"),

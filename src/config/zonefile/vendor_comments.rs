@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 
 /// For each kind of comment: its marker, a message about what is lost, and a hint.
 const VENDOR_MARKERS: [(&str, &str, &str); 4] = [

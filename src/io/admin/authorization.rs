@@ -12,7 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::backend::{AuditActor, SharedBackend};
 use super::problem::ApiError;
-use crate::authority::plan::access::AdminRole;
+use steerdns_core::authority::plan::access::AdminRole;
 
 /// The remote end of an admin connection.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
 use super::problem::ApiError;
-use crate::base::lock::lock_ignore_poison;
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// The nice value of threads that build responses: on a busy CPU, each gets half the time of a normal thread.
 /// It is not higher because an operator who is investigating the load needs the response.

@@ -18,7 +18,7 @@ use super::backend::SharedBackend;
 use super::http::with_drain_deadline;
 use super::problem;
 use super::routes::build_router;
-use crate::base::private_dir;
+use steerdns_core::base::private_dir;
 
 /// The socket's file name in the state directory.
 pub const SOCKET_FILE: &str = "control.sock";

@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::base::lock::lock_ignore_poison;
-use crate::observability::alert::message::format_rfc3339;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::message::format_rfc3339;
 
 /// The maximum total size of buffered events: about 6,000 verdict changes.
 const MAX_BUFFER_BYTES: usize = 2 << 20;

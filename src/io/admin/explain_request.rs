@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use crate::authority::snapshot::Snapshot;
-use crate::dns::wire::edns::ClientSubnet;
-use crate::dns::wire::name::Name;
-use crate::health::quality::PathQualityByFamily;
-use crate::io::clock::unix_now;
-use crate::observability::explain::{AnswerExplanation, ExplainContext, explain_name};
-use crate::topology::cluster::IpFamily;
-use crate::topology::geo::subnet_locations::SubnetLocations;
+use crate::clock::unix_now;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::quality::PathQualityByFamily;
+use steerdns_core::observability::explain::{AnswerExplanation, ExplainContext, explain_name};
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::subnet_locations::SubnetLocations;
 
 /// A request to explain the answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -77,23 +77,23 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::authority::impact::coverage_map::CoverageMap;
-    use crate::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
-    use crate::base::metrics::{Exposition, MetricKind};
-    use crate::dns::wire::digest::HashedToken;
-    use crate::io::admin::backend::{AdminBackend, AuditContext};
-    use crate::io::admin::error::AdminError;
-    use crate::io::admin::events;
-    use crate::io::admin::explain_request::ExplainRequest;
-    use crate::io::admin::requests::{
+    use crate::admin::backend::{AdminBackend, AuditContext};
+    use crate::admin::error::AdminError;
+    use crate::admin::events;
+    use crate::admin::explain_request::ExplainRequest;
+    use crate::admin::requests::{
         ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
     };
-    use crate::io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
-    use crate::io::admin::routes::MAX_BODY_BYTES;
-    use crate::io::admin::token_auth::TokenAuthenticator;
-    use crate::io::state::HistoryPage;
-    use crate::observability::explain::AnswerExplanation;
-    use crate::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
+    use crate::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
+    use crate::admin::routes::MAX_BODY_BYTES;
+    use crate::admin::token_auth::TokenAuthenticator;
+    use crate::state::HistoryPage;
+    use steerdns_core::authority::impact::coverage_map::CoverageMap;
+    use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
+    use steerdns_core::base::metrics::{Exposition, MetricKind};
+    use steerdns_core::dns::wire::digest::HashedToken;
+    use steerdns_core::observability::explain::AnswerExplanation;
+    use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.
     struct TestListener {

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::observability::history::period::ReportPeriod;
+use steerdns_core::observability::history::period::ReportPeriod;
 
 /// A change requested by an operator.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub struct ReloadRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OverrideRequest {
-    /// The nodes to override. See [`NodeSelector`](crate::health::overrides::NodeSelector).
+    /// The nodes to override. See [`NodeSelector`](steerdns_core::health::overrides::NodeSelector).
     pub target: String,
     /// `drain`, `down`, `up`, or `clear`.
     pub verdict: String,
@@ -160,10 +160,10 @@ pub struct RollbackRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrillRequest {
-    /// The nodes to fail. See [`NodeSelector`](crate::health::overrides::NodeSelector).
+    /// The nodes to fail. See [`NodeSelector`](steerdns_core::health::overrides::NodeSelector).
     pub kill: Vec<String>,
     /// How long the drill lasts, in configuration file syntax. At most
-    /// [`MAX_DRILL_DURATION`](crate::health::drill::MAX_DRILL_DURATION).
+    /// [`MAX_DRILL_DURATION`](steerdns_core::health::drill::MAX_DRILL_DURATION).
     #[serde(rename = "for")]
     pub length: String,
     /// The operator's name.

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use axum::http::{StatusCode, header};
 
 use super::problem::ApiError;
-use crate::authority::plan::access::{AdminAccess, AdminRole};
-use crate::base::lock::lock_ignore_poison;
+use steerdns_core::authority::plan::access::{AdminAccess, AdminRole};
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// How many invalid tokens a client may send in a burst. Further ones get status 429 and are neither counted
 /// nor logged.
@@ -177,8 +177,8 @@ impl AuthFailureLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authority::plan::access::AdminToken;
-    use crate::dns::wire::digest::HashedToken;
+    use steerdns_core::authority::plan::access::AdminToken;
+    use steerdns_core::dns::wire::digest::HashedToken;
 
     fn new_authenticator(
         is_closed: bool,

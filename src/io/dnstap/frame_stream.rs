@@ -15,7 +15,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::queue::{DnstapCounters, FrameBatch, FrameQueue};
-use crate::config::server::logs::DnstapEndpoint;
+use steerdns_config::server::logs::DnstapEndpoint;
 
 /// The content type of the frames.
 const CONTENT_TYPE: &[u8] = b"protobuf:dnstap.Dnstap";

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::queue::{DnstapCounters, FrameQueue};
-use crate::authority::answer::query_tap::TappedExchange;
-use crate::authority::answer::worker::Transport;
+use steerdns_core::authority::answer::query_tap::TappedExchange;
+use steerdns_core::authority::answer::worker::Transport;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct DnstapFrame {

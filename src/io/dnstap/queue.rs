@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
-use crate::base::lock::lock_ignore_poison;
-use crate::base::metrics::Counter;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::Counter;
 
 /// The maximum number of queued bytes. At 100,000 queries per second, a reader can pause for 100 ms without
 /// losing messages.

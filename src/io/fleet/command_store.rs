@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::commands::{CommandEnvelope, FleetCommand, SignedCommand};
-use crate::io::clock::duration_to_millis;
+use crate::clock::duration_to_millis;
 
 /// How long expired commands, and commands that cancel others, are retained. A server that was offline for
 /// less time therefore cannot resurrect an ended command.
@@ -128,8 +128,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::io::fleet::commands::tests::override_envelope;
-    use crate::io::fleet::credentials::Base64Bytes;
+    use crate::fleet::commands::tests::override_envelope;
+    use crate::fleet::credentials::Base64Bytes;
 
     fn fake_signed_command(envelope: CommandEnvelope) -> SignedCommand {
         SignedCommand { wire_json: format!("{envelope:?}").into(), envelope }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
-use crate::dns::wire::digest::stable_digest;
+use steerdns_core::dns::wire::digest::stable_digest;
 
 /// The maximum length of a command's JSON, in bytes. Other servers reject longer ones, so the author
 /// truncates the reason.
@@ -32,7 +32,7 @@ const MAX_CLOCK_AHEAD: Duration = Duration::from_secs(366 * 86_400);
 pub enum FleetCommand {
     /// An override; `verdict` is `drain`, `down`, `up` or `clear`.
     Override {
-        /// The affected nodes, as a [`NodeSelector`](crate::health::overrides::NodeSelector).
+        /// The affected nodes, as a [`NodeSelector`](steerdns_core::health::overrides::NodeSelector).
         target: String,
         /// The verdict to force on those nodes.
         verdict: String,

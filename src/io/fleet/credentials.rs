@@ -26,7 +26,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use serde::{Deserialize, Serialize};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
-use crate::base::cert_expiry;
+use steerdns_core::base::cert_expiry;
 
 /// The validity period of a certificate.
 pub const CERT_VALIDITY: Duration = Duration::from_secs(365 * SECS_PER_DAY);

@@ -59,7 +59,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::io::fleet::mesh::MAX_FRAME_LEN;
+    use crate::fleet::mesh::MAX_FRAME_LEN;
 
     proptest! {
         #[test]

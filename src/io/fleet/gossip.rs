@@ -34,8 +34,8 @@ use tokio::sync::{Mutex, mpsc};
 use super::direct_push;
 use super::mesh::PeerMessage;
 use super::oversized::OversizedSkipper;
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::wire::digest::stable_digest;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::wire::digest::stable_digest;
 
 /// The maximum combined length of a key and its value, in bytes. A message holds 64 KiB, of which the digest
 /// of 200 servers with long names takes 23 KiB.

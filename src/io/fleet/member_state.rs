@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::notification_log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord,
 };
-use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
-use crate::health::quorum::{ClusterVotes, VotesByCluster};
-use crate::topology::cluster::IpFamily;
+use steerdns_core::health::failback::{FailbackRecord, FailbackRecords, PoolName};
+use steerdns_core::health::quorum::{ClusterVotes, VotesByCluster};
+use steerdns_core::topology::cluster::IpFamily;
 
 /// The gossip key of [`MemberSummary`].
 pub const SUMMARY_KEY: &str = "facts";

@@ -25,8 +25,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::credentials::{Base64Bytes, FleetCredentials, FleetTlsConfig};
 use super::rpc::RpcDispatcher;
-use crate::base::io_error;
-use crate::base::lock::lock_ignore_poison;
+use steerdns_core::base::io_error;
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// The maximum message length in bytes, which exceeds that of any chitchat message.
 pub(super) const MAX_FRAME_LEN: u32 = 70_000;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::dns::wire::digest::stable_digest;
-use crate::observability::alert::notification::{AlertEvent, MAX_LISTED_ALERTS, Notification};
+use steerdns_core::dns::wire::digest::stable_digest;
+use steerdns_core::observability::alert::notification::{AlertEvent, MAX_LISTED_ALERTS, Notification};
 
 /// The prefix of the gossip keys of notification records.
 pub const NOTIFICATION_KEY_PREFIX: &str = "notice/";
@@ -164,7 +164,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::observability::alert::message::test_notifications;
+    use steerdns_core::observability::alert::message::test_notifications;
 
     /// Builds the index for one server that logged `events` for the same alerts. Records from number `next`
     /// on are undelivered.

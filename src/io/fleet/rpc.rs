@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::base::lock::lock_ignore_poison;
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// The prefix of a request frame. chitchat's messages start with different bytes.
 const REQUEST_MAGIC: &[u8] = b"call";

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::base::lock::lock_ignore_poison;
-use crate::base::processes::ProcessGroupGuard;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::processes::ProcessGroupGuard;
 
 /// The most that is read from stdout and from stderr. More output aborts the command.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::command::{GitCommand, GitError, GitLimits, GitUser};
-use crate::authority::plan::input::GitCommit;
+use steerdns_core::authority::plan::input::GitCommit;
 
 /// Returns the commit of the working tree that contains `directory`, if any. Git runs as `user`. The commit
 /// counts as modified if a tracked file has changed or if one of `loaded_files` is untracked.

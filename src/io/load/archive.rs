@@ -5,9 +5,9 @@ use std::io::{self, Read};
 use flate2::read::MultiGzDecoder;
 
 use super::disk::has_mmdb_marker;
-use crate::config::text::archives::ArchiveFormat;
-use crate::config::text::wording::{format_list, format_value};
-use crate::topology::geo::database::DatabaseError;
+use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_config::text::wording::{format_list, format_value};
+use steerdns_core::topology::geo::database::DatabaseError;
 
 /// The maximum decompressed size, so that a small file cannot exhaust memory. Databases compress to between a
 /// third and a fifth.

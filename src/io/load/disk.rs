@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use crate::config::read::FileSystem;
+use steerdns_config::read::FileSystem;
 
 /// Returns the local file system.
 pub fn local_file_system() -> FileSystem<'static> {

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::read::FileSystem;
-use crate::config::read::empty_file::has_content;
-use crate::config::text::wording::format_value;
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::read::FileSystem;
+use steerdns_config::read::empty_file::has_content;
+use steerdns_config::text::wording::format_value;
 
 /// Records for each file whether it had any content. Repository files are keyed by their path in the
 /// repository, so that commits can be compared.

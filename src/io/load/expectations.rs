@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::authority::plan::Plan;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::expect::RawExpectation;
-use crate::observability::expectation::evaluate::{ExpectationResult, evaluate_expectations};
-use crate::observability::expectation::spec::Expectation;
-use crate::topology::geo::location_table::LocationTable;
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::expect::RawExpectation;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::observability::expectation::evaluate::{ExpectationResult, evaluate_expectations};
+use steerdns_core::observability::expectation::spec::Expectation;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// The results of evaluating all expectations.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::disk::list_files;
-use crate::config::read::has_config_extension;
+use steerdns_config::read::has_config_extension;
 
 /// Files in the git directory that change with every commit and checkout.
 const GIT_HEAD_FILES: [&str; 2] = ["HEAD", "logs/HEAD"];

@@ -9,23 +9,22 @@ use serde::{Deserialize, Serialize};
 use super::archive::extract_database;
 use super::disk::read_file;
 use super::map_cache::{self, CachedDatabaseInfo, FileSignature};
-use crate::base::lock::lock_ignore_poison;
-use crate::config;
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::document::SpannedValue;
-use crate::config::read::FileSystem;
-use crate::config::server::GeoipConfig;
-use crate::config::tables::csv;
-use crate::config::text::archives::ArchiveFormat;
-use crate::steering::client::overlaps_unroutable;
-use crate::topology::geo::compact_geofeed::CompactGeofeed;
-use crate::topology::geo::database::{DatabaseError, GeoDatabase};
-use crate::topology::geo::embedded::BuiltinTable;
-use crate::topology::geo::geofeed::Geofeed;
-use crate::topology::geo::location::Prefix;
-use crate::topology::geo::location_table::LocationTable;
-use crate::topology::geo::sources::lookup_in_each_source;
-use crate::topology::geo::subnet_locations::SubnetLocations;
+use steerdns_config::diagnostic::{Diagnostic, SourceFile};
+use steerdns_config::document::SpannedValue;
+use steerdns_config::read::FileSystem;
+use steerdns_config::server::GeoipConfig;
+use steerdns_config::tables::csv;
+use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::steering::client::overlaps_unroutable;
+use steerdns_core::topology::geo::compact_geofeed::CompactGeofeed;
+use steerdns_core::topology::geo::database::{DatabaseError, GeoDatabase};
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::geofeed::Geofeed;
+use steerdns_core::topology::geo::location::Prefix;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::sources::lookup_in_each_source;
+use steerdns_core::topology::geo::subnet_locations::SubnetLocations;
 
 /// Databases up to this size are cheap enough to read in full. A country database is smaller, and a city
 /// database is far larger.
@@ -174,7 +173,7 @@ impl LoadedGeofeed {
     /// Parses the contents of a geofeed file, and adds its warnings to `diagnostics`.
     fn parse(file: FileChecksum, bytes: Vec<u8>, diagnostics: &mut Vec<Diagnostic>) -> LoadedGeofeed {
         let source = SourceFile { path: file.path.to_string_lossy().into(), text: csv::decode_text(bytes) };
-        let (feed, warnings) = config::tables::geofeed::parse_geofeed(&Arc::new(source));
+        let (feed, warnings) = steerdns_config::tables::geofeed::parse_geofeed(&Arc::new(source));
         let prefixes = feed.entries.iter().map(|entry| entry.prefix);
         let special = prefixes.filter(overlaps_unroutable).collect();
         let empty_source = Arc::new(SourceFile { path: Arc::default(), text: String::new() });

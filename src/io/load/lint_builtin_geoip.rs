@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::config::diagnostic::{Diagnostic, Severity};
-use crate::config::server::GeoipConfig;
-use crate::topology::geo::database::GeoDatabase;
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_config::server::GeoipConfig;
+use steerdns_core::topology::geo::database::GeoDatabase;
 
 /// A table older than this gets a note, because address blocks are sold and moved.
 const MAX_TABLE_AGE: Duration = Duration::from_secs(365 * 86_400);

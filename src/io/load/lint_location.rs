@@ -3,14 +3,14 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use crate::config::clusters::location::format_point;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::validate::DefinitionSpans;
-use crate::steering::client::overlaps_unroutable;
-use crate::topology::cluster::{Cluster, Inventory};
-use crate::topology::geo::location::{Country, GeoPoint, Prefix};
-use crate::topology::geo::location_table::LocationTable;
-use crate::topology::geo::plausibility::{LandPoints, typo_corrections};
+use steerdns_config::clusters::location::format_point;
+use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_config::validate::DefinitionSpans;
+use steerdns_core::steering::client::overlaps_unroutable;
+use steerdns_core::topology::cluster::{Cluster, Inventory};
+use steerdns_core::topology::geo::location::{Country, GeoPoint, Prefix};
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::plausibility::{LandPoints, typo_corrections};
 
 /// How far a cluster may be from the country of its addresses. Hosting providers use one block on both sides
 /// of a border.

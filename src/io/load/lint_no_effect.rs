@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::authority::plan::{ClientMapping, Plan, PoolKind};
-use crate::authority::snapshot::Snapshot;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_count;
-use crate::config::validate::DefinitionSpans;
-use crate::steering::client_classes::RankedList;
-use crate::steering::node_assignment::NodeAssignment;
-use crate::steering::rules::{ClientMatch, Policy};
-use crate::steering::slots::SLOTS;
-use crate::steering::unused_rules::UnusedRuleReason;
-use crate::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
-use crate::topology::geo::countries::subdivision_point;
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::text::wording::format_count;
+use steerdns_config::validate::DefinitionSpans;
+use steerdns_core::authority::plan::{ClientMapping, Plan, PoolKind};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::steering::client_classes::RankedList;
+use steerdns_core::steering::node_assignment::NodeAssignment;
+use steerdns_core::steering::rules::{ClientMatch, Policy};
+use steerdns_core::steering::slots::SLOTS;
+use steerdns_core::steering::unused_rules::UnusedRuleReason;
+use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
+use steerdns_core::topology::geo::countries::subdivision_point;
 
 /// For how many clusters the minimum effective weight is computed. Warnings for further clusters only suggest
 /// more `answers`.

@@ -4,10 +4,10 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::server::ServerConfig;
-use crate::config::server::transfers::RawTsigSecret;
-use crate::config::text::wording::format_value;
+use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::transfers::RawTsigSecret;
+use steerdns_config::text::wording::format_value;
 
 /// The mode bit that lets all users read a file.
 const WORLD_READABLE: u32 = 0o004;
@@ -46,7 +46,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::config::diagnostic::{Severity, SourceFile};
+    use steerdns_config::diagnostic::{Severity, SourceFile};
 
     #[test]
     fn world_readable_secret_gets_a_note_with_a_hint() {
@@ -65,7 +65,7 @@ mod tests {
                 fs::set_permissions(path_for(name), Permissions::from_mode(mode)).unwrap();
             }
             let path = path_for("steerdns.toml").to_string_lossy().into();
-            let server = crate::config::server::parse_server_config(
+            let server = steerdns_config::server::parse_server_config(
                 &Arc::new(SourceFile { path, text: text.into() }),
                 &mut Vec::new(),
             );

@@ -25,17 +25,17 @@ use siphasher::sip::SipHasher13;
 use super::disk::{open_regular_file, read_with_limit};
 use super::geo_data::{FileChecksum, GeoData, LoadedGeofeed};
 use super::parse_cache::ClustersParseCache;
-use crate::authority::plan::input::VERSION;
-use crate::authority::plan::{Plan, RoutingMap};
-use crate::base::lock::lock_ignore_poison;
-use crate::base::private_dir;
-use crate::config::document::SpannedValue;
-use crate::observability::alert::evaluate::DatabaseBuildDate;
-use crate::steering::compile::PolicyMap;
-use crate::steering::map_sharing::to_shareable;
-use crate::steering::node_assignment::AssignmentCache;
-use crate::topology::geo::embedded::BuiltinTable;
-use crate::topology::geo::location_table::LocationTable;
+use steerdns_config::document::SpannedValue;
+use steerdns_core::authority::plan::input::VERSION;
+use steerdns_core::authority::plan::{Plan, RoutingMap};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::private_dir;
+use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
+use steerdns_core::steering::compile::PolicyMap;
+use steerdns_core::steering::map_sharing::to_shareable;
+use steerdns_core::steering::node_assignment::AssignmentCache;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// The cache directory within the state directory. All its files can be regenerated.
 pub const CACHE_DIR: &str = "maps";

@@ -37,25 +37,24 @@ use self::geo_data::GeoData;
 use self::lint_location::GeolocationBasis;
 use self::lint_no_effect::lint_ineffective_settings;
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate};
-use crate::authority::plan::Plan;
-use crate::authority::plan::router::{build_maps, collect_map_specs};
-use crate::config;
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
-use crate::config::read::FileSystem;
-use crate::config::server::ServerConfig;
-use crate::config::server::git::{CURRENT_LINK, GitConfig};
-use crate::config::tables::rtt;
-use crate::config::validate::ValidatedConfig;
-use crate::observability::alert::evaluate::DatabaseBuildDate;
-use crate::observability::alert::file_faults::FileFault;
-use crate::observability::alert::receiver::AlertingConfig;
-use crate::steering::compile::PolicyMap;
-use crate::steering::map_sharing::PolicyMapInput;
-use crate::steering::rules::Policy;
-use crate::topology::cluster::{ClusterId, Inventory};
-use crate::topology::geo::embedded::BuiltinTable;
-use crate::topology::geo::location_table::LocationTable;
-use crate::topology::geo::prefix_map::PrefixMap;
+use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
+use steerdns_config::read::FileSystem;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
+use steerdns_config::tables::rtt;
+use steerdns_config::validate::ValidatedConfig;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::router::{build_maps, collect_map_specs};
+use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
+use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::steering::compile::PolicyMap;
+use steerdns_core::steering::map_sharing::PolicyMapInput;
+use steerdns_core::steering::rules::Policy;
+use steerdns_core::topology::cluster::{ClusterId, Inventory};
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::prefix_map::PrefixMap;
 
 /// A loaded and compiled configuration.
 #[derive(Debug)]
@@ -503,7 +502,7 @@ pub fn read_server_config_lenient(
         String::from_utf8_lossy(error.as_bytes()).into_owned()
     });
     let source = Arc::new(SourceFile { path: config_path.to_string_lossy().into(), text });
-    let server = config::server::parse_server_config(&source, &mut diagnostics);
+    let server = steerdns_config::server::parse_server_config(&source, &mut diagnostics);
     Ok((server, diagnostics))
 }
 
@@ -515,7 +514,8 @@ pub fn read_server_config_lenient(
 pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerConfig), Vec<Diagnostic>> {
     let server = read_server_config(config_path)?;
     let mut diagnostics = Vec::new();
-    let settings = config::server::alerts::resolve_alerts(&server.alert, &read_file, &mut diagnostics);
+    let settings =
+        steerdns_config::server::alerts::resolve_alerts(&server.alert, &read_file, &mut diagnostics);
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 

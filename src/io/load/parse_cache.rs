@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::lock::lock_ignore_poison;
-use crate::config::clusters::{self, ClustersConfig};
-use crate::config::diagnostic::{Diagnostic, SourceFile};
+use steerdns_config::clusters::{self, ClustersConfig};
+use steerdns_config::diagnostic::{Diagnostic, SourceFile};
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// Holds the last parsed clusters.toml, which is parsed again only if its text or path changes. Uses about
 /// five times as much memory as the text.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use super::ConfigLoader;
 use super::parse_cache::ClustersParseCache;
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::read::{FileSystem, WorkingCopy, read_config_with_parsers};
-use crate::config::validate::ValidatedConfig;
-use crate::config::zonefile;
-use crate::config::zonefile::encoding;
-use crate::config::zonefile::{ZoneFile, lint_dangling_targets};
-use crate::dns::wire::name::Name;
+use steerdns_config::diagnostic::{Diagnostic, SourceFile};
+use steerdns_config::read::{FileSystem, WorkingCopy, read_config_with_parsers};
+use steerdns_config::validate::ValidatedConfig;
+use steerdns_config::zonefile;
+use steerdns_config::zonefile::encoding;
+use steerdns_config::zonefile::{ZoneFile, lint_dangling_targets};
+use steerdns_core::dns::wire::name::Name;
 
 impl ConfigLoader<'_> {
     /// Reads and links all TOML files, master files and RTT tables. The result is `None` if they cannot be

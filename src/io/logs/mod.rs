@@ -22,7 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 use self::journal::{JournalLayer, JournalSocket};
-use crate::config::server::logs::{LogFormat, LogLevel};
+use steerdns_config::server::logs::{LogFormat, LogLevel};
 
 /// The log target for queries, which have their own rate limit.
 pub const QUERY_LOG_TARGET: &str = "queries";

@@ -14,12 +14,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination, RetryBackoff, http};
-use crate::io::clock::unix_now;
-use crate::observability::alert::active::{NotificationCount, ReceiverCounters};
-use crate::observability::alert::condition::AlertKey;
-use crate::observability::alert::message::to_alertmanager_json;
-use crate::observability::alert::notification::Alert;
-use crate::observability::alert::receiver::WebhookEndpoint;
+use crate::clock::unix_now;
+use steerdns_core::observability::alert::active::{NotificationCount, ReceiverCounters};
+use steerdns_core::observability::alert::condition::AlertKey;
+use steerdns_core::observability::alert::message::to_alertmanager_json;
+use steerdns_core::observability::alert::notification::Alert;
+use steerdns_core::observability::alert::receiver::WebhookEndpoint;
 
 /// How often an unchanged list is resent.
 const RESEND_INTERVAL: Duration = Duration::from_secs(60);
@@ -147,8 +147,8 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::observability::alert::condition::{AlertKind, AlertLabel};
-    use crate::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
+    use steerdns_core::observability::alert::condition::{AlertKind, AlertLabel};
+    use steerdns_core::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
 
     fn node_down_alert(node: &str) -> Alert {
         let labels = vec![(AlertLabel::Node, node.into())];

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use super::redact::SecretRedactor;
 use super::{DeliveryError, MAX_RESPONSE_BYTES, response};
-use crate::base::processes::{COMMAND_PATH, ProcessGroupGuard, effective_home_dir};
-use crate::observability::alert::receiver::ExecReceiverConfig;
+use steerdns_core::base::processes::{COMMAND_PATH, ProcessGroupGuard, effective_home_dir};
+use steerdns_core::observability::alert::receiver::ExecReceiverConfig;
 
 /// Exit status that means the program will never deliver this message: `EX_DATAERR` from sysexits.h.
 const EXIT_REJECTED: i32 = 65;

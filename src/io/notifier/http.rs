@@ -19,10 +19,10 @@ use tokio::time::timeout;
 use super::redact::SecretRedactor;
 use super::response::{self, MAX_RETRY_AFTER, WebhookResponse};
 use super::{DeliveryError, MAX_RESPONSE_BYTES, tls, with_timeout};
-use crate::base::io_error;
-use crate::io::clock::unix_now;
-use crate::observability::alert::condition::sanitize_line;
-use crate::observability::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
+use crate::clock::unix_now;
+use steerdns_core::base::io_error;
+use steerdns_core::observability::alert::condition::sanitize_line;
+use steerdns_core::observability::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 
 /// Maximum size of the response status line and headers.
 const MAX_HEAD_BYTES: usize = 64 * 1024;

@@ -17,10 +17,10 @@ use tokio::time::timeout;
 
 use super::smtp::connect;
 use super::{DeliveryError, with_timeout};
-use crate::observability::alert::condition::sanitize_line;
-use crate::observability::alert::message::{self, MessageContext};
-use crate::observability::alert::notification::Notification;
-use crate::observability::alert::receiver::EmailConfig;
+use steerdns_core::observability::alert::condition::sanitize_line;
+use steerdns_core::observability::alert::message::{self, MessageContext};
+use steerdns_core::observability::alert::notification::Notification;
+use steerdns_core::observability::alert::receiver::EmailConfig;
 
 /// Timeout for each SMTP step before the message content (RFC 5321 §4.5.3.2). Some servers are deliberately
 /// slow.
@@ -180,7 +180,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
-    use crate::observability::alert::receiver::MailTls;
+    use steerdns_core::observability::alert::receiver::MailTls;
 
     /// An in-memory connection, which works with paused time.
     #[derive(Debug)]

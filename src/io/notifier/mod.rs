@@ -35,14 +35,14 @@ use tokio::time::{sleep, timeout};
 pub use alertmanager::run_alertmanager_sync;
 
 use self::rate_limit::DeliveryRateLimiter;
-use crate::base::lock::lock_ignore_poison;
-use crate::io::clock::unix_now;
-use crate::observability::alert::active::{NotificationCount, ReceiverCounters};
-use crate::observability::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
-use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
-use crate::observability::alert::queue::NotificationQueue;
-use crate::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
-use crate::observability::alert::template::BodyEscaping;
+use crate::clock::unix_now;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::active::{NotificationCount, ReceiverCounters};
+use steerdns_core::observability::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
+use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_core::observability::alert::queue::NotificationQueue;
+use steerdns_core::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
+use steerdns_core::observability::alert::template::BodyEscaping;
 
 /// Maximum number of bytes read from a response body or a program's output.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;

@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use crate::observability::alert::condition::sanitize_line;
-use crate::observability::alert::receiver::{ExecReceiverConfig, SecretString, WebhookEndpoint};
+use steerdns_core::observability::alert::condition::sanitize_line;
+use steerdns_core::observability::alert::receiver::{ExecReceiverConfig, SecretString, WebhookEndpoint};
 
 /// A secret of at least this length is redacted wherever it appears. A shorter one is redacted only as a
 /// whole word.

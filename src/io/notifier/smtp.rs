@@ -17,8 +17,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::mail::to_transient_error;
 use super::{DeliveryError, http, tls};
-use crate::base::io_error;
-use crate::observability::alert::receiver::{EmailConfig, MailTls};
+use steerdns_core::base::io_error;
+use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
 
 /// lettre expects a greeting on every new stream, but servers send none after STARTTLS (RFC 3207 §4.2).
 const SYNTHETIC_GREETING: &[u8] = b"220 ready\r\n";

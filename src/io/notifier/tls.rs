@@ -8,8 +8,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::DeliveryError;
-use crate::base::io_error;
-use crate::base::tls_client::{ServerTrust, client_config};
+use steerdns_core::base::io_error;
+use steerdns_core::base::tls_client::{ServerTrust, client_config};
 
 /// Performs the TLS handshake on `stream`, offering `protocols` through ALPN. The certificate must be
 /// currently valid for `host`. The TLS configuration is rebuilt on each call, since notifications are rare.

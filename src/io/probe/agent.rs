@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "agent";
 /// Maximum length of the status line.

@@ -8,7 +8,7 @@ use super::icmp::IcmpSockets;
 use super::resolve::TargetResolver;
 use super::srt_crypto::{StreamKey, WrappingKey};
 use super::{exec, http_client, tls};
-use crate::health::check::{CheckKind, HealthCheck, HttpVersion};
+use steerdns_core::health::check::{CheckKind, HealthCheck, HttpVersion};
 
 /// State shared by all probes of a check. It is built when the check is added, and rebuilt when a reload
 /// changes the check's probe settings or secrets.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::error::ProbeError;
 use super::stall_clock::{StallClock, StallClockReading};
-use crate::health::stalls::ProbeFailureKind;
+use steerdns_core::health::stalls::ProbeFailureKind;
 
 /// Minimum time that a probe keeps a published stream open. It exceeds SRT's default latency of 120 ms.
 const MIN_STREAM_HOLD: Duration = Duration::from_millis(250);

@@ -7,8 +7,8 @@ use tokio::net::TcpStream;
 
 use super::error::ProbeError;
 use super::{ProbeContext, udp};
-use crate::dns::wire::client::{OutgoingQuery, ParsedResponse, ResponseParseError};
-use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
+use steerdns_core::dns::wire::client::{OutgoingQuery, ParsedResponse, ResponseParseError};
+use steerdns_core::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
 const LAYER: &str = "answer";
 
@@ -96,8 +96,8 @@ fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::wire::name::Name;
-    use crate::dns::wire::query::HEADER_LEN;
+    use steerdns_core::dns::wire::name::Name;
+    use steerdns_core::dns::wire::query::HEADER_LEN;
 
     fn dns_check() -> DnsCheck {
         let name = Name::parse("play.example.com.", None).unwrap();

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::base::io_error;
-use crate::health::verdict::FailureCause;
+use steerdns_core::base::io_error;
+use steerdns_core::health::verdict::FailureCause;
 
 /// Maximum length of text taken from a target.
 const MAX_MESSAGE_CHARS: usize = 160;

@@ -15,10 +15,10 @@ use tokio::sync::Semaphore;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::{TargetProbeState, perfdata, stderr};
-use crate::base::processes::{COMMAND_PATH, ProcessGroupGuard};
-use crate::health::check::ExecCheck;
-use crate::health::probe_details::ProbeDetail;
-use crate::health::target::ProbeSpec;
+use steerdns_core::base::processes::{COMMAND_PATH, ProcessGroupGuard};
+use steerdns_core::health::check::ExecCheck;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::target::ProbeSpec;
 
 const LAYER: &str = "command";
 /// Maximum concurrent commands per check. Others wait for a slot, for at most half of their timeout.
@@ -33,7 +33,7 @@ const SUMMARY_MAX: usize = 70;
 /// How long to wait for remaining output after the command exits. A child that left the process group may
 /// keep the pipe open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-/// The environment of commands, in addition to [`EXEC_VARIABLES`](crate::health::check::EXEC_VARIABLES).
+/// The environment of commands, in addition to [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES).
 const ENVIRONMENT: [(&str, &str); 2] = [("PATH", COMMAND_PATH), ("LC_ALL", "C")];
 
 /// Limits how many of a check's commands run concurrently.
@@ -190,7 +190,7 @@ fn build_command(spec: &ProbeSpec, check: &ExecCheck) -> Command {
     Command::from(command)
 }
 
-/// Returns the names and values of [`EXEC_VARIABLES`](crate::health::check::EXEC_VARIABLES) for a target. A
+/// Returns the names and values of [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES) for a target. A
 /// missing port is an empty string.
 fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
     let port = spec.probe_addr.port();
@@ -201,7 +201,7 @@ fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
         spec.key.cluster.to_string(),
         spec.format_address(),
     ];
-    let mut names = crate::health::check::EXEC_VARIABLES.into_iter();
+    let mut names = steerdns_core::health::check::EXEC_VARIABLES.into_iter();
     values.map(|value| (names.next().expect("as many names as values"), value))
 }
 

@@ -7,9 +7,9 @@ use super::ProbeContext;
 use super::error::ProbeError;
 use super::flv_tags::FlvTagCounter;
 use super::http_client::{HttpOrigin, ProbeRequest, convert_hyper_error};
-use crate::health::check::HttpVersion;
-use crate::health::http_resource::FlvCheck;
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::health::check::HttpVersion;
+use steerdns_core::health::http_resource::FlvCheck;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "media";
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::base::lock::lock_ignore_poison;
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// Maximum graceful closes per check per second; further connections are reset. Each graceful close stays in
 /// TIME_WAIT for a minute, and Linux has capacity for about 260,000.

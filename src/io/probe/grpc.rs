@@ -9,9 +9,9 @@ use hyper::header::HeaderMap;
 use super::ProbeContext;
 use super::error::ProbeError;
 use super::http_client::{HttpOrigin, ProbeRequest};
-use crate::health::check::HttpVersion;
-use crate::health::http_resource::GrpcCheck;
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::health::check::HttpVersion;
+use steerdns_core::health::http_resource::GrpcCheck;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "application";
 /// Maximum response size. A normal response is about ten bytes.

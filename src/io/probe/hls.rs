@@ -11,11 +11,11 @@ use super::hls_playlist::{self, HlsPlaylist, MediaPlaylist};
 use super::hls_position::PositionTracker;
 use super::http_body::BodyReader;
 use super::http_client::{HttpOrigin, ProbeRequest};
-use crate::base::lock::lock_ignore_poison;
-use crate::base::uri;
-use crate::health::check::HttpVersion;
-use crate::health::http_resource::HlsCheck;
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::uri;
+use steerdns_core::health::check::HttpVersion;
+use steerdns_core::health::http_resource::HlsCheck;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "playlist";
 /// Maximum playlist size, enough for hours of segments.
@@ -174,7 +174,7 @@ fn format_seconds(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::http_resource::HttpResource;
+    use steerdns_core::health::http_resource::HttpResource;
 
     fn hls_check(max_age: Option<Duration>) -> HlsCheck {
         let at = HttpResource { path: "/live.m3u8".into(), host: None, headers: vec![], tls: None };

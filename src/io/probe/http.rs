@@ -12,11 +12,11 @@ use super::error::ProbeError;
 use super::http_body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes};
 use super::http_client::{HttpOrigin, ProbeRequest};
 use super::{ProbeContext, TargetProbeState, http_load};
-use crate::base::lock::lock_ignore_poison;
-use crate::health::check::{CheckSecrets, ExpectedJsonValue, HttpCheck, HttpMethod, KEY_PLACEHOLDER};
-use crate::health::load_source::LoadMetric;
-use crate::health::probe_details::ProbeDetail;
-use crate::io::clock::unix_now;
+use crate::clock::unix_now;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::check::{CheckSecrets, ExpectedJsonValue, HttpCheck, HttpMethod, KEY_PLACEHOLDER};
+use steerdns_core::health::load_source::LoadMetric;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 /// A server's clock skew is reported again when it changes by at least this much.
 const SKEW_CHANGE_THRESHOLD_SECS: u64 = 60;

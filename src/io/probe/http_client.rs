@@ -21,9 +21,9 @@ use tokio::task::JoinSet;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::{ProbeContext, tcp, tls, uri_reference};
-use crate::base::lock::lock_ignore_poison;
-use crate::health::check::{HttpVersion, ProxyProtocol};
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::check::{HttpVersion, ProxyProtocol};
+use steerdns_core::health::probe_details::ProbeDetail;
 
 /// The default port of `http`.
 const DEFAULT_PORT: u16 = 80;

@@ -10,9 +10,9 @@ use serde_json::Value;
 use super::ProbeContext;
 use super::error::{ProbeError, sanitize_line};
 use super::http_body::BodyReader;
-use crate::base::lock::lock_ignore_poison;
-use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+use steerdns_core::health::probe_details::ProbeDetail;
 
 /// The Open Request Cost Aggregation header (ORCA: xds.data.orca.v3, gRFC A51).
 const ORCA_HEADER: &str = "endpoint-load-metrics";

@@ -14,8 +14,8 @@ use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::target_state::TargetProbeState;
 use super::tcp;
-use crate::base::lock::lock_ignore_poison;
-use crate::health::check::IcmpCheck;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::check::IcmpCheck;
 
 const LAYER: &str = "echo";
 /// Length of the ICMP header, in bytes.

@@ -76,11 +76,11 @@ pub use target_state::TargetProbeState;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::health::check::{CheckKind, RtmpCheck};
-use crate::health::probe_details::ProbeDetail;
-use crate::health::stalls::LONG_STALL;
-use crate::health::target::ProbeSpec;
-use crate::health::verdict::ProbeResult;
+use steerdns_core::health::check::{CheckKind, RtmpCheck};
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::stalls::LONG_STALL;
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::ProbeResult;
 
 /// Everything that a single probe of a target needs.
 struct ProbeContext<'p> {

@@ -7,8 +7,8 @@ use hickory_resolver::proto::rr::rdata::SOA;
 use hickory_resolver::proto::rr::{RData, Record, RecordType};
 
 use super::resolve::build_resolver;
-use crate::dns::dnssec::rollover::ParentDs;
-use crate::dns::wire::name::Name;
+use steerdns_core::dns::dnssec::rollover::ParentDs;
+use steerdns_core::dns::wire::name::Name;
 
 /// The assumed TTL of DS records when the real one is unknown: a resolver only reports the time remaining in
 /// its cache.

@@ -17,8 +17,8 @@ use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::target_state::TargetProbeState;
 use super::tcp;
-use crate::base::lock::lock_ignore_poison;
-use crate::health::target::NamedHost;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::target::NamedHost;
 
 const LAYER: &str = "resolve";
 /// Timeout for one query, short enough that a retry fits in a probe.

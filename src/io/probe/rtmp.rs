@@ -13,7 +13,7 @@ use super::amf::{
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::rtmp_chunk::{ChunkDecoder, RtmpMessage, encode_message};
-use crate::health::check::{CheckSecrets, RtmpCheck};
+use steerdns_core::health::check::{CheckSecrets, RtmpCheck};
 
 /// The version in C0 and S0.
 const VERSION: u8 = 3;
@@ -322,7 +322,7 @@ mod tests {
     use proptest::prelude::{any, prop, proptest};
 
     use super::*;
-    use crate::io::probe::amf::write_number;
+    use crate::probe::amf::write_number;
 
     fn parse_result(
         message: &RtmpMessage,

@@ -14,15 +14,15 @@ use super::check_state::SharedCheckState;
 use super::run_probe;
 use super::stall_clock::StallClock;
 use super::target_state::TargetProbeState;
-use crate::health::check::HealthCheck;
-use crate::health::drill::DrilledNodes;
-use crate::health::probe_details::ProbeDetail;
-use crate::health::scheduler::{
+use steerdns_core::health::check::HealthCheck;
+use steerdns_core::health::drill::DrilledNodes;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::scheduler::{
     HealthReport, ProbeId, ProbeList, ProbeScheduler, SchedulerAction, TargetResult,
 };
-use crate::health::stalls::HEARTBEAT_INTERVAL;
-use crate::health::target::ProbeSpec;
-use crate::health::verdict::ProbeResult;
+use steerdns_core::health::stalls::HEARTBEAT_INTERVAL;
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::ProbeResult;
 
 /// The default limit on probes in flight, each of which uses a file descriptor. It is enough for 4096 down
 /// targets, which each have one probe in flight, and for as many healthy targets as a machine can probe.

@@ -18,7 +18,7 @@ use super::ProbeContext;
 use super::error::ProbeError;
 use super::srt_publish::SrtSender;
 use super::udp::{self, UdpProbeSocket};
-use crate::health::check::{SrtCheck, SrtRejectPolicy};
+use steerdns_core::health::check::{SrtCheck, SrtRejectPolicy};
 
 /// Length of a packet header, in bytes (§3).
 pub(super) const HEADER_LEN: usize = 16;

@@ -5,8 +5,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::base::lock::lock_ignore_poison;
-use crate::health::stalls::{ProbeFailureKind, StallDetector};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::stalls::{ProbeFailureKind, StallDetector};
 
 /// A clock that also measures how long this server was stalled. Without heartbeats, it measures no stalls.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::error::redact_query_strings;
-use crate::health::check::EXEC_VARIABLES;
+use steerdns_core::health::check::EXEC_VARIABLES;
 
 /// The replacement for a secret.
 const MASK: &str = "…";

@@ -11,11 +11,11 @@ use super::hls_position::PositionTracker;
 use super::http_load::CounterSample;
 use super::resolve::CachedLookup;
 use super::stall_clock::StallClock;
-use crate::base::lock::lock_ignore_poison;
-use crate::health::check::{IcmpCheck, StreamSuffix};
-use crate::health::stalls::ProbeFailureKind;
-use crate::health::state_machine::VerdictTracker;
-use crate::health::verdict::Verdict;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::check::{IcmpCheck, StreamSuffix};
+use steerdns_core::health::stalls::ProbeFailureKind;
+use steerdns_core::health::state_machine::VerdictTracker;
+use steerdns_core::health::verdict::Verdict;
 
 /// State carried between the probes of one target, for checks that need more than a single observation.
 #[derive(Debug, Default)]
@@ -140,7 +140,7 @@ impl Drop for InFlightEcho<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::check::IcmpLossLimit;
+    use steerdns_core::health::check::IcmpLossLimit;
 
     fn icmp_check(window: u16) -> IcmpCheck {
         IcmpCheck { loss: Some(IcmpLossLimit { max: 0.2, window }) }

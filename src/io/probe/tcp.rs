@@ -10,7 +10,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use crate::health::check::ProxyProtocol;
+use steerdns_core::health::check::ProxyProtocol;
 
 const LAYER: &str = "connect";
 

@@ -17,11 +17,11 @@ use tokio_rustls::client::TlsStream;
 use super::ProbeContext;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use crate::base::cert_expiry;
-use crate::base::io_error;
-use crate::base::tls_client::{ClientIdentity, ServerTrust, client_config};
-use crate::health::check::CheckTlsConfig;
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::base::cert_expiry;
+use steerdns_core::base::io_error;
+use steerdns_core::base::tls_client::{ClientIdentity, ServerTrust, client_config};
+use steerdns_core::health::check::CheckTlsConfig;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 /// Minimum time to wait for a server to reject the client certificate.
 const MIN_REJECTION_WAIT: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use url::{Position, Url};
 
-use crate::base::uri;
+use steerdns_core::base::uri;
 
 /// Maximum length of a requested path.
 const MAX_PATH_BYTES: usize = 4096;

@@ -20,10 +20,10 @@ use super::http_client::{HttpOrigin, ProbeRequest};
 use super::ice::{self, IceNonces};
 use super::sdp::{self, IceCredentials};
 use super::{ProbeContext, random_bytes};
-use crate::base::uri;
-use crate::health::check::HttpVersion;
-use crate::health::http_resource::WhipCheck;
-use crate::health::probe_details::ProbeDetail;
+use steerdns_core::base::uri;
+use steerdns_core::health::check::HttpVersion;
+use steerdns_core::health::http_resource::WhipCheck;
+use steerdns_core::health::probe_details::ProbeDetail;
 
 /// Timeout for ending a session after the probe.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use serde::Deserialize;
 
 use super::{read_json, time_until};
-use crate::dns::dynamic::journal_entry::decode_hex;
-use crate::dns::wire::name::Name;
+use steerdns_core::dns::dynamic::journal_entry::decode_hex;
+use steerdns_core::dns::wire::name::Name;
 
 /// The legacy file that stores ACME challenge records.
 pub const LEGACY_CHALLENGES_FILE: &str = "challenges.json";

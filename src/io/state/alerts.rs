@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
-use crate::observability::alert::manager;
-use crate::observability::alert::notification::Notification;
+use steerdns_core::observability::alert::manager;
+use steerdns_core::observability::alert::notification::Notification;
 
 /// The file that stores the alert state.
 pub const FILE: &str = "alerts.json";
@@ -94,11 +94,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::observability::alert::condition::{
+    use steerdns_core::observability::alert::condition::{
         AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel,
     };
-    use crate::observability::alert::message::test_notifications;
-    use crate::observability::alert::notification::{AlertGroup, AlertScope};
+    use steerdns_core::observability::alert::message::test_notifications;
+    use steerdns_core::observability::alert::notification::{AlertGroup, AlertScope};
 
     fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::read_bytes;
-use crate::base::private_dir;
+use steerdns_core::base::private_dir;
 
 /// The current audit log file.
 pub const FILE: &str = "audit.jsonl";

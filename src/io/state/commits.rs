@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{FORMAT_VERSION, check_version, read_json, write_json};
-use crate::io::clock::duration_to_millis;
-use crate::observability::alert::git_sync::CommitPin;
-use crate::observability::alert::message::parse_rfc3339;
+use crate::clock::duration_to_millis;
+use steerdns_core::observability::alert::git_sync::CommitPin;
+use steerdns_core::observability::alert::message::parse_rfc3339;
 
 /// The file that stores the commit state.
 pub const FILE: &str = "commits.json";

@@ -9,14 +9,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::{preserve_corrupt_file, read_text, write_atomically};
-use crate::dns::dnssec::key::{DnssecKey, PublicKey};
-use crate::dns::dnssec::key_file::{
+use crate::clock::duration_to_millis;
+use steerdns_core::dns::dnssec::key::{DnssecKey, PublicKey};
+use steerdns_core::dns::dnssec::key_file::{
     KeyTiming, file_prefix, file_stem, format_private_key_file, format_public_key_file,
     parse_private_key_file, parse_public_key_file,
 };
-use crate::dns::dnssec::signer::ZoneKey;
-use crate::dns::wire::name::Name;
-use crate::io::clock::duration_to_millis;
+use steerdns_core::dns::dnssec::signer::ZoneKey;
+use steerdns_core::dns::wire::name::Name;
 
 /// The key directory within the state directory.
 pub const KEYS_DIR: &str = "keys";
@@ -255,7 +255,7 @@ pub fn remove_key(state_dir: &Path, origin: &Name, key: &PublicKey) -> io::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::dnssec::key::{DnssecAlgorithm, KSK};
+    use steerdns_core::dns::dnssec::key::{DnssecAlgorithm, KSK};
 
     #[test]
     fn keys_round_trip_and_are_rejected_if_readable_by_others() {

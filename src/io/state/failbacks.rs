@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::{read_json, time_since, unix_ms_before, write_json};
-use crate::health::failback::{PoolName, StoredFailback};
-use crate::topology::cluster::IpFamily;
+use steerdns_core::health::failback::{PoolName, StoredFailback};
+use steerdns_core::topology::cluster::IpFamily;
 
 /// The file that stores the failback state.
 pub const FAILBACKS_FILE: &str = "failbacks.json";

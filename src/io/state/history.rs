@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::audit::{open_for_append, read_last_byte};
 use super::read_bytes;
-use crate::base::private_dir;
-use crate::observability::history::entry::{HistoryEntry, HistoryEvent};
-use crate::observability::history::period::ReportPeriod;
+use steerdns_core::base::private_dir;
+use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent};
+use steerdns_core::observability::history::period::ReportPeriod;
 
 /// The history directory within the state directory. Backups exclude it, because earlier releases would
 /// reject them otherwise.

@@ -14,14 +14,14 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_FILE_BYTES, create_private_file, read_json, write_json};
-use crate::base::private_dir;
-use crate::dns::dynamic::delta::JournalDelta;
-use crate::dns::dynamic::dots::EncodedDot;
-use crate::dns::dynamic::draft::JournalDraft;
-use crate::dns::dynamic::journal::RecordJournal;
-use crate::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot, parse_legacy};
-use crate::dns::dynamic::replica::DotIssuer;
-use crate::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
+use steerdns_core::base::private_dir;
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::dots::EncodedDot;
+use steerdns_core::dns::dynamic::draft::JournalDraft;
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot, parse_legacy};
+use steerdns_core::dns::dynamic::replica::DotIssuer;
+use steerdns_core::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
 
 /// The journal file.
 pub const JOURNAL_FILE: &str = "records.jsonl";

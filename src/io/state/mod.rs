@@ -61,11 +61,11 @@ pub use removal_baseline::{
 pub use serials::{SERIALS_FILE, read_serials, write_serials};
 pub use verdicts::{VERDICTS_FILE, read_verdicts, write_verdicts};
 
-use crate::base::private_dir;
-use crate::dns::wire::cookie::COOKIE_SECRET_LEN;
-use crate::health::target::TargetKey;
-use crate::health::target_status::MAX_VERDICT_AGE;
-use crate::io::clock::duration_to_millis;
+use crate::clock::duration_to_millis;
+use steerdns_core::base::private_dir;
+use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
+use steerdns_core::health::target::TargetKey;
+use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
 /// All files that must be preserved, in addition to those in [`KEYS_DIR`]. Anything else in the state
 /// directory can be rebuilt or is not ours.
@@ -267,8 +267,8 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::dns::wire::name::Name;
-    use crate::dns::zone::version::ZoneCheckpoint;
+    use steerdns_core::dns::wire::name::Name;
+    use steerdns_core::dns::zone::version::ZoneCheckpoint;
 
     fn time_at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{duration_to_millis, preserve_corrupt_file, read_json, time_since, write_json};
-use crate::health::clock_step::WallClock;
-use crate::health::overrides::{
+use steerdns_core::health::clock_step::WallClock;
+use steerdns_core::health::overrides::{
     FleetStamp, NodeSelector, OverrideEntry, OverrideStage, RuntimeOverride, ScheduledStart,
 };
-use crate::topology::cluster::OverrideKind;
+use steerdns_core::topology::cluster::OverrideKind;
 
 /// The maximum age of an override. Without it, a clock that was set back far would produce absurd ages.
 const MAX_AGE: Duration = Duration::from_secs(10 * 365 * 86_400);

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use super::{read_json, write_json};
-use crate::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::Name;
 
 /// For each zone, the time in Unix seconds until which resolvers may cache its DS records, or `None` if the
 /// parent zone still publishes them.

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, StoredTarget, check_version, read_json, time_since, unix_ms_before, write_json};
-use crate::health::baseline::{BaselineStats, MAX_BUCKETS};
-use crate::health::quality::StoredBaseline;
+use steerdns_core::health::baseline::{BaselineStats, MAX_BUCKETS};
+use steerdns_core::health::quality::StoredBaseline;
 
 /// The file that stores the path baselines.
 pub const FILE: &str = "ways.json";
@@ -94,7 +94,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-    use crate::health::target::TargetKey;
+    use steerdns_core::health::target::TargetKey;
 
     fn sample_baseline(node: &str, age_secs: u64) -> StoredBaseline {
         let address: IpAddr = "2001:db8::1".parse().unwrap();

@@ -117,7 +117,7 @@ pub fn preserve_corrupt_file(path: &Path) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::state::{StoredCommits, write_commits};
+    use crate::state::{StoredCommits, write_commits};
 
     #[test]
     fn corrupt_files_are_quarantined_and_reported_and_valid_files_remain() {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, check_version, read_json, write_atomically};
-use crate::authority::impact::removals::RemovalBaseline;
-use crate::io::clock::duration_to_millis;
+use crate::clock::duration_to_millis;
+use steerdns_core::authority::impact::removals::RemovalBaseline;
 
 /// The file that stores the removal baseline.
 pub const REMOVAL_BASELINE_FILE: &str = "offer.json";

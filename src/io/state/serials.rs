@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::{read_json, write_json};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::version::ZoneCheckpoint;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::version::ZoneCheckpoint;
 
 /// The file that stores the SOA serials.
 pub const SERIALS_FILE: &str = "serials.json";

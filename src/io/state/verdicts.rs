@@ -10,8 +10,8 @@ use super::{
     FORMAT_VERSION, StoredTarget, check_version, read_text, time_since, time_until, unix_ms_after,
     unix_ms_before, write_json,
 };
-use crate::health::target_status::StoredVerdict;
-use crate::io::clock::duration_to_millis;
+use crate::clock::duration_to_millis;
+use steerdns_core::health::target_status::StoredVerdict;
 
 /// The file that stores the verdicts.
 pub const VERDICTS_FILE: &str = "verdicts.json";
@@ -125,8 +125,8 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::*;
-    use crate::health::target::TargetKey;
-    use crate::health::target_status::MAX_VERDICT_AGE;
+    use steerdns_core::health::target::TargetKey;
+    use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
     fn sample_verdict(node: &str, observed_secs: u64) -> StoredVerdict {
         let address: IpAddr = "2001:db8::1".parse().unwrap();

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::base::lock::lock_ignore_poison;
-use crate::io::admin::backend::{AuditActor, AuditContext};
-use crate::io::admin::error::AdminError;
-use crate::io::admin::token_auth::AuthFailureReport;
-use crate::io::state::{self, AUDIT};
-use crate::server::alerts::unix_now;
-use crate::server::history::HistoryWriter;
-use crate::server::publishing::requests::{OperatorConfirmation, PublisherRequest, PublisherSender};
-use crate::server::state_writer::StateWriter;
+use crate::alerts::unix_now;
+use crate::history::HistoryWriter;
+use crate::publishing::requests::{OperatorConfirmation, PublisherRequest, PublisherSender};
+use crate::state_writer::StateWriter;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::admin::backend::{AuditActor, AuditContext};
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::token_auth::AuthFailureReport;
+use steerdns_io::state::{self, AUDIT};
 
 /// Maximum number of entries buffered while the disk is unwritable. Beyond that, the oldest are dropped.
 const MAX_PENDING_ENTRIES: usize = 10_000;

@@ -8,37 +8,37 @@ use async_trait::async_trait;
 use serde_json::Value;
 
 use super::world_map::WorldMapBuilder;
-use crate::authority::impact::coverage_map::CoverageMap;
-use crate::authority::plan::Plan;
-use crate::base::metrics::Exposition;
-use crate::config::clusters::selectors::resolve_selector;
-use crate::config::server::ServerConfig;
-use crate::health::overrides::NodeSelector;
-use crate::io::admin::backend::{AdminBackend, AuditContext};
-use crate::io::admin::error::AdminError;
-use crate::io::admin::events::EventLog;
-use crate::io::admin::explain_request::ExplainRequest;
-use crate::io::admin::requests::{
+use crate::context::ServerContext;
+use crate::fleet::histories::read_local_page;
+use crate::process;
+use crate::publishing::handle::ServerHandle;
+use crate::publishing::requests::{PublisherRequest, shutting_down};
+use crate::stats::status;
+use crate::traffic::balancer::{SharedQuality, lock_quality};
+use crate::traffic::drill_requests::{start_drill, stop_drill};
+use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::base::metrics::Exposition;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
+use steerdns_core::steering::balance::input::UTILIZATION_MAX;
+use steerdns_core::topology::cluster::{Cluster, Inventory, Node};
+use steerdns_io::admin::backend::{AdminBackend, AuditContext};
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::events::EventLog;
+use steerdns_io::admin::explain_request::ExplainRequest;
+use steerdns_io::admin::requests::{
     ChangeRequest, HistoryRequest, LoadReporter, MapRequest, PushedLoad, RecordQuery,
 };
-use crate::io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
-use crate::io::admin::token_auth::TokenAuthenticator;
-use crate::io::state::HistoryPage;
-use crate::observability::explain::AnswerExplanation;
-use crate::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
-use crate::server::context::ServerContext;
-use crate::server::fleet::histories::read_local_page;
-use crate::server::process;
-use crate::server::publishing::handle::ServerHandle;
-use crate::server::publishing::requests::{PublisherRequest, shutting_down};
-use crate::server::stats::status;
-use crate::server::traffic::balancer::{SharedQuality, lock_quality};
-use crate::server::traffic::drill_requests::{start_drill, stop_drill};
-use crate::steering::balance::input::UTILIZATION_MAX;
-use crate::topology::cluster::{Cluster, Inventory, Node};
+use steerdns_io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
+use steerdns_io::admin::token_auth::TokenAuthenticator;
+use steerdns_io::state::HistoryPage;
 
 /// Connects the admin routes to the server's components.
-pub(in crate::server) struct ServerBackend {
+pub(crate) struct ServerBackend {
     context: ServerContext,
     handle: ServerHandle,
     world_map: Arc<WorldMapBuilder>,
@@ -49,7 +49,7 @@ pub(in crate::server) struct ServerBackend {
 }
 
 impl ServerBackend {
-    pub(in crate::server) fn new(
+    pub(crate) fn new(
         config: &ServerConfig,
         handle: ServerHandle,
         world_map: Arc<WorldMapBuilder>,
@@ -280,8 +280,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::read::FileSystem;
-    use crate::io::load::ConfigLoader;
+    use steerdns_config::read::FileSystem;
+    use steerdns_io::load::ConfigLoader;
 
     #[test]
     fn load_report_resolves_only_to_an_unambiguous_node() {

@@ -2,7 +2,7 @@
 #![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
 
 pub mod audit_log;
-pub(super) mod backend;
+pub(crate) mod backend;
 pub mod world_map;
 
 use std::net::SocketAddr;
@@ -13,18 +13,18 @@ use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::alerts::unix_now;
-use super::listeners::format_bind_error;
-use super::start::StartError;
-use crate::config::server::ServerConfig;
-use crate::io::admin::backend::SharedBackend;
-use crate::io::admin::control::{self, ControlBindError, SOCKET_FILE};
-use crate::io::admin::http;
-use crate::server::stats::ServerStats;
+use crate::alerts::unix_now;
+use crate::listeners::format_bind_error;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_io::admin::backend::SharedBackend;
+use steerdns_io::admin::control::{self, ControlBindError, SOCKET_FILE};
+use steerdns_io::admin::http;
 
 /// Starts the admin listener, if one is configured. Returns its address and a task that finishes after the
 /// last response is sent.
-pub(super) fn start_admin_listener(
+pub(crate) fn start_admin_listener(
     runtime: &Runtime,
     config: &ServerConfig,
     backend: &SharedBackend,
@@ -54,7 +54,7 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the control socket and returns a task that finishes after the last response is sent. If a disk
 /// error prevents creating the socket, the server still starts and keeps retrying.
-pub(super) fn start_control_socket(
+pub(crate) fn start_control_socket(
     runtime: &Runtime,
     config: &ServerConfig,
     backend: &SharedBackend,

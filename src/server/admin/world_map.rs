@@ -6,17 +6,17 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
-use crate::authority::impact::client_locations::{AreaPopulation, ClientLocations};
-use crate::authority::impact::coverage_map::CoverageMap;
-use crate::authority::plan::{Plan, RouteRole, ServiceRoute};
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::wire::name::Name;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::requests::MapRequest;
-use crate::server::alerts::unix_now;
-use crate::server::stats::ServerStats;
-use crate::topology::cluster::IpFamily;
+use crate::alerts::unix_now;
+use crate::stats::ServerStats;
+use steerdns_core::authority::impact::client_locations::{AreaPopulation, ClientLocations};
+use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::authority::plan::{Plan, RouteRole, ServiceRoute};
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::MapRequest;
 
 /// How long client locations stay in memory after the last request. With a City database they take tens of
 /// MB.

@@ -20,45 +20,45 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::sync::watch;
 
-pub(super) use crate::io::clock::unix_now;
+pub(crate) use steerdns_io::clock::unix_now;
 
 use self::notifiers::NotifierSet;
-use super::context::ServerContext;
-use super::fleet::FleetHandle;
-use super::fleet::dedup::AlertDeduplicator;
-use super::state_writer::StateWriter;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::config::diagnostic::render;
-use crate::config::diagnostic::{Diagnostic, Severity};
-use crate::io::admin::events::EventKind;
-use crate::io::load::LoadedConfig;
-use crate::io::state::{self, ALERTS, StoredAlerts};
-use crate::observability::alert::clock::clock_skew_condition;
-use crate::observability::alert::condition::AlertCondition;
-use crate::observability::alert::evaluate::{
+use crate::context::ServerContext;
+use crate::fleet::FleetHandle;
+use crate::fleet::dedup::AlertDeduplicator;
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use steerdns_config::diagnostic::render;
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::observability::alert::clock::clock_skew_condition;
+use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::evaluate::{
     ConfigErrorSummary, DatabaseBuildDate, failed_expectation_condition, health_conditions,
     probe_lag_condition, rejected_reload_condition, stale_database_conditions, stale_measurement_conditions,
 };
-use crate::observability::alert::expiry::expiry_conditions;
-use crate::observability::alert::file_faults::{
+use steerdns_core::observability::alert::expiry::expiry_conditions;
+use steerdns_core::observability::alert::file_faults::{
     FileFault, closed_listener_condition, listener_certificate_condition, lost_state_conditions,
     unusable_source_conditions, unwritable_state_condition,
 };
-use crate::observability::alert::flapping::FlapMonitor;
-use crate::observability::alert::git_sync::repository_conditions;
-use crate::observability::alert::large_removal::{LargeRemoval, removal_conditions};
-use crate::observability::alert::manager::AlertManager;
-use crate::observability::alert::masked::MaskedNameMonitor;
-use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
-use crate::observability::alert::receiver::AlertingConfig;
-use crate::observability::alert::secondaries::{
+use steerdns_core::observability::alert::flapping::FlapMonitor;
+use steerdns_core::observability::alert::git_sync::repository_conditions;
+use steerdns_core::observability::alert::large_removal::{LargeRemoval, removal_conditions};
+use steerdns_core::observability::alert::manager::AlertManager;
+use steerdns_core::observability::alert::masked::MaskedNameMonitor;
+use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::alert::secondaries::{
     RestoredSecondaryAlerts, lagging_secondary_conditions, old_tls_conditions,
 };
-use crate::observability::alert::signing::signing_conditions;
-use crate::observability::alert::slow_path::SlowPathMonitor;
-use crate::observability::alert::timing::AlertTiming;
-use crate::observability::alert::unlocated::UnlocatedMonitor;
-use crate::server::stats::ServerStats;
+use steerdns_core::observability::alert::signing::signing_conditions;
+use steerdns_core::observability::alert::slow_path::SlowPathMonitor;
+use steerdns_core::observability::alert::timing::AlertTiming;
+use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::load::LoadedConfig;
+use steerdns_io::state::{self, ALERTS, StoredAlerts};
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
 const EVAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -69,26 +69,26 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AlertInputs {
     /// Receivers and timing.
-    pub(super) config: AlertingConfig,
+    pub(crate) config: AlertingConfig,
     /// The configured GeoIP databases, with their build dates.
-    pub(super) databases: Vec<DatabaseBuildDate>,
+    pub(crate) databases: Vec<DatabaseBuildDate>,
     /// The name of this server.
-    pub(super) server_name: Arc<str>,
+    pub(crate) server_name: Arc<str>,
     /// The last rejected reload, unless a successful one followed.
-    pub(super) rejected_reload: Option<ConfigErrorSummary>,
+    pub(crate) rejected_reload: Option<ConfigErrorSummary>,
     /// GeoIP databases, geofeeds and RTT tables that are unusable. Their last good versions are used instead.
-    pub(super) unusable_sources: Vec<FileFault>,
+    pub(crate) unusable_sources: Vec<FileFault>,
     /// Expectations that the active configuration violates.
-    pub(super) failed_expectations: Option<ConfigErrorSummary>,
+    pub(crate) failed_expectations: Option<ConfigErrorSummary>,
     /// The services and addresses that the active configuration removed, if the change was destructive.
-    pub(super) applied_removals: Option<LargeRemoval>,
+    pub(crate) applied_removals: Option<LargeRemoval>,
     /// The services and addresses that a configuration awaiting operator confirmation would remove.
-    pub(super) pending_removals: Option<LargeRemoval>,
+    pub(crate) pending_removals: Option<LargeRemoval>,
 }
 
 impl AlertInputs {
     /// Builds the inputs for a newly activated configuration.
-    pub(super) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
+    pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
         AlertInputs {
             config: loaded.alerts.clone(),
             databases: loaded.databases.clone(),
@@ -102,7 +102,7 @@ impl AlertInputs {
     }
 
     /// Records that a destructive reload is waiting for operator confirmation.
-    pub(super) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
+    pub(crate) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
         let since = self.pending_removals.as_ref().map_or(removals.since, |previous| previous.since);
         AlertInputs {
             pending_removals: Some(LargeRemoval { since, ..removals }),
@@ -112,7 +112,7 @@ impl AlertInputs {
     }
 
     /// Records a rejected reload. `now` is Unix time.
-    pub(super) fn with_rejected_reload(&self, diagnostics: &[Diagnostic], now: Duration) -> AlertInputs {
+    pub(crate) fn with_rejected_reload(&self, diagnostics: &[Diagnostic], now: Duration) -> AlertInputs {
         let since = self.rejected_reload.as_ref().map_or(now, |previous| previous.since);
         AlertInputs {
             rejected_reload: summarize_errors(diagnostics, since),
@@ -136,7 +136,7 @@ fn summarize_errors(diagnostics: &[Diagnostic], since: Duration) -> Option<Confi
 
 /// Restores the alerts reported before a restart, so that the first `/status` response includes them.
 /// [`supervise_alerting`] restores its own copy.
-pub(super) fn restore_alert_status(state_dir: &Path, stats: &ServerStats) {
+pub(crate) fn restore_alert_status(state_dir: &Path, stats: &ServerStats) {
     let stored = state::read_alerts(state_dir).unwrap_or_default();
     let mut manager = AlertManager::new(AlertTiming::default());
     manager.restore(stored.reported, unix_now());
@@ -144,7 +144,7 @@ pub(super) fn restore_alert_status(state_dir: &Path, stats: &ServerStats) {
 }
 
 /// Runs alerting until shutdown, restarting it after a panic.
-pub(super) async fn supervise_alerting(
+pub(crate) async fn supervise_alerting(
     context: ServerContext,
     fleet: FleetHandle,
     inputs: watch::Receiver<Arc<AlertInputs>>,

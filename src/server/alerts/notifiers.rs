@@ -8,11 +8,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::AlertInputs;
-use crate::io::notifier::{self, DeliveryQueue, NotifyDestination};
-use crate::observability::alert::active::{ActiveAlerts, NotificationCount};
-use crate::observability::alert::notification::{Alert, Notification};
-use crate::observability::alert::receiver::DeliveryMethod;
-use crate::server::history::{HistoryWriter, deliveries};
+use crate::history::{HistoryWriter, deliveries};
+use steerdns_core::observability::alert::active::{ActiveAlerts, NotificationCount};
+use steerdns_core::observability::alert::notification::{Alert, Notification};
+use steerdns_core::observability::alert::receiver::DeliveryMethod;
+use steerdns_io::notifier::{self, DeliveryQueue, NotifyDestination};
 
 /// The notifiers of all configured receivers.
 pub(crate) struct NotifierSet {

@@ -15,7 +15,7 @@ use tar::{Builder, EntryType, Header};
 
 use super::entry_path::EntryPath;
 use super::owner::FileOwnership;
-use crate::authority::plan::input::GitCommit;
+use steerdns_core::authority::plan::input::GitCommit;
 
 /// The archive format version. No other version is read or written.
 const FORMAT_VERSION: u32 = 1;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::archive::BackupArchive;
-use crate::config::document::normalize_path;
+use steerdns_config::document::normalize_path;
 
 /// The files of an archive, indexed by their local paths.
 pub(super) struct ArchiveFs<'a> {

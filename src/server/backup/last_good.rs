@@ -21,16 +21,16 @@ use super::archive_fs::ArchiveFs;
 use super::entry_path::PACKAGED_STATE_DIR;
 use super::save::{FileCollector, write_backup};
 use super::server_dirs::ServerDirs;
-use crate::authority::plan::input::GitCommit;
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile};
-use crate::config::document::normalize_path;
-use crate::config::read::FileSystem;
-use crate::config::read::empty_file::has_content;
-use crate::config::server::{self, ServerConfig};
-use crate::io::load::disk::{list_files, read_file};
-use crate::io::load::file_stamps::FileStamps;
-use crate::io::load::{ConfigLoader, LoadedConfig};
-use crate::observability::alert::file_faults::FileFault;
+use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile};
+use steerdns_config::document::normalize_path;
+use steerdns_config::read::FileSystem;
+use steerdns_config::read::empty_file::has_content;
+use steerdns_config::server::{self, ServerConfig};
+use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_io::load::disk::{list_files, read_file};
+use steerdns_io::load::file_stamps::FileStamps;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 /// The name of the last known good archive in the state directory.
 pub const LAST_GOOD_FILE: &str = "last-good.tar";

@@ -18,18 +18,18 @@ use super::entry_path::{EntryPath, PACKAGED_STATE_DIR};
 use super::last_good;
 use super::owner::FileOwnership;
 use super::server_dirs::ServerDirs;
-use crate::config::diagnostic::SourceFile;
-use crate::config::diagnostic::render;
-use crate::config::document::normalize_path;
-use crate::config::read::{FileSystem, has_config_extension};
-use crate::config::server::git::CURRENT_LINK;
-use crate::config::server::{self, ServerConfig};
-use crate::config::text::wording::format_value;
-use crate::io::admin::control;
-use crate::io::git::mirror::GitMirror;
-use crate::io::load::disk::list_files;
-use crate::io::load::{ConfigFileSet, ConfigLoader};
-use crate::io::state;
+use steerdns_config::diagnostic::SourceFile;
+use steerdns_config::diagnostic::render;
+use steerdns_config::document::normalize_path;
+use steerdns_config::read::{FileSystem, has_config_extension};
+use steerdns_config::server::git::CURRENT_LINK;
+use steerdns_config::server::{self, ServerConfig};
+use steerdns_config::text::wording::format_value;
+use steerdns_io::admin::control;
+use steerdns_io::git::mirror::GitMirror;
+use steerdns_io::load::disk::list_files;
+use steerdns_io::load::{ConfigFileSet, ConfigLoader};
+use steerdns_io::state;
 
 /// The suffix of existing files that a restore moves aside. A number is added if an earlier restore already
 /// used it.
@@ -451,7 +451,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::server::backup::create_backup;
+    use crate::backup::create_backup;
 
     /// Creates a server's files in `directory` and backs them up. Returns the paths of steerdns.toml and the
     /// backup.

@@ -11,11 +11,11 @@ use super::entry_path::EntryPath;
 use super::last_good;
 use super::owner::FileOwnership;
 use super::server_dirs::ServerDirs;
-use crate::authority::plan::input::{GitCommit, VERSION};
-use crate::config::diagnostic::render;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::load::ConfigLoader;
-use crate::io::state;
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::plan::input::{GitCommit, VERSION};
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::load::ConfigLoader;
+use steerdns_io::state;
 
 /// A summary of a completed backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

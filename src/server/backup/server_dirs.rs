@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::entry_path::EntryPath;
-use crate::config::document::normalize_path;
-use crate::config::read::parent_directory;
-use crate::config::server::ServerConfig;
+use steerdns_config::document::normalize_path;
+use steerdns_config::read::parent_directory;
+use steerdns_config::server::ServerConfig;
 
 /// The absolute paths that a server's files are relative to.
 #[derive(Debug)]

@@ -9,12 +9,12 @@ use std::sync::mpsc as std_mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::load::find_config_commit;
-use crate::config::server::{ReloadConfig, ServerConfig};
-use crate::io::load::file_stamps::FileStamps;
-use crate::server::admin::audit_log::AuditLog;
-use crate::server::process::threads::spawn_background;
-use crate::server::publishing::requests::{PublisherRequest, PublisherSender};
-use crate::server::start::StartError;
+use crate::admin::audit_log::AuditLog;
+use crate::process::threads::spawn_background;
+use crate::publishing::requests::{PublisherRequest, PublisherSender};
+use crate::start::StartError;
+use steerdns_config::server::{ReloadConfig, ServerConfig};
+use steerdns_io::load::file_stamps::FileStamps;
 
 /// Minimum and maximum polling interval.
 const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -125,7 +125,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::io::load::ConfigLoader;
+    use steerdns_io::load::ConfigLoader;
 
     fn load_file_versions(config_path: &Path) -> FileStamps {
         ConfigLoader::new(config_path).load_tracked().stamps

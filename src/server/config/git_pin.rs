@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::git_sync::INTERACTIVE_GIT_TIMEOUT;
-use crate::io::fleet::commands::{FleetCommand, SignedCommand};
-use crate::io::git::command::GitLimits;
-use crate::io::git::mirror::GitMirror;
-use crate::io::state::{self, COMMITS, StoredCommits};
-use crate::observability::alert::git_sync::{CommitPin, short_commit_id};
-use crate::server::alerts::unix_now;
-use crate::server::fleet::read_credentials;
+use crate::alerts::unix_now;
+use crate::fleet::read_credentials;
+use steerdns_core::observability::alert::git_sync::{CommitPin, short_commit_id};
+use steerdns_io::fleet::commands::{FleetCommand, SignedCommand};
+use steerdns_io::git::command::GitLimits;
+use steerdns_io::git::mirror::GitMirror;
+use steerdns_io::state::{self, COMMITS, StoredCommits};
 
 /// Reads the good commits and the pin from the state directory, or reconstructs them if their file is lost.
 pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCommits {

@@ -19,25 +19,27 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::git_pin::restore_commits;
-use crate::config::server::ServerConfig;
-use crate::io::admin::backend::AuditActor;
-use crate::io::admin::error::{AdminError, AdminErrorKind};
-use crate::io::admin::events::EventKind;
-use crate::io::admin::requests::RollbackRequest;
-use crate::io::git::command::{GitError, GitLimits};
-use crate::io::git::mirror::GitMirror;
-use crate::io::state::{self, COMMITS, StoredCommits};
-use crate::observability::alert::git_sync::{FetchFailure, GitSyncState, RejectedCommit, short_commit_id};
-use crate::observability::alert::large_removal::ROLLBACK_HINT;
-use crate::server::admin::audit_log::AuditLog;
-use crate::server::alerts::unix_now;
-use crate::server::process::privileges;
-use crate::server::publishing::requests::{
+use crate::admin::audit_log::AuditLog;
+use crate::alerts::unix_now;
+use crate::process::privileges;
+use crate::publishing::requests::{
     ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadJob, ReplySender,
 };
-use crate::server::state_writer::StateWriter;
-use crate::server::stats::ServerStats;
-use crate::server::transfers::zone_export::STALE_SERIAL_SUFFIX;
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use crate::transfers::zone_export::STALE_SERIAL_SUFFIX;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::observability::alert::git_sync::{
+    FetchFailure, GitSyncState, RejectedCommit, short_commit_id,
+};
+use steerdns_core::observability::alert::large_removal::ROLLBACK_HINT;
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::admin::error::{AdminError, AdminErrorKind};
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::admin::requests::RollbackRequest;
+use steerdns_io::git::command::{GitError, GitLimits};
+use steerdns_io::git::mirror::GitMirror;
+use steerdns_io::state::{self, COMMITS, StoredCommits};
 
 /// Timeout for one git command. It allows for the first fetch of a large repository over a slow link.
 pub(crate) const GIT_TIMEOUT: Duration = Duration::from_secs(300);

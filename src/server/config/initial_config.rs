@@ -17,21 +17,21 @@ use super::git_pin::restore_commits;
 use super::git_sync::{GIT_TIMEOUT, INTERACTIVE_GIT_TIMEOUT, check_ancestry, configured_mirror};
 use super::post_load::tune_allocator;
 use super::removal_guard::{RemovalCheck, check_probe_limits, read_baseline, read_stored_records};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::diagnostic::render;
-use crate::io::git::command::GitLimits;
-use crate::io::git::mirror::GitMirror;
-use crate::io::load::file_stamps::FileStamps;
-use crate::io::load::{self, LoadedConfig, TrackedLoad};
-use crate::io::state::{self, StoredCommits};
-use crate::observability::alert::git_sync::{CommitPin, short_commit_id};
-use crate::observability::alert::large_removal::LargeRemoval;
-use crate::observability::alert::message::format_rfc3339;
-use crate::server::alerts::unix_now;
-use crate::server::backup::last_good;
-use crate::server::dnssec::parent_ds::find_premature_unsigning;
-use crate::server::process::privileges;
-use crate::server::start::{ConfigLoadFn, StartError};
+use crate::alerts::unix_now;
+use crate::backup::last_good;
+use crate::dnssec::parent_ds::find_premature_unsigning;
+use crate::process::privileges;
+use crate::start::{ConfigLoadFn, StartError};
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::diagnostic::render;
+use steerdns_core::observability::alert::git_sync::{CommitPin, short_commit_id};
+use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::git::command::GitLimits;
+use steerdns_io::git::mirror::GitMirror;
+use steerdns_io::load::file_stamps::FileStamps;
+use steerdns_io::load::{self, LoadedConfig, TrackedLoad};
+use steerdns_io::state::{self, StoredCommits};
 
 /// The configuration that a server starts with.
 #[derive(Debug)]

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::authority::plan::input::GitCommit;
-use crate::config::diagnostic::{Diagnostic, Severity};
-use crate::config::read::parent_directory;
-use crate::config::server::ServerConfig;
-use crate::io::git::command::GitLimits;
-use crate::io::git::worktree;
-use crate::io::load::file_stamps::FileStamps;
-use crate::io::load::map_cache::MapCache;
-use crate::io::load::{ConfigLoader, TrackedLoad};
-use crate::observability::alert::file_faults::FileFault;
-use crate::server::alerts::unix_now;
-use crate::server::backup::last_good;
-use crate::server::process::privileges;
-use crate::server::start::ConfigLoadFn;
+use crate::alerts::unix_now;
+use crate::backup::last_good;
+use crate::process::privileges;
+use crate::start::ConfigLoadFn;
+use steerdns_config::diagnostic::{Diagnostic, Severity};
+use steerdns_config::read::parent_directory;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_io::git::command::GitLimits;
+use steerdns_io::git::worktree;
+use steerdns_io::load::file_stamps::FileStamps;
+use steerdns_io::load::map_cache::MapCache;
+use steerdns_io::load::{ConfigLoader, TrackedLoad};
 
 /// Timeout for looking up the commit. It is short because a load waits for it.
 const COMMIT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,16 +4,16 @@
 
 use std::sync::Arc;
 
-use crate::authority::plan::input::GitCommit;
-use crate::config::server::ServerConfig;
-use crate::io::load::file_stamps::FileStamps;
-use crate::io::load::map_cache::{MapCacheError, MapCacheUpdate};
-use crate::observability::alert::file_faults::FileFault;
-use crate::server::admin::audit_log::AuditLog;
-use crate::server::backup::last_good;
-use crate::server::process::threads::spawn_idle;
-use crate::server::publishing::requests::PublisherSender;
-use crate::server::state_writer::StateWriter;
+use crate::admin::audit_log::AuditLog;
+use crate::backup::last_good;
+use crate::process::threads::spawn_idle;
+use crate::publishing::requests::PublisherSender;
+use crate::state_writer::StateWriter;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_io::load::file_stamps::FileStamps;
+use steerdns_io::load::map_cache::{MapCacheError, MapCacheUpdate};
 
 /// Allocations of at least this size get their own memory mapping.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]

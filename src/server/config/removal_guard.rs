@@ -12,16 +12,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::authority::dynamic::DynamicZones;
-use crate::authority::impact::removals::{RemovalBaseline, RemovalReport};
-use crate::authority::plan::Plan;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::server::{RemovalPolicy, ServerConfig};
-use crate::io::load::LoadedConfig;
-use crate::io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
-use crate::observability::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
-use crate::server::publishing::requests::OperatorConfirmation;
-use crate::server::state_writer::StateWriter;
+use crate::publishing::requests::OperatorConfirmation;
+use crate::state_writer::StateWriter;
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::server::{RemovalPolicy, ServerConfig};
+use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_core::authority::impact::removals::{RemovalBaseline, RemovalReport};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::observability::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
+use steerdns_io::load::LoadedConfig;
+use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
 
 /// What a new configuration serves, and what it removes.
 #[derive(Debug, Default)]

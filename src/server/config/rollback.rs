@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_kind};
-use crate::io::admin::error::AdminError;
-use crate::io::admin::events::EventKind;
-use crate::io::admin::requests::RollbackRequest;
-use crate::io::git::command::GitError;
-use crate::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
-use crate::server::alerts::unix_now;
-use crate::server::publishing::requests::ExpectationMode;
-use crate::server::traffic::overrides::sanitize_line;
+use crate::alerts::unix_now;
+use crate::publishing::requests::ExpectationMode;
+use crate::traffic::overrides::sanitize_line;
+use steerdns_core::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::admin::requests::RollbackRequest;
+use steerdns_io::git::command::GitError;
 
 impl GitSync {
     /// Activates and pins the requested commit. Returns the reply for the operator.

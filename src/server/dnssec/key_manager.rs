@@ -9,27 +9,27 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::parent_ds::ParentDsTracker;
-use crate::authority::plan::Plan;
-use crate::authority::plan::zones::ServedZone;
-use crate::authority::snapshot::Snapshot;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::server::ServerConfig;
-use crate::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
-use crate::dns::dnssec::key_file::{KeyTiming, format_ds_record};
-use crate::dns::dnssec::rollover::{self, ParentDs};
-use crate::dns::dnssec::signature_cache::SignatureCache;
-use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
-use crate::dns::wire::name::Name;
-use crate::io::state::{
+use crate::alerts::unix_now;
+use crate::context::ServerContext;
+use crate::fleet::FleetHandle;
+use crate::publishing::requests::PublisherRequest;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::zones::ServedZone;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dnssec::key::{DnssecKey, DsDigest, KSK, ZSK};
+use steerdns_core::dns::dnssec::key_file::{KeyTiming, format_ds_record};
+use steerdns_core::dns::dnssec::rollover::{self, ParentDs};
+use steerdns_core::dns::dnssec::signature_cache::SignatureCache;
+use steerdns_core::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::signing::SigningFault;
+use steerdns_io::state::{
     KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key, write_key,
 };
-use crate::observability::alert::condition::AlertKind;
-use crate::observability::alert::signing::SigningFault;
-use crate::server::alerts::unix_now;
-use crate::server::context::ServerContext;
-use crate::server::fleet::FleetHandle;
-use crate::server::publishing::requests::PublisherRequest;
-use crate::server::stats::ServerStats;
 
 /// How often the state directory is checked for changed keys and rollovers are advanced.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,19 +12,19 @@ use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::authority::plan::Plan;
-use crate::authority::plan::zones::ServedZone;
-use crate::authority::snapshot::Snapshot;
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::dnssec::rollover::ParentDs;
-use crate::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneSigner};
-use crate::dns::wire::name::Name;
-use crate::io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, lookup_parent_ds};
-use crate::io::state::{ParentDsExpiry, read_parent_ds, write_parent_ds};
-use crate::observability::alert::condition::AlertKind;
-use crate::observability::alert::message::format_rfc3339;
-use crate::observability::alert::signing::SigningFault;
-use crate::server::alerts::unix_now;
+use crate::alerts::unix_now;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::zones::ServedZone;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dnssec::rollover::ParentDs;
+use steerdns_core::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneSigner};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::signing::SigningFault;
+use steerdns_io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, lookup_parent_ds};
+use steerdns_io::state::{ParentDsExpiry, read_parent_ds, write_parent_ds};
 
 /// Polling interval for a parent that a rollover is waiting on, or that is not responding.
 const FAST_POLL_INTERVAL: Duration = Duration::from_secs(60);

@@ -6,16 +6,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use crate::authority::plan::RouteRole;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
-use crate::dns::wire::name::Name;
-use crate::dns::zone::record::rtype;
-use crate::server::alerts::unix_now;
-use crate::server::process::threads::spawn_background;
-use crate::server::start::StartError;
-use crate::server::stats::ServerStats;
-use crate::topology::cluster::{AnswerCounterId, IpFamily};
+use crate::alerts::unix_now;
+use crate::process::threads::spawn_background;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use steerdns_core::authority::plan::RouteRole;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 
 /// Maximum number of address signatures made in advance per snapshot, and of denial proofs per zone. This is
 /// a few seconds of work. With thousands of services there can be more address sets than this, few of which

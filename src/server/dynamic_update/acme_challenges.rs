@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{UpdateService, to_admin_error};
-use crate::authority::snapshot::Snapshot;
-use crate::authority::update::{acme_journal, validate_challenge_changes};
-use crate::config::text::duration;
-use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::rrset_write::ChangeAuthor;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
-use crate::io::admin::backend::AuditContext;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::requests::ChallengeRequest;
+use steerdns_config::text::duration;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::authority::update::{acme_journal, validate_challenge_changes};
+use steerdns_core::dns::dynamic::draft::RrSetEdit;
+use steerdns_core::dns::dynamic::rrset_write::ChangeAuthor;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::acme_challenge::{TokenChange, encode_txt_rdata};
+use steerdns_io::admin::backend::AuditContext;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::ChallengeRequest;
 
 impl UpdateService {
     /// Publishes or removes an ACME challenge. Returns a message that describes the outcome.
-    pub(in crate::server) async fn update_challenge(
+    pub(crate) async fn update_challenge(
         &self,
         request: &ChallengeRequest,
         audit: AuditContext,

@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::authority::update::limits::UpdateRejection;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::zonefile::rdata::{format_wire_rdata, type_mnemonic};
-use crate::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
-use crate::dns::wire::query::rcode;
-use crate::io::admin::backend::AuditActor;
-use crate::io::clock::unix_now;
-use crate::server::admin::audit_log::AuditLog;
-use crate::server::stats::ServerStats;
-use crate::server::stats::updates::UpdateAttempt;
+use crate::admin::audit_log::AuditLog;
+use crate::stats::ServerStats;
+use crate::stats::updates::UpdateAttempt;
+use steerdns_config::zonefile::rdata::{format_wire_rdata, type_mnemonic};
+use steerdns_core::authority::update::limits::UpdateRejection;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::rrset_write::{RrsetWrite, RrsetWriter};
+use steerdns_core::dns::wire::query::rcode;
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::clock::unix_now;
 
 /// How often rejections of one client for one cause are logged. Also the window for [`MAX_ENTRIES_PER_KEY`].
 const LOG_INTERVAL: Duration = Duration::from_secs(600);

@@ -10,21 +10,21 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::audit::UpdateAuditor;
 use super::store::{JournalStore, ReplicationPolicy};
-use crate::authority::answer::worker::UpdateResponse;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::authority::update::acme_journal;
-use crate::authority::update::limits::UpdateRejection;
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::delta::JournalDelta;
-use crate::dns::dynamic::draft::{JournalDraft, RrSetEdit};
-use crate::dns::dynamic::journal::{AppliedDelta, RecordJournal};
-use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
-use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
-use crate::dns::wire::query::rcode;
-use crate::io::admin::backend::AuditActor;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::server::admin::audit_log::AuditLog;
-use crate::server::publishing::requests::{self, PublisherRequest, PublisherSender};
+use crate::admin::audit_log::AuditLog;
+use crate::publishing::requests::{self, PublisherRequest, PublisherSender};
+use steerdns_core::authority::answer::worker::UpdateResponse;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::authority::update::acme_journal;
+use steerdns_core::authority::update::limits::UpdateRejection;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::draft::{JournalDraft, RrSetEdit};
+use steerdns_core::dns::dynamic::journal::{AppliedDelta, RecordJournal};
+use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
+use steerdns_core::dns::wire::edns::{EDE_OTHER, ExtendedError};
+use steerdns_core::dns::wire::query::rcode;
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::clock::{duration_to_millis, unix_now};
 
 /// The maximum number of queued changes, and of changes that share one disk write.
 const MAX_BATCH_SIZE: usize = 256;
@@ -61,25 +61,25 @@ enum ChangeSource {
 
 /// The result of a change that has taken effect.
 #[derive(Clone, Debug, Default)]
-pub(in crate::server) struct CommittedChange {
+pub(crate) struct CommittedChange {
     /// The delta of a local change, for replication to peers.
-    pub(in crate::server) delta: Arc<JournalDelta>,
+    pub(crate) delta: Arc<JournalDelta>,
     /// The resulting RRsets.
-    pub(in crate::server) writes: Vec<Arc<RrsetWrite>>,
+    pub(crate) writes: Vec<Arc<RrsetWrite>>,
     /// The subset of `writes` whose records actually changed.
-    pub(in crate::server) changed: Vec<Arc<RrsetWrite>>,
+    pub(crate) changed: Vec<Arc<RrsetWrite>>,
     /// Whether the entire journal is on disk. A peer's writes take effect even if it is not.
-    pub(in crate::server) is_durable: bool,
+    pub(crate) is_durable: bool,
 }
 
 /// A handle that submits changes to the commit task.
 #[derive(Clone, Debug)]
-pub(in crate::server) struct UpdateCommitter {
+pub(crate) struct UpdateCommitter {
     jobs: mpsc::Sender<(ChangeSource, CommitReplySender)>,
     /// The journal, which only the commit task modifies.
-    pub(in crate::server) journal: Arc<Mutex<RecordJournal>>,
+    pub(crate) journal: Arc<Mutex<RecordJournal>>,
     /// The replication rules that the fleet allows for local changes.
-    pub(in crate::server) policy: Arc<Mutex<ReplicationPolicy>>,
+    pub(crate) policy: Arc<Mutex<ReplicationPolicy>>,
     pub(super) auditor: Arc<UpdateAuditor>,
 }
 
@@ -94,7 +94,7 @@ impl CommittedChange {
 
 impl UpdateCommitter {
     /// Starts the commit task on `runtime`. It runs until the runtime shuts down.
-    pub(in crate::server) fn start(
+    pub(crate) fn start(
         runtime: &Runtime,
         store: JournalStore,
         snapshot_cell: &Arc<SnapshotCell>,
@@ -109,7 +109,7 @@ impl UpdateCommitter {
 
     /// Creates a committer that rejects all changes, as if it had shut down.
     #[cfg(test)]
-    pub(in crate::server) fn new_stopped(audit_log: &Arc<AuditLog>) -> UpdateCommitter {
+    pub(crate) fn new_stopped(audit_log: &Arc<AuditLog>) -> UpdateCommitter {
         UpdateCommitter {
             jobs: mpsc::channel(1).0,
             journal: Arc::default(),
@@ -127,21 +127,18 @@ impl UpdateCommitter {
     }
 
     /// Commits a peer's deltas. Returns `None` if the server is shutting down.
-    pub(in crate::server) async fn commit_remote(
-        &self,
-        deltas: Vec<JournalDelta>,
-    ) -> Option<CommittedChange> {
+    pub(crate) async fn commit_remote(&self, deltas: Vec<JournalDelta>) -> Option<CommittedChange> {
         self.submit(ChangeSource::Remote(deltas)).await.ok()
     }
 
     /// Commits those of a legacy peer's writes that supersede the current RRsets. Returns `None` if the
     /// server is shutting down.
-    pub(in crate::server) async fn commit_legacy(&self, writes: Vec<RrsetWrite>) -> Option<CommittedChange> {
+    pub(crate) async fn commit_legacy(&self, writes: Vec<RrsetWrite>) -> Option<CommittedChange> {
         self.submit(ChangeSource::Legacy(writes)).await.ok()
     }
 
     /// Writes changes from peers to the audit log, each with its author.
-    pub(in crate::server) async fn audit_remote_changes(self, changed: Vec<Arc<RrsetWrite>>) {
+    pub(crate) async fn audit_remote_changes(self, changed: Vec<Arc<RrsetWrite>>) {
         for change in changed.chunk_by(|a, b| a.author == b.author) {
             let ChangeAuthor { who, server, .. } = &*change[0].author;
             // Do not reword: incident reports parse `server NAME` from stored history.

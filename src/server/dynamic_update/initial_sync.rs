@@ -5,10 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::dns::dynamic::catch_up::CatchUpState;
-use crate::server::context::ServerContext;
-use crate::server::fleet::FleetHandle;
-use crate::server::publishing::requests::PublisherRequest;
+use crate::context::ServerContext;
+use crate::fleet::FleetHandle;
+use crate::publishing::requests::PublisherRequest;
+use steerdns_core::dns::dynamic::catch_up::CatchUpState;
 
 /// How often the state of replication is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,7 +21,7 @@ const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
 
 /// Tracks whether the server is catching up, and informs the publisher of each change, until shutdown.
 /// `peer_count` is the number of addresses in `peers`.
-pub(in crate::server) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer_count: usize) {
+pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer_count: usize) {
     let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
     let (started_at, mut was_waiting) = (Instant::now(), shared.snapshot_cell.load().dynamic.is_catching_up);
     loop {

@@ -17,10 +17,10 @@
 
 mod acme_challenges;
 mod audit;
-pub(super) mod committer;
-pub(super) mod initial_sync;
+pub(crate) mod committer;
+pub(crate) mod initial_sync;
 pub mod records;
-pub(super) mod store;
+pub(crate) mod store;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,25 +29,25 @@ use std::time::Instant;
 use serde_json::Value;
 
 use self::committer::{CommittedChange, PERSIST_FAILED};
-use super::context::ServerContext;
-use super::fleet::FleetHandle;
-use crate::authority::answer::worker::UpdateResponse;
-use crate::authority::snapshot::Snapshot;
-use crate::authority::update::dynamic::{self, SignedUpdate};
-use crate::authority::update::limits::UpdateRejection;
-use crate::authority::update::{self, acme_journal};
-use crate::config::text::wording::format_list;
-use crate::config::zonefile::rdata::is_valid_rdata;
-use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::rrset_write::ChangeAuthor;
-use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
-use crate::dns::wire::name::Name;
-use crate::dns::wire::query::rcode;
-use crate::dns::wire::update::UpdateMessage;
-use crate::io::admin::backend::AuditActor;
-use crate::io::admin::error::{AdminError, AdminErrorKind};
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::server::stats::updates::UpdateAttempt;
+use crate::context::ServerContext;
+use crate::fleet::FleetHandle;
+use crate::stats::updates::UpdateAttempt;
+use steerdns_config::text::wording::format_list;
+use steerdns_config::zonefile::rdata::is_valid_rdata;
+use steerdns_core::authority::answer::worker::UpdateResponse;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::authority::update::dynamic::{self, SignedUpdate};
+use steerdns_core::authority::update::limits::UpdateRejection;
+use steerdns_core::authority::update::{self, acme_journal};
+use steerdns_core::dns::dynamic::draft::RrSetEdit;
+use steerdns_core::dns::dynamic::rrset_write::ChangeAuthor;
+use steerdns_core::dns::wire::edns::{EDE_OTHER, ExtendedError};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::query::rcode;
+use steerdns_core::dns::wire::update::UpdateMessage;
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::admin::error::{AdminError, AdminErrorKind};
+use steerdns_io::clock::{duration_to_millis, unix_now};
 
 /// The response when a peer does not confirm the change in time. A resolver might query that peer.
 const REPLICATION_FAILED: UpdateResponse = UpdateResponse {
@@ -66,12 +66,12 @@ pub(crate) struct UpdateService {
 }
 
 impl UpdateService {
-    pub(super) fn new(shared: &ServerContext, fleet: FleetHandle) -> UpdateService {
+    pub(crate) fn new(shared: &ServerContext, fleet: FleetHandle) -> UpdateService {
         UpdateService { shared: shared.clone(), fleet }
     }
 
     /// Processes an UPDATE message signed with `key`, and returns the response code.
-    pub(super) async fn handle_update(
+    pub(crate) async fn handle_update(
         &self,
         message: Box<[u8]>,
         key: Name,

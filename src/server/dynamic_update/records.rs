@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{UpdateService, to_admin_error};
-use crate::authority::dynamic::DynamicZones;
-use crate::authority::plan::Plan;
-use crate::authority::snapshot::Snapshot;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::text::wording::{format_count, format_list};
-use crate::config::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
-use crate::dns::dynamic::draft::RrSetEdit;
-use crate::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
-use crate::dns::wire::name::Name;
-use crate::io::admin::backend::AuditContext;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::requests::RecordQuery;
-use crate::io::admin::responses::ListedRecord;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::observability::alert::message::format_rfc3339;
+use steerdns_config::text::wording::{format_count, format_list};
+use steerdns_config::zonefile::rdata::{format_wire_rdata, parse_rtype, type_mnemonic};
+use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::draft::RrSetEdit;
+use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::admin::backend::AuditContext;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::RecordQuery;
+use steerdns_io::admin::responses::ListedRecord;
+use steerdns_io::clock::{duration_to_millis, unix_now};
 
 /// Selects the records that a request applies to.
 #[derive(Clone, Debug, Default)]
@@ -117,10 +117,7 @@ fn writer_name(writer: &RrsetWriter) -> &str {
 
 impl UpdateService {
     /// Returns the dynamic records that match `query`.
-    pub(in crate::server) fn list_records(
-        &self,
-        query: &RecordQuery,
-    ) -> Result<Vec<ListedRecord>, AdminError> {
+    pub(crate) fn list_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
         let (filter, snapshot) = (RecordFilter::parse(query)?, self.shared.snapshot_cell.load());
         let writes: Vec<Arc<RrsetWrite>> =
             lock_ignore_poison(&self.shared.committer.journal).rrsets().cloned().collect();
@@ -128,7 +125,7 @@ impl UpdateService {
     }
 
     /// Deletes the records of one writer that match `query`. Returns a message that describes the outcome.
-    pub(in crate::server) async fn delete_records(
+    pub(crate) async fn delete_records(
         &self,
         query: &RecordQuery,
         audit: AuditContext,

@@ -5,15 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::delta::JournalDelta;
-use crate::dns::dynamic::draft::{JournalDraft, MergeRules, build_deletion_delta, find_obsolete_dots};
-use crate::dns::dynamic::journal::RecordJournal;
-use crate::dns::dynamic::replica::DotIssuer;
-use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::state::{self, JOURNAL_FILE, LegacyChallenge, StoredJournal};
-use crate::server::stats::ServerStats;
+use crate::stats::ServerStats;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::draft::{
+    JournalDraft, MergeRules, build_deletion_delta, find_obsolete_dots,
+};
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::dns::dynamic::replica::DotIssuer;
+use steerdns_core::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::state::{self, JOURNAL_FILE, LegacyChallenge, StoredJournal};
 
 /// The file is compacted once it has this many entries more than twice the journal's last size, so that each
 /// entry pays for at most two copies.
@@ -27,11 +29,11 @@ const MAX_AUDIT_ENTRIES: usize = 1000;
 
 /// The replication rules that the fleet allows for local changes.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct ReplicationPolicy {
+pub(crate) struct ReplicationPolicy {
     /// The merge rules that all servers of the fleet support.
-    pub(in crate::server) rules: MergeRules,
+    pub(crate) rules: MergeRules,
     /// Whether the journal has every dot that any server of the fleet had after this one started.
-    pub(in crate::server) has_all_dots: bool,
+    pub(crate) has_all_dots: bool,
 }
 
 impl Default for ReplicationPolicy {
@@ -42,8 +44,8 @@ impl Default for ReplicationPolicy {
 
 /// The journal and its file.
 #[derive(Debug)]
-pub(in crate::server) struct JournalStore {
-    pub(in crate::server) journal: Arc<Mutex<RecordJournal>>,
+pub(crate) struct JournalStore {
+    pub(crate) journal: Arc<Mutex<RecordJournal>>,
     pub(super) policy: Arc<Mutex<ReplicationPolicy>>,
     directory: PathBuf,
     /// This server's name in its fleet, or empty outside a fleet.
@@ -66,11 +68,7 @@ pub(in crate::server) struct JournalStore {
 impl JournalStore {
     /// Reads the journal, migrating it from the legacy format if needed. Reports a missing or corrupt file,
     /// and serves the valid lines of a corrupt one.
-    pub(in crate::server) fn open(
-        directory: &Path,
-        fleet_name: Option<&str>,
-        stats: &Arc<ServerStats>,
-    ) -> JournalStore {
+    pub(crate) fn open(directory: &Path, fleet_name: Option<&str>, stats: &Arc<ServerStats>) -> JournalStore {
         let StoredJournal {
             mut journal,
             exists,

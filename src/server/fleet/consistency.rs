@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{Fleet, FleetView, outbound, votes};
-use crate::authority::plan::Plan;
-use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::base::lock::lock_ignore_poison;
-use crate::base::metrics::{self, Exposition};
-use crate::config::text::wording::format_list;
-use crate::dns::wire::digest::stable_digest;
-use crate::health::verdict::Verdict;
-use crate::io::fleet::credentials::RENEWAL_WINDOW;
-use crate::io::fleet::gossip::GossipPriority;
-use crate::io::fleet::member_state::{MemberSummary, SUMMARY_KEY};
-use crate::io::fleet::members::FleetMember;
-use crate::observability::alert::condition::{
+use steerdns_config::text::wording::format_list;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::{Snapshot, TargetState};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::{self, Exposition};
+use steerdns_core::dns::wire::digest::stable_digest;
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use crate::observability::alert::message::format_date;
+use steerdns_core::observability::alert::message::format_date;
+use steerdns_io::fleet::credentials::RENEWAL_WINDOW;
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::member_state::{MemberSummary, SUMMARY_KEY};
+use steerdns_io::fleet::members::FleetMember;
 
 /// The maximum number of zones whose serials are published.
 const MAX_PUBLISHED_SERIALS: usize = 50;
@@ -128,7 +128,7 @@ impl Fleet {
     }
 
     /// Returns the fleet's status as JSON, with this server listed first.
-    pub(in crate::server) fn status_json(&self) -> Value {
+    pub(crate) fn status_json(&self) -> Value {
         let (links, is_reachable) = (self.mesh.connected_peers(), self.reachability_check());
         let (records, differing) = self.compare_record_digests();
         let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
@@ -169,7 +169,7 @@ impl Fleet {
     }
 
     /// Writes the fleet's metrics.
-    pub(in crate::server) fn write_metrics(&self, text: &mut Exposition) {
+    pub(crate) fn write_metrics(&self, text: &mut Exposition) {
         let (_, differing) = self.compare_record_digests();
         let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
         let up = |member: &FleetMember| u64::from(member.is_alive(now));
@@ -197,7 +197,7 @@ impl Fleet {
     }
 
     /// Returns the fleet's current alert conditions. `unix_time` is the current time.
-    pub(in crate::server) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
+    pub(crate) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let (_, differing) = self.compare_record_digests();
         let (mut view, now) = (lock_ignore_poison(&self.view), Instant::now());
         let condition = |kind, label, since: Duration, summary: String| AlertCondition {

@@ -1,7 +1,7 @@
 //! Deduplicates alert notifications across a fleet, where every nameserver detects the same problems.
 //!
 //! For each receiver, the reachable servers take turns in name order. The first sends immediately and
-//! [publishes](crate::io::fleet::notification_log) its progress. The next one sends a few seconds later if
+//! [publishes](steerdns_io::fleet::notification_log) its progress. The next one sends a few seconds later if
 //! the first delivers nothing. An alert is therefore delivered as long as any server can reach the receiver.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -11,22 +11,22 @@ use std::time::{Duration, Instant};
 use super::Fleet;
 use super::legacy_notifications::LegacyDeliveries;
 use super::notification_log::{NOTICE_RETENTION, NotificationLog};
-use crate::base::lock::lock_ignore_poison;
-use crate::io::fleet::gossip::GossipPriority;
-use crate::io::fleet::members::FleetMember;
-use crate::io::fleet::notification_log::{
+use crate::alerts::notifiers::NotifierSet;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::members::FleetMember;
+use steerdns_io::fleet::notification_log::{
     self, PeerDeliveryStatus, PeerNotificationIndex, PeerNotificationLog,
 };
-use crate::io::state::PeerIncidents;
-use crate::observability::alert::notification::{AlertEvent, Notification};
-use crate::server::alerts::notifiers::NotifierSet;
+use steerdns_io::state::PeerIncidents;
 
 /// The delay between two servers' turns. Their alert managers may detect a problem seconds apart, and gossip
 /// adds latency.
 const TURN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Ensures that each fleet-wide notification is sent by only one nameserver.
-pub(in crate::server) struct AlertDeduplicator {
+pub(crate) struct AlertDeduplicator {
     pending: Vec<PendingNotification>,
     sent: NotificationLog,
     incidents: Arc<PeerIncidents>,
@@ -45,19 +45,19 @@ struct PendingNotification {
 
 impl AlertDeduplicator {
     /// Creates a deduplicator that continues the incidents from the previous run.
-    pub(in crate::server) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
+    pub(crate) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
         let (pending, peer_progress) = Default::default();
         AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, peer_progress }
     }
 
     /// Returns the open incidents, to be persisted for the next run.
-    pub(in crate::server) fn incidents(&self) -> Arc<PeerIncidents> {
+    pub(crate) fn incidents(&self) -> Arc<PeerIncidents> {
         Arc::clone(&self.incidents)
     }
 
     /// Queues the notifications in `due`, sends those for which it is this server's turn, and publishes the
     /// delivery progress. Without a fleet, sends all of them immediately.
-    pub(in crate::server) fn dispatch(
+    pub(crate) fn dispatch(
         &mut self,
         due: Vec<Notification>,
         fleet: Option<&Arc<Fleet>>,

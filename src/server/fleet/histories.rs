@@ -9,9 +9,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Fleet;
-use crate::io::admin::error::AdminError;
-use crate::io::state::{self, HISTORY_DIR, HistoryPage};
-use crate::observability::history::period::ReportPeriod;
+use steerdns_core::observability::history::period::ReportPeriod;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::state::{self, HISTORY_DIR, HistoryPage};
 
 /// The maximum page size. A page and its header fit in one mesh frame.
 const MAX_PAGE_BYTES: usize = 64 << 10;
@@ -27,7 +27,7 @@ struct HistoryPageRequest {
 ///
 /// # Errors
 /// The history cannot be read.
-pub(in crate::server) async fn read_local_page(
+pub(crate) async fn read_local_page(
     state_dir: &Path,
     period: ReportPeriod,
     offset: u64,
@@ -44,7 +44,7 @@ impl Fleet {
     ///
     /// # Errors
     /// The call fails, the peer returns an error, or its reply is malformed.
-    pub(in crate::server) async fn fetch_history_page(
+    pub(crate) async fn fetch_history_page(
         &self,
         server: &str,
         period: ReportPeriod,

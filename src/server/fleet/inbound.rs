@@ -8,24 +8,24 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Fleet;
 use super::join_state::FleetFault;
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
-use crate::dns::wire::name::Name;
-use crate::health::overrides::{
+use crate::config::git_sync::GitSyncCommand;
+use crate::publishing::requests::{PublisherRequest, SHUTTING_DOWN};
+use crate::traffic::overrides::OverrideEffect;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::overrides::{
     ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
-use crate::io::admin::backend::AuditActor;
-use crate::io::admin::requests::RollbackRequest;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::fleet::command_store::MergeOutcome;
-use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
-use crate::io::fleet::credentials::Base64Bytes;
-use crate::io::state;
-use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
-use crate::server::config::git_sync::GitSyncCommand;
-use crate::server::publishing::requests::{PublisherRequest, SHUTTING_DOWN};
-use crate::server::traffic::overrides::OverrideEffect;
-use crate::topology::cluster::OverrideKind;
+use steerdns_core::observability::alert::message::{format_rfc3339, humanize_rfc3339};
+use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_io::admin::backend::AuditActor;
+use steerdns_io::admin::requests::RollbackRequest;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::fleet::command_store::MergeOutcome;
+use steerdns_io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
+use steerdns_io::fleet::credentials::Base64Bytes;
+use steerdns_io::state;
 
 impl Fleet {
     /// Loads the operator commands ([`SignedCommand`]) persisted by the previous run, republishes them, and

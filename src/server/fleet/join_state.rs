@@ -10,12 +10,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Fleet;
-use crate::base::lock::lock_ignore_poison;
-use crate::io::clock::unix_now;
-use crate::observability::alert::condition::{
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use crate::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::clock::unix_now;
 
 /// A handle to the fleet, set once this server has credentials. It stays empty without `[fleet]`.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +93,7 @@ impl FleetFaultDetail {
 
 impl FleetHandle {
     /// Returns the fleet if this server has joined it.
-    pub(in crate::server) fn get(&self) -> Option<&Arc<Fleet>> {
+    pub(crate) fn get(&self) -> Option<&Arc<Fleet>> {
         self.fleet.get()
     }
 
@@ -104,12 +104,12 @@ impl FleetHandle {
     }
 
     /// Returns why this server has not joined its fleet, or `None` if there is no such fault.
-    pub(in crate::server) fn join_error(&self) -> Option<String> {
+    pub(crate) fn join_error(&self) -> Option<String> {
         self.faults.not_joined().map(|detail| detail.reason)
     }
 
     /// Returns the fleet's part of `/status`, which is null without `[fleet]`.
-    pub(in crate::server) fn status_json(&self) -> Value {
+    pub(crate) fn status_json(&self) -> Value {
         let mut json = self.get().map_or(Value::Null, |fleet| fleet.status_json());
         if let Some(FleetFaultDetail { server, since, reason }) = self.faults.not_joined() {
             if json.is_null() {
@@ -123,7 +123,7 @@ impl FleetHandle {
 
     /// Returns the alert conditions for this server's fleet faults and for the fleet itself. `unix_time` is
     /// the current time.
-    pub(in crate::server) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
+    pub(crate) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let mut conditions: Vec<AlertCondition> = Vec::new();
         for (fault, detail) in &*lock_ignore_poison(&self.faults.0) {
             let kind = match fault {

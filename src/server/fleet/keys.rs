@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::Fleet;
 use super::votes::PublishTracker;
-use crate::base::lock::lock_ignore_poison;
-use crate::io::clock::unix_now;
-use crate::io::fleet::gossip::GossipPriority;
-use crate::io::fleet::members::FleetMember;
-use crate::io::state::{self, DnssecKeyBundle};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::clock::unix_now;
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::members::FleetMember;
+use steerdns_io::state::{self, DnssecKeyBundle};
 
 /// The gossip key prefix for DNSSEC keys.
 pub(super) const DNSSEC_KEY_PREFIX: &str = "keys/";
@@ -71,7 +71,7 @@ impl Fleet {
                 let message = format!(
                     "key {name} was damaged: that of {owner} serves in its place, and the damaged files are kept as {name}.*.unusable"
                 );
-                tracing::error!("{message}");
+                tracing::error!(target: "steerdns::server::fleet::keys", "{message}");
                 return self.shared.stats.record_corrupt_file(
                     &format!("{DNSSEC_KEY_PREFIX}{name}"),
                     &message,
@@ -100,10 +100,12 @@ impl Fleet {
                 };
                 match tokio::task::spawn_blocking(store).await {
                     Ok(Err(message)) if attempt == 0 => {
-                        tracing::error!("key {name} of {owner} is not kept: {message}")
+                        tracing::error!(target: "steerdns::server::fleet::keys", "key {name} of {owner} is not kept: {message}")
                     }
                     Ok(Err(_)) => {}
-                    Ok(Ok(true)) => return tracing::info!("key {name} comes from {owner}"),
+                    Ok(Ok(true)) => {
+                        return tracing::info!(target: "steerdns::server::fleet::keys", "key {name} comes from {owner}");
+                    }
                     Ok(Ok(false)) | Err(_) => return,
                 }
                 tokio::time::sleep(STORE_RETRY_INTERVAL).await;
@@ -114,7 +116,7 @@ impl Fleet {
     /// Returns whether this server may generate a zone's first key. Its name must sort first among all known
     /// servers, including unreachable ones, and peers must have had [`KEY_GENERATION_DELAY`] to publish their
     /// keys.
-    pub(in crate::server) fn may_generate_keys(&self) -> bool {
+    pub(crate) fn may_generate_keys(&self) -> bool {
         let view = lock_ignore_poison(&self.view);
         let is_first = view.members.iter().all(|(name, _)| *self.signer.name < **name);
         is_first && self.started_at.elapsed() > KEY_GENERATION_DELAY

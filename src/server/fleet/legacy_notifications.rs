@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::notification_log::SentNotification;
-use crate::dns::wire::digest::stable_digest;
-use crate::io::fleet::members::FleetMember;
-use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_core::dns::wire::digest::stable_digest;
+use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_io::fleet::members::FleetMember;
 
 /// The gossip key under which a server publishes the alerts that it has delivered.
 const DELIVERED_KEY: &str = "told";

@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Fleet;
 use super::records::ReplicationPeer;
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::journal_entry::{encode_legacy, parse_legacy};
-use crate::dns::dynamic::rrset_write::RrsetWrite;
-use crate::dns::dynamic::sync::PAGE_BYTES;
-use crate::io::clock::{duration_to_millis, unix_now};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::journal_entry::{encode_legacy, parse_legacy};
+use steerdns_core::dns::dynamic::rrset_write::RrsetWrite;
+use steerdns_core::dns::dynamic::sync::PAGE_BYTES;
+use steerdns_io::clock::{duration_to_millis, unix_now};
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "records";

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Fleet;
-use crate::base::lock::lock_ignore_poison;
-use crate::health::quality::ReportedLoad;
-use crate::health::quorum::PROBERS_PER_REGION;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::fleet::gossip::GossipPriority;
-use crate::server::traffic::balancer::lock_quality;
-use crate::steering::balance::input::UTILIZATION_MAX;
+use crate::traffic::balancer::lock_quality;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::quality::ReportedLoad;
+use steerdns_core::health::quorum::PROBERS_PER_REGION;
+use steerdns_core::steering::balance::input::UTILIZATION_MAX;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::fleet::gossip::GossipPriority;
 
 /// The gossip key prefix for node loads.
 pub(super) const LOAD_PREFIX: &str = "load/";
@@ -22,13 +22,13 @@ const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 
 impl Fleet {
     /// Publishes a node's load. `used` is the fraction of its capacity in use.
-    pub(in crate::server) fn publish_load(&self, cluster: &str, node: &str, used: f64) {
+    pub(crate) fn publish_load(&self, cluster: &str, node: &str, used: f64) {
         let value = format!("{used} {}", unix_now().as_millis());
         self.publish(&format!("{LOAD_PREFIX}{cluster}/{node}"), &value, GossipPriority::Normal);
     }
 
     /// Publishes the loads that this server's probes read, if the servers of its region share the probing.
-    pub(in crate::server) fn publish_probed_loads(&self, loads: &[ReportedLoad], now: Instant) {
+    pub(crate) fn publish_probed_loads(&self, loads: &[ReportedLoad], now: Instant) {
         let mut changed = Vec::new();
         {
             let mut view = lock_ignore_poison(&self.view);

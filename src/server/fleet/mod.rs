@@ -19,8 +19,8 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod consistency;
-pub(super) mod dedup;
-pub(super) mod histories;
+pub(crate) mod dedup;
+pub(crate) mod histories;
 mod inbound;
 mod join_state;
 mod keys;
@@ -42,21 +42,21 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-pub(super) use self::join_state::FleetHandle;
+pub(crate) use self::join_state::FleetHandle;
 use self::join_state::{FleetFault, FleetFaults};
-use super::context::ServerContext;
-use super::publishing::requests::PublisherRequest;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::server::fleet as files;
-use crate::health::quorum::Quorum;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::fleet::command_store::CommandStore;
-use crate::io::fleet::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
-use crate::io::fleet::gossip::{GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport};
-use crate::io::fleet::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
-use crate::io::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, MemberTable, sign_and_split_value};
-use crate::io::fleet::mesh::{FleetMesh, PeerMessage};
-use crate::io::state;
+use crate::context::ServerContext;
+use crate::publishing::requests::PublisherRequest;
+use steerdns_config::server::fleet as files;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::quorum::Quorum;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::fleet::command_store::CommandStore;
+use steerdns_io::fleet::credentials::{Base64Bytes, FleetCredentials, FleetSigner};
+use steerdns_io::fleet::gossip::{GossipEntry, GossipHandle, GossipPriority, GossipSinks, GossipTransport};
+use steerdns_io::fleet::member_state::{LINKS_KEY, MemberSummary, split_gossip_key};
+use steerdns_io::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, MemberTable, sign_and_split_value};
+use steerdns_io::fleet::mesh::{FleetMesh, PeerMessage};
+use steerdns_io::state;
 
 /// How often to check this server's verdicts for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const RENEWED_CERT_PREFIX: &str = "renewed/";
 
 /// This server's running membership in its fleet.
-pub(super) struct Fleet {
+pub(crate) struct Fleet {
     shared: ServerContext,
     settings: files::FleetConfig,
     /// The git fetch interval, or zero without a repository.
@@ -83,7 +83,7 @@ pub(super) struct Fleet {
     mesh: Arc<FleetMesh>,
     view: Mutex<FleetView>,
     /// Serializes operator commands. Held while a local or remote
-    /// [`SignedCommand`](crate::io::fleet::commands::SignedCommand) is applied and recorded in the
+    /// [`SignedCommand`](steerdns_io::fleet::commands::SignedCommand) is applied and recorded in the
     /// [`CommandStore`].
     command_lock: tokio::sync::Mutex<()>,
     /// Held while a peer's DNSSEC key is written to disk.
@@ -126,7 +126,7 @@ struct FleetView {
 
 /// Joins the fleet, retrying until credentials are available, and participates until the server shuts down.
 /// `fetch_interval` is the git fetch interval, or zero without a repository.
-pub(super) async fn run_fleet(
+pub(crate) async fn run_fleet(
     shared: ServerContext,
     handle: FleetHandle,
     settings: files::FleetConfig,
@@ -336,7 +336,7 @@ impl Fleet {
     }
 
     /// Returns this server's name in its fleet.
-    pub(super) fn name(&self) -> Arc<str> {
+    pub(crate) fn name(&self) -> Arc<str> {
         Arc::clone(&self.signer.name)
     }
 
@@ -375,7 +375,7 @@ impl Fleet {
     ///
     /// It follows the median of the servers' wall clocks. Otherwise, a command from a server whose clock is
     /// hours ahead would outrank all others for hours.
-    pub(super) fn next_command_clock(&self) -> u64 {
+    pub(crate) fn next_command_clock(&self) -> u64 {
         let (now, now_us) = (Instant::now(), u64::try_from(unix_now().as_micros()).unwrap_or(u64::MAX));
         let mut view = lock_ignore_poison(&self.view);
         let reachable = view.members.iter().filter(|(_, member)| member.is_alive(now));
@@ -519,7 +519,7 @@ impl Fleet {
         }
         self.faults.clear(FleetFault::UnusableCertificate);
         *lock_ignore_poison(&self.credentials) = Arc::clone(&updated);
-        tracing::info!("the certificate of this server in its fleet is renewed");
+        tracing::info!(target: "steerdns::server::fleet", "the certificate of this server in its fleet is renewed");
         let text = serde_json::to_string_pretty(&*updated).unwrap_or_default();
         self.persist_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
         self.publish_identity();

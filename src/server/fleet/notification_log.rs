@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::legacy_notifications::{self, LegacyDeliveries};
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::fleet::notification_log::{
+use crate::alerts::notifiers::NotifierSet;
+use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::fleet::notification_log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecord, PeerDeliveryStatus,
     PeerNotificationIndex,
 };
-use crate::observability::alert::notification::{AlertEvent, Notification};
-use crate::server::alerts::notifiers::NotifierSet;
 
 /// How long a notification is remembered. One for firing alerts is remembered at least until they resolve.
 pub(super) const NOTICE_RETENTION: Duration = Duration::from_secs(120);

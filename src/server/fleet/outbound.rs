@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Fleet, POLL_INTERVAL, records};
-use crate::base::lock::lock_ignore_poison;
-use crate::config::text::wording::format_list;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::acme_challenge::ChallengeToken;
-use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange};
-use crate::io::admin::error::AdminError;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
-use crate::io::fleet::credentials::Base64Bytes;
-use crate::io::fleet::gossip::GossipPriority;
-use crate::io::fleet::members::FleetMember;
-use crate::io::state::{self, FLEET_COMMANDS_FILE};
-use crate::observability::alert::git_sync::CommitPin;
+use steerdns_config::text::wording::format_list;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::acme_challenge::ChallengeToken;
+use steerdns_core::health::overrides::{ClearScope, FleetStamp, OverrideChange};
+use steerdns_core::observability::alert::git_sync::CommitPin;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
+use steerdns_io::fleet::credentials::Base64Bytes;
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::members::FleetMember;
+use steerdns_io::state::{self, FLEET_COMMANDS_FILE};
 
 /// The gossip key prefix for operator commands.
 pub(super) const COMMAND_PREFIX: &str = "word/";
@@ -33,14 +33,14 @@ pub(super) fn has_command(member: &FleetMember, signed: &SignedCommand) -> bool 
 }
 
 /// The exclusive right to issue commands. No other command is issued or applied while it is held.
-pub(in crate::server) struct CommandGuard<'f> {
+pub(crate) struct CommandGuard<'f> {
     fleet: &'f Fleet,
     _guard: tokio::sync::MutexGuard<'f, ()>,
 }
 
 impl Fleet {
     /// Waits for the exclusive right to issue commands.
-    pub(in crate::server) async fn lock_commands(&self) -> CommandGuard<'_> {
+    pub(crate) async fn lock_commands(&self) -> CommandGuard<'_> {
         CommandGuard { fleet: self, _guard: self.command_lock.lock().await }
     }
 
@@ -49,7 +49,7 @@ impl Fleet {
     ///
     /// # Errors
     /// No peer has this name, or its certificate is unknown.
-    pub(in crate::server) async fn remove_member(
+    pub(crate) async fn remove_member(
         &self,
         server: &str,
         who: &str,
@@ -182,13 +182,13 @@ impl Fleet {
 
 impl CommandGuard<'_> {
     /// Returns the stamp for the next override.
-    pub(in crate::server) fn next_stamp(&self) -> FleetStamp {
+    pub(crate) fn next_stamp(&self) -> FleetStamp {
         FleetStamp { clock: self.fleet.next_command_clock(), author: Arc::clone(&self.fleet.signer.name) }
     }
 
     /// Propagates an override change that is already in effect here. Returns a line that says which servers
     /// have it, or `None` if the change is local.
-    pub(in crate::server) async fn propagate_override(
+    pub(crate) async fn propagate_override(
         self,
         change: &OverrideChange,
         who: &str,
@@ -303,12 +303,7 @@ impl CommandGuard<'_> {
 
     /// Propagates the commit that is pinned here, or that none is. Returns a line that says which servers
     /// have the change.
-    pub(in crate::server) async fn propagate_rollback(
-        self,
-        pin: Option<&CommitPin>,
-        who: &str,
-        reason: &str,
-    ) -> String {
+    pub(crate) async fn propagate_rollback(self, pin: Option<&CommitPin>, who: &str, reason: &str) -> String {
         let command = FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) };
         let subject = self.issue_command(command, self.fleet.next_command_clock(), who, reason).await;
         let fleet = self.fleet;

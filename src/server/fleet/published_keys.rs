@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fleet, keys};
-use crate::base::lock::lock_ignore_poison;
-use crate::io::fleet::gossip::GossipPriority;
-use crate::io::fleet::member_state::{FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::member_state::{FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX};
 
 /// The prefixes of values that must be retracted. Loads, heartbeats and commands carry a timestamp and expire
 /// on their own.
@@ -70,7 +70,7 @@ impl Fleet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::quorum::ClusterVotes;
+    use steerdns_core::health::quorum::ClusterVotes;
 
     #[test]
     fn stale_value_from_a_previous_run_is_retracted_once() {

@@ -1,5 +1,5 @@
-//! Replicates dynamic records across the fleet by running the protocol of [`crate::dns::dynamic::sync`] over
-//! [calls](crate::io::fleet::rpc). Gossip suits a few small values, but a zone can have 100,000 records.
+//! Replicates dynamic records across the fleet by running the protocol of [`steerdns_core::dns::dynamic::sync`] over
+//! [calls](steerdns_io::fleet::rpc). Gossip suits a few small values, but a zone can have 100,000 records.
 //!
 //! ```text
 //! request = "sync" JSON of SyncRequest "\n" body          reply = JSON of SyncReply "\n" body
@@ -19,19 +19,19 @@ use tokio::task::spawn_blocking;
 
 use super::legacy_records::LegacyStream;
 use super::{Fleet, POLL_INTERVAL};
-use crate::authority::update::acme_journal::is_acme_challenge;
-use crate::base::lock::lock_ignore_poison;
-use crate::dns::dynamic::catch_up::PeerProgress;
-use crate::dns::dynamic::draft::MergeRules;
-use crate::dns::dynamic::rrset_write::ChangeAuthor;
-use crate::dns::dynamic::sync::{
+use crate::dynamic_update::committer::CommittedChange;
+use crate::dynamic_update::store::ReplicationPolicy;
+use steerdns_core::authority::update::acme_journal::is_acme_challenge;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::dns::dynamic::catch_up::PeerProgress;
+use steerdns_core::dns::dynamic::draft::MergeRules;
+use steerdns_core::dns::dynamic::rrset_write::ChangeAuthor;
+use steerdns_core::dns::dynamic::sync::{
     DeltaTransfer, PAGE_BYTES, ReceivedTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
 };
-use crate::dns::wire::name::Name;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::fleet::members::FleetMember;
-use crate::server::dynamic_update::committer::CommittedChange;
-use crate::server::dynamic_update::store::ReplicationPolicy;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::fleet::members::FleetMember;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "sync";
@@ -141,7 +141,7 @@ impl Fleet {
     }
 
     /// Returns the replication progress of every connected or known peer.
-    pub(in crate::server) fn replication_progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
+    pub(crate) fn replication_progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
         let connected = self.connected_peers();
         let peer_progress = |peer: &Arc<ReplicationPeer>| {
             let state = lock_ignore_poison(&peer.state);
@@ -164,7 +164,7 @@ impl Fleet {
 
     /// Updates the merge rules for local changes. Legacy rules apply as long as any server of the fleet may
     /// need them, even one that is down.
-    pub(in crate::server) fn update_replication_policy(self: &Arc<Fleet>) {
+    pub(crate) fn update_replication_policy(self: &Arc<Fleet>) {
         let announced = |(name, member): (&Arc<str>, &FleetMember)| {
             (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
         };
@@ -207,7 +207,7 @@ impl Fleet {
     }
 
     /// Pushes a change to all peers. Returns those that are reachable but did not confirm it.
-    pub(in crate::server) async fn replicate(
+    pub(crate) async fn replicate(
         self: &Arc<Fleet>,
         committed: &CommittedChange,
         who: &str,

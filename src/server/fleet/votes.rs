@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Fleet;
-use crate::authority::plan::Plan;
-use crate::authority::snapshot::{ClusterPools, Snapshot};
-use crate::base::lock::lock_ignore_poison;
-use crate::health::failback::FailbackRecords;
-use crate::health::quality::{PathQuality, PathQualityByFamily};
-use crate::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets};
-use crate::io::fleet::gossip::GossipPriority;
-use crate::io::fleet::member_state::{
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::{ClusterPools, Snapshot};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::failback::FailbackRecords;
+use steerdns_core::health::quality::{PathQuality, PathQualityByFamily};
+use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets};
+use steerdns_core::topology::cluster::Cluster;
+use steerdns_io::fleet::gossip::GossipPriority;
+use steerdns_io::fleet::member_state::{
     FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
 };
-use crate::io::fleet::members::FleetMember;
-use crate::topology::cluster::Cluster;
+use steerdns_io::fleet::members::FleetMember;
 
 /// The gossip key for a server's region.
 pub(super) const REGION_KEY: &str = "region";
@@ -177,7 +177,7 @@ impl Fleet {
     ///
     /// Returns the median measurement of each region's vantage points, including this one, by region and then
     /// by cluster. The result is empty if no regions are configured or no peer is reachable.
-    pub(in crate::server) fn exchange_path_stats(
+    pub(crate) fn exchange_path_stats(
         &self,
         snapshot: &Snapshot,
         local_paths: &[PathQualityByFamily],

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak, mpsc};
 
 use super::HistoryWriter;
-use crate::authority::impact::client_locations::ClientLocations;
-use crate::authority::plan::RoutingMap;
-use crate::observability::history::entry::{HistoryEvent, TrafficShiftCountries, TrafficShiftState};
-use crate::observability::history::traffic_shifts::ShiftedClients;
-use crate::server::process::threads::spawn_background;
-use crate::server::stats::ServerStats;
-use crate::topology::geo::location::Country;
+use crate::process::threads::spawn_background;
+use crate::stats::ServerStats;
+use steerdns_core::authority::impact::client_locations::ClientLocations;
+use steerdns_core::authority::plan::RoutingMap;
+use steerdns_core::observability::history::entry::{HistoryEvent, TrafficShiftCountries, TrafficShiftState};
+use steerdns_core::observability::history::traffic_shifts::ShiftedClients;
+use steerdns_core::topology::geo::location::Country;
 
 /// The maximum number of queued moves. Further moves are recorded without countries.
 const MAX_QUEUED_MOVES: usize = 1024;

@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use super::HistoryWriter;
-use crate::base::lock::lock_ignore_poison;
-use crate::io::clock::duration_to_millis;
-use crate::io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
-use crate::observability::alert::condition::{AlertKey, sanitize_line};
-use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
-use crate::observability::history::entry::{AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::condition::{AlertKey, sanitize_line};
+use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_core::observability::history::entry::{
+    AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent,
+};
+use steerdns_io::clock::duration_to_millis;
+use steerdns_io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
 
 /// Returns the callback that `notifier` calls after each delivery attempt.
 ///
 /// Only the first of consecutive failures is recorded. For the alert lists that Alertmanager receives
 /// repeatedly, only changes are recorded.
-pub(in crate::server) fn delivery_callback(
+pub(crate) fn delivery_callback(
     history: &Arc<HistoryWriter>,
     notifier: &NotifyDestination,
 ) -> DeliveryCallback {
@@ -53,11 +55,7 @@ pub(in crate::server) fn delivery_callback(
 }
 
 /// Records that a notification was dropped because the receiver's queue was full.
-pub(in crate::server) fn record_dropped(
-    history: &HistoryWriter,
-    receiver: &str,
-    notification: &Notification,
-) {
+pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notification: &Notification) {
     let (alerted, since_ms) = summarize_notification(notification);
     let delivery = DeliveryRecord {
         receiver: receiver.into(),

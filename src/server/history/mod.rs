@@ -10,8 +10,8 @@
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod countries;
-pub(super) mod deliveries;
-pub(super) mod recorder;
+pub(crate) mod deliveries;
+pub(crate) mod recorder;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -19,18 +19,18 @@ use std::sync::{Arc, Mutex, OnceLock};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::process::threads::{lower_thread_priority, spawn_named};
-use super::state_writer::StateWriter;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::server::ServerConfig;
-use crate::io::admin::events::EventKind;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::state::{self, HISTORY_DIR};
-use crate::observability::alert::condition::sanitize_line;
-use crate::observability::alert::message::parse_rfc3339;
-use crate::observability::alert::notification::AlertEvent;
-use crate::observability::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
-use crate::server::stats::ServerStats;
+use crate::process::threads::{lower_thread_priority, spawn_named};
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::alert::condition::sanitize_line;
+use steerdns_core::observability::alert::message::parse_rfc3339;
+use steerdns_core::observability::alert::notification::AlertEvent;
+use steerdns_core::observability::history::entry::{AlertRecord, AuditSummary, HistoryEntry, HistoryEvent};
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::state::{self, HISTORY_DIR};
 
 /// The maximum number of queued bytes, in addition to as many being written. This holds the outages of about
 /// 50,000 targets.
@@ -82,7 +82,7 @@ struct HistoryFiles {
 
 impl HistoryWriter {
     /// Starts the history of this run, and subscribes to events.
-    pub(super) fn new(stats: &ServerStats) -> Arc<HistoryWriter> {
+    pub(crate) fn new(stats: &ServerStats) -> Arc<HistoryWriter> {
         let history = Arc::<HistoryWriter>::default();
         history.record(HistoryEvent::Start);
         let weak = Arc::downgrade(&history);
@@ -117,7 +117,7 @@ impl HistoryWriter {
     }
 
     /// Adds an audit log entry, with its original timestamp.
-    pub(super) fn record_audit_entry(&self, change: &Value) {
+    pub(crate) fn record_audit_entry(&self, change: &Value) {
         let time = change["at"].as_str().and_then(parse_rfc3339);
         if let Some((time, change)) = time.zip(AuditSummary::from_audit_entry(change)) {
             self.enqueue(&HistoryEntry {
@@ -242,7 +242,7 @@ fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<His
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observability::history::server_log::ServerLog;
+    use steerdns_core::observability::history::server_log::ServerLog;
 
     #[test]
     fn queue_is_bounded_and_dropped_entries_are_counted() {
@@ -258,7 +258,7 @@ mod tests {
         };
         files.write_queued(&history.queue).unwrap();
         let all_time =
-            crate::observability::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
+            steerdns_core::observability::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
         let lines = state::read_history_page(directory.path(), all_time, 0, usize::MAX).unwrap().lines;
         let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
         assert!(matches!(entries[15..], [HistoryEntry { what: HistoryEvent::Dropped { count: 6, .. }, .. }]));

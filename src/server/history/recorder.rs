@@ -9,20 +9,22 @@ use std::time::Instant;
 
 use super::countries::MoveLocator;
 use super::{HistoryCounters, HistoryWriter};
-use crate::authority::publisher::changes::StateChanges;
-use crate::authority::snapshot::Snapshot;
-use crate::base::lock::lock_ignore_poison;
-use crate::config::server::ServerConfig;
-use crate::health::target::ProbeSpec;
-use crate::health::verdict::FailureTimeline;
-use crate::io::clock::{duration_to_millis, unix_now};
-use crate::io::state::MAX_HISTORY_BYTES;
-use crate::observability::history::entry::{CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent};
-use crate::observability::history::outages::OutageTracker;
-use crate::observability::history::period::ClockReading;
-use crate::observability::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
-use crate::server::context::ServerContext;
-use crate::server::process::threads::{lower_thread_priority, spawn_named};
+use crate::context::ServerContext;
+use crate::process::threads::{lower_thread_priority, spawn_named};
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::publisher::changes::StateChanges;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::FailureTimeline;
+use steerdns_core::observability::history::entry::{
+    CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent,
+};
+use steerdns_core::observability::history::outages::OutageTracker;
+use steerdns_core::observability::history::period::ClockReading;
+use steerdns_core::observability::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
+use steerdns_io::clock::{duration_to_millis, unix_now};
+use steerdns_io::state::MAX_HISTORY_BYTES;
 
 /// The maximum number of queued snapshots, each of which keeps its changed pools in memory. Beyond that, a
 /// new snapshot replaces the last one queued.
@@ -36,7 +38,7 @@ const CHECKPOINT_INTERVAL_BYTES: u64 = MAX_HISTORY_BYTES / 2;
 
 /// A handle that sends snapshots to the recorder thread.
 #[derive(Debug)]
-pub(in crate::server) struct RecorderHandle {
+pub(crate) struct RecorderHandle {
     inbox: Arc<RecorderInbox>,
     history: Arc<HistoryWriter>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -71,7 +73,7 @@ fn read_clocks() -> ClockReading {
 
 impl RecorderHandle {
     /// Starts writing the history, and starts the recorder thread with the current snapshot.
-    pub(in crate::server) fn start(
+    pub(crate) fn start(
         ServerContext { snapshot_cell, stats, history_writer: history, state_dir: state, .. }: &ServerContext,
         server: &ServerConfig,
     ) -> RecorderHandle {
@@ -93,7 +95,7 @@ impl RecorderHandle {
     }
 
     /// Queues a newly published snapshot and its state changes. Never waits for the recorder thread.
-    pub(in crate::server) fn queue_snapshot(&self, snapshot: Arc<Snapshot>, changes: &StateChanges) {
+    pub(crate) fn queue_snapshot(&self, snapshot: Arc<Snapshot>, changes: &StateChanges) {
         let failures =
             changes.verdicts.iter().filter_map(|change| Some((Arc::clone(&change.spec), change.failure?)));
         let mut update = SnapshotUpdate {
@@ -115,7 +117,7 @@ impl RecorderHandle {
     }
 
     /// Records the queued snapshots, and closes the history of this run.
-    pub(in crate::server) fn shutdown(&self) {
+    pub(crate) fn shutdown(&self) {
         lock_ignore_poison(&self.inbox.queue).is_stopping = true;
         self.inbox.changed.notify_one();
         let thread = lock_ignore_poison(&self.thread).take();

@@ -1,10 +1,10 @@
 //! The server's own DNS cookie secret, used when no secret file is configured. It persists across restarts.
 
-use crate::config::server::ServerConfig;
-use crate::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
-use crate::io::load::LoadedConfig;
-use crate::io::state::{self, COOKIE_SECRET_FILE};
-use crate::server::state_writer::StateWriter;
+use crate::state_writer::StateWriter;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
+use steerdns_io::load::LoadedConfig;
+use steerdns_io::state::{self, COOKIE_SECRET_FILE};
 
 /// The server's own cookie secret. `None` means that no randomness was available, so cookies are disabled.
 #[derive(Clone, Copy, Debug)]

@@ -19,21 +19,21 @@ use tokio::sync::mpsc;
 use super::query_log::QueryTapSet;
 use super::slow_path;
 use super::{BoundListeners, random_u64};
-use crate::authority::answer::respond::respond;
-use crate::authority::answer::worker::Worker;
-use crate::authority::plan::Plan;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::base::lock::lock_ignore_poison;
-use crate::config::server::ServerConfig;
-use crate::io::admin::control;
-use crate::io::load::load_without_geo_data;
-use crate::io::net::deferred::{SlowPathJob, slow_path_channel};
-use crate::io::net::handler::HandlerContext;
-use crate::io::net::panics;
-use crate::server::alerts::unix_now;
-use crate::server::process::threads::spawn_named;
-use crate::server::start::StartError;
-use crate::server::stats::ServerStats;
+use crate::alerts::unix_now;
+use crate::process::threads::spawn_named;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::admin::control;
+use steerdns_io::load::load_without_geo_data;
+use steerdns_net::deferred::{SlowPathJob, slow_path_channel};
+use steerdns_net::handler::HandlerContext;
+use steerdns_net::panics;
 
 /// A load that takes longer than this starts a [`EarlyServer`]. Most configurations load faster and do not
 /// need to be read twice.
@@ -203,9 +203,9 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::io::load::ConfigLoader;
-    use crate::server::config::initial_config::InitialConfig;
-    use crate::server::start::{ConfigLoadFn, start_with_early_server};
+    use crate::config::initial_config::InitialConfig;
+    use crate::start::{ConfigLoadFn, start_with_early_server};
+    use steerdns_io::load::ConfigLoader;
 
     const SERVER: &str = "listen = [\"127.0.0.1:0\"]\n";
     const ZONE: &str = "@ SOA ns1 ops 1 1h 15m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";

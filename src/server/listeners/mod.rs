@@ -17,16 +17,16 @@ use std::thread::{self, JoinHandle};
 use self::query_log::QueryTapSet;
 use self::tls::EncryptedListeners;
 use self::xdp::XdpEngine;
-use super::process::threads::spawn_named;
-use super::start::StartError;
-use crate::authority::answer::worker::{Transport, Worker};
-use crate::config::server::ServerConfig;
-use crate::config::server::udp::UdpEngine;
-use crate::io::net::handler::{HandlerContext, QueryHandler};
-use crate::io::net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
-use crate::io::net::{hickory, listen, stream, udp_portable};
-use crate::server::stats::ServerStats;
-use crate::topology::cluster::IpFamily;
+use crate::process::threads::spawn_named;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::udp::UdpEngine;
+use steerdns_core::authority::answer::worker::{Transport, Worker};
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_net::handler::HandlerContext;
+use steerdns_net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
+use steerdns_net::{hickory, listen, stream, udp_portable};
 
 /// Largest UPDATE, in bytes, that a server with TSIG keys accepts over UDP. `knsupdate` does not switch to
 /// TCP for large messages.
@@ -35,7 +35,7 @@ const MAX_UDP_UPDATE_LEN: usize = 4096;
 /// The bound sockets of all DNS listeners.
 pub(crate) struct BoundListeners {
     /// The plain DNS addresses, including any ports that the OS chose.
-    pub(super) addresses: Vec<SocketAddr>,
+    pub(crate) addresses: Vec<SocketAddr>,
     plain: Vec<listen::BoundSockets>,
     encrypted: Option<Box<EncryptedListeners>>,
     /// The attached XDP engine, or why it is unavailable. `None` if XDP is not configured.
@@ -45,7 +45,7 @@ pub(crate) struct BoundListeners {
 impl BoundListeners {
     /// Binds all plain DNS sockets, failing if any of them cannot be bound. Also binds the encrypted
     /// listeners whose addresses are free, and attaches XDP if it is configured and available.
-    pub(super) fn bind(config: &ServerConfig) -> Result<BoundListeners, StartError> {
+    pub(crate) fn bind(config: &ServerConfig) -> Result<BoundListeners, StartError> {
         let threads = udp_thread_count(config);
         let encrypted = config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value)));
         let mut result = BoundListeners { addresses: Vec::new(), plain: Vec::new(), encrypted, xdp: None };
@@ -65,10 +65,10 @@ impl BoundListeners {
 
     /// Starts one thread per UDP socket, one for all TCP listeners, and the threads for XDP and the encrypted
     /// listeners.
-    pub(super) fn spawn_threads<R: QueryHandler>(
+    pub(crate) fn spawn_threads(
         self,
         config: &ServerConfig,
-        handler_context: &HandlerContext<R>,
+        handler_context: &HandlerContext,
         stats: &ServerStats,
         taps: &mut QueryTapSet,
     ) -> Result<Vec<JoinHandle<()>>, StartError> {
@@ -96,7 +96,7 @@ impl BoundListeners {
                     log_thread_error(match engine {
                         #[cfg(target_os = "linux")]
                         UdpEngine::Auto | UdpEngine::Mmsg => {
-                            crate::io::net::udp::serve(&socket, &handler_context, worker, &counters, max_len)
+                            steerdns_net::udp::serve(&socket, &handler_context, worker, &counters, max_len)
                         }
                         UdpEngine::Hickory => hickory::serve(&socket, &handler_context, worker, &counters),
                         _ => udp_portable::serve(&socket, &handler_context, worker, &counters),
@@ -149,7 +149,7 @@ fn udp_thread_count(config: &ServerConfig) -> usize {
 }
 
 /// Describes why `address` could not be bound.
-pub(super) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> String {
+pub(crate) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => format!("`{address}` is in use: another program listens there"),
         std::io::ErrorKind::PermissionDenied => {
@@ -161,14 +161,14 @@ pub(super) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> 
 }
 
 /// Logs the error, if any, with which a DNS thread exited.
-pub(super) fn log_thread_error(result: std::io::Result<()>) {
+pub(crate) fn log_thread_error(result: std::io::Result<()>) {
     if let Err(error) = result {
         tracing::error!(target: "steerdns::server::listening", "an answering thread ended: {error}");
     }
 }
 
 /// Returns a random number from the OS.
-pub(super) fn random_u64() -> Result<u64, StartError> {
+pub(crate) fn random_u64() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).map_err(|error| StartError(format!("no random numbers: {error}")))?;
     Ok(u64::from_ne_bytes(bytes))

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use super::query_log::QueryTapSet;
-use crate::authority::plan::Plan;
-use crate::config::server::ServerConfig;
-use crate::config::server::udp::XdpConfig;
-use crate::io::net::handler::HandlerContext;
-use crate::server::start::StartError;
-use crate::server::stats::ServerStats;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::udp::XdpConfig;
+use steerdns_core::authority::plan::Plan;
+use steerdns_net::handler::HandlerContext;
 
 const UNSUPPORTED: &str = "only Linux has XDP";
 
@@ -24,11 +24,11 @@ impl XdpEngine {
     }
 
     /// Cannot be called, because no `XdpEngine` exists on this platform.
-    pub(crate) fn spawn_threads<R>(
+    pub(crate) fn spawn_threads(
         self,
         _: &[(SocketAddr, Arc<UdpSocket>)],
         _: usize,
-        _: &HandlerContext<R>,
+        _: &HandlerContext,
         _: &ServerStats,
         _: &mut QueryTapSet,
     ) -> Result<JoinHandle<()>, StartError> {

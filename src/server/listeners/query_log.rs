@@ -12,19 +12,21 @@ use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
 use super::random_u64;
-use crate::authority::answer::auth_failures::AuthFailureTracker;
-use crate::authority::answer::log_line::QueryLogEntry;
-use crate::authority::answer::query_tap::{QueryTap, TapObserver, TapReceiver, TapSampling, TappedExchange};
-use crate::authority::answer::worker::Worker;
-use crate::authority::plan::input::VERSION;
-use crate::config::server::ServerConfig;
-use crate::config::server::logs::{DnstapConfig, QueryLogConfig};
-use crate::io::dnstap::{self, DnstapSender, FrameQueue};
-use crate::io::logs::QUERY_LOG_TARGET;
-use crate::server::alerts::unix_now;
-use crate::server::process::threads::spawn_named;
-use crate::server::start::StartError;
-use crate::server::stats::ServerStats;
+use crate::alerts::unix_now;
+use crate::process::threads::spawn_named;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::logs::{DnstapConfig, QueryLogConfig};
+use steerdns_core::authority::answer::auth_failures::AuthFailureTracker;
+use steerdns_core::authority::answer::log_line::QueryLogEntry;
+use steerdns_core::authority::answer::query_tap::{
+    QueryTap, TapObserver, TapReceiver, TapSampling, TappedExchange,
+};
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::plan::input::VERSION;
+use steerdns_io::dnstap::{self, DnstapSender, FrameQueue};
+use steerdns_io::logs::QUERY_LOG_TARGET;
 
 /// How often the thread drains the queues.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(10);

@@ -11,24 +11,24 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::tsig_log::log_auth_failures;
-use crate::dns::wire::edns::{EDE_OTHER, ExtendedError};
-use crate::dns::wire::name::Name;
-use crate::dns::wire::query::rcode;
-use crate::observability::why_txt::answer_why_query;
-use crate::server::dynamic_update::UpdateService;
+use crate::dynamic_update::UpdateService;
+use steerdns_core::dns::wire::edns::{EDE_OTHER, ExtendedError};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::query::rcode;
+use steerdns_core::observability::why_txt::answer_why_query;
 
-use crate::authority::answer::counters::{QueryCounters, QueryEvent};
-use crate::authority::answer::query_tap::QueryOutcome;
-use crate::authority::answer::respond::respond;
-use crate::authority::answer::worker::{
+use crate::stats::ServerStats;
+use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
+use steerdns_core::authority::answer::query_tap::QueryOutcome;
+use steerdns_core::authority::answer::respond::respond;
+use steerdns_core::authority::answer::worker::{
     QueryTime, ReplyAction, Transport, UpdateResponse, WhyExplanation, Worker,
 };
-use crate::authority::publisher::WARMUP_MAX;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::io::net::deferred::SlowPathJob;
-use crate::io::net::handler::CachedClock;
-use crate::server::stats::ServerStats;
-use crate::topology::cluster::IpFamily;
+use steerdns_core::authority::publisher::WARMUP_MAX;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_net::deferred::SlowPathJob;
+use steerdns_net::handler::CachedClock;
 
 /// Maximum number of queued queries. The DNS threads count any excess and drop it, or answer SERVFAIL over
 /// TCP.

@@ -11,19 +11,19 @@ use tokio::time::interval;
 
 use super::query_log::QueryTapSet;
 use super::{format_bind_error, log_thread_error};
-use crate::authority::answer::worker::{Transport, Worker};
-use crate::config::server::https::HttpsConfig;
-use crate::io::net::handler::{HandlerContext, QueryHandler};
-use crate::io::net::http::HttpListenerConfig;
-use crate::io::net::stream::{ConnectionLimits, StreamProtocol};
-use crate::io::net::tls_cert::CertResolver;
-use crate::io::net::{listen, quic, stream};
-use crate::server::alerts::unix_now;
-use crate::server::process::threads::{lower_thread_priority, spawn_dedicated_task, spawn_named};
-use crate::server::start::StartError;
-use crate::server::stats::ServerStats;
-use crate::server::stats::encrypted::EncryptedStats;
-use crate::topology::cluster::IpFamily;
+use crate::alerts::unix_now;
+use crate::process::threads::{lower_thread_priority, spawn_dedicated_task, spawn_named};
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use crate::stats::encrypted::EncryptedStats;
+use steerdns_config::server::https::HttpsConfig;
+use steerdns_core::authority::answer::worker::{Transport, Worker};
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_net::handler::HandlerContext;
+use steerdns_net::http::HttpListenerConfig;
+use steerdns_net::stream::{ConnectionLimits, StreamProtocol};
+use steerdns_net::tls_cert::CertResolver;
+use steerdns_net::{listen, quic, stream};
 
 /// How often the certificate files are reread.
 const CERT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,9 +86,9 @@ impl EncryptedListeners {
 
     /// Starts one TLS and HTTP thread per core, one QUIC thread, and one thread that reloads a changed
     /// certificate.
-    pub(crate) fn spawn_threads<R: QueryHandler>(
+    pub(crate) fn spawn_threads(
         self,
-        handler_context: &HandlerContext<R>,
+        handler_context: &HandlerContext,
         stats: &ServerStats,
         taps: &mut QueryTapSet,
     ) -> Result<Vec<JoinHandle<()>>, StartError> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::authority::answer::auth_failures::AuthFailureTracker;
+use steerdns_core::authority::answer::auth_failures::AuthFailureTracker;
 
 /// Maximum delay before a sampled failure is logged.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,22 +9,22 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::query_log::QueryTapSet;
 use super::random_u64;
-use crate::authority::answer::worker::{Transport, Worker};
-use crate::authority::plan::Plan;
-use crate::config::server::ServerConfig;
-use crate::config::server::udp::XdpConfig;
-use crate::config::text::wording::format_count;
-use crate::health::check::CheckKind;
-use crate::io::net::handler::{HandlerContext, QueryHandler, STOP_POLL_INTERVAL};
-use crate::io::net::xdp::attach::{XdpAttachment, XdpError, lookup_usable_interface};
-use crate::io::net::xdp::interface::is_xdp_eligible;
-use crate::io::net::xdp::kernel::capabilities::{self, NET_RAW, XDP_ONLY};
-use crate::io::net::xdp::queue::{XdpListener, XdpQueue};
-use crate::server::process::threads::spawn_named;
-use crate::server::start::StartError;
-use crate::server::stats::ServerStats;
-use crate::server::stats::udp::UdpStats;
-use crate::topology::cluster::IpFamily;
+use crate::process::threads::spawn_named;
+use crate::start::StartError;
+use crate::stats::ServerStats;
+use crate::stats::udp::UdpStats;
+use steerdns_config::server::ServerConfig;
+use steerdns_config::server::udp::XdpConfig;
+use steerdns_config::text::wording::format_count;
+use steerdns_core::authority::answer::worker::{Transport, Worker};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_net::handler::{HandlerContext, STOP_POLL_INTERVAL};
+use steerdns_net::xdp::attach::{XdpAttachment, XdpError, lookup_usable_interface};
+use steerdns_net::xdp::interface::is_xdp_eligible;
+use steerdns_net::xdp::kernel::capabilities::{self, NET_RAW, XDP_ONLY};
+use steerdns_net::xdp::queue::{XdpListener, XdpQueue};
 
 /// Interval between checks of the interface and its addresses, in multiples of [`STOP_POLL_INTERVAL`] (half a
 /// second in total).
@@ -45,11 +45,11 @@ impl XdpEngine {
     }
 
     /// Starts all XDP threads and returns the one that exits last. `sockets` holds one socket per address.
-    pub(crate) fn spawn_threads<R: QueryHandler>(
+    pub(crate) fn spawn_threads(
         self,
         sockets: &[(SocketAddr, Arc<UdpSocket>)],
         max_len: usize,
-        handler_context: &HandlerContext<R>,
+        handler_context: &HandlerContext,
         stats: &ServerStats,
         taps: &mut QueryTapSet,
     ) -> Result<JoinHandle<()>, StartError> {

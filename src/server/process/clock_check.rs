@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::io::clock::unix_now;
-use crate::io::state;
-use crate::server::stats::ServerStats;
+use crate::stats::ServerStats;
+use steerdns_io::clock::unix_now;
+use steerdns_io::state;
 
 /// How often the current time is recorded in the state directory. The first write is delayed by the same
 /// interval, so that a clock that was briefly ahead at startup leaves no trace.

@@ -7,15 +7,15 @@ pub mod privileges;
 pub mod status_line;
 pub mod threads;
 
-use super::traffic::prober::MAX_CONCURRENT_PROBES;
-use crate::base::metrics::Exposition;
-use crate::config::server::ServerConfig;
+use crate::traffic::prober::MAX_CONCURRENT_PROBES;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::base::metrics::Exposition;
 
 /// File descriptors needed in addition to those of probes and connections: sockets, logs and the state file.
 const RESERVED_FDS: u64 = 64;
 
 /// Raises the soft limit on open files to cover all probes and connections, as far as the OS allows.
-pub(super) fn raise_open_file_limit(config: &ServerConfig) {
+pub(crate) fn raise_open_file_limit(config: &ServerConfig) {
     let encrypted = config.https.as_ref().map_or(0, |https| https.value.max_connections);
     let wanted = MAX_CONCURRENT_PROBES as u64
         + u64::from(config.tcp.max_connections)
@@ -23,24 +23,27 @@ pub(super) fn raise_open_file_limit(config: &ServerConfig) {
         + RESERVED_FDS;
     match rlimit::increase_nofile_limit(wanted) {
         Ok(limit) if limit < wanted => tracing::warn!(
+            target: "steerdns::server::process",
             limit,
             wanted,
             "at most {limit} files may be open, {wanted} are wanted: when much fails at once, probes may not be made \
              (raise `ulimit -n`, or LimitNOFILE of the service)"
         ),
         Ok(_) => {}
-        Err(error) => tracing::warn!("the limit of open files is not known: {error}"),
+        Err(error) => {
+            tracing::warn!(target: "steerdns::server::process", "the limit of open files is not known: {error}")
+        }
     }
 }
 
 /// Writes the `process_*` metrics, omitting any value that the OS does not provide.
 #[cfg(target_os = "linux")]
 #[allow(clippy::disallowed_methods, reason = "a shell: /proc is read here")]
-pub(super) fn write_process_metrics(metrics: &mut Exposition) {
+pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;
 
-    use crate::base::metrics::MetricKind;
+    use steerdns_core::base::metrics::MetricKind;
 
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
         let seconds = (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6;
@@ -70,4 +73,4 @@ pub(super) fn write_process_metrics(metrics: &mut Exposition) {
 
 /// Writes nothing, because process metrics are only collected on Linux.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn write_process_metrics(_text: &mut Exposition) {}
+pub(crate) fn write_process_metrics(_text: &mut Exposition) {}

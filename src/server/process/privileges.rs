@@ -10,15 +10,15 @@ use nix::unistd::{Gid, Group, Uid, User, initgroups, setgid, setgroups, setuid};
 use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use crate::base::private_dir;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::diagnostic::render;
-use crate::config::document::SpannedValue;
-use crate::config::server;
-use crate::io::git::command;
-use crate::io::load::file_stamps::FileStamps;
-use crate::io::load::lint_permissions::lint_secret_permissions;
-use crate::server::start::StartError;
+use crate::start::StartError;
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::diagnostic::render;
+use steerdns_config::document::SpannedValue;
+use steerdns_config::server;
+use steerdns_core::base::private_dir;
+use steerdns_io::git::command;
+use steerdns_io::load::file_stamps::FileStamps;
+use steerdns_io::load::lint_permissions::lint_secret_permissions;
 
 /// Switches to the configured user, if any, and warns about configuration files that this user cannot read.
 /// Call this after binding the ports.

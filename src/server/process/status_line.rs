@@ -3,10 +3,10 @@
 
 use std::time::Instant;
 
-use crate::authority::snapshot::Snapshot;
-use crate::config::text::wording::format_count;
-use crate::health::verdict::Verdict;
-use crate::server::stats::ServerStats;
+use crate::stats::ServerStats;
+use steerdns_config::text::wording::format_count;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::verdict::Verdict;
 
 /// Formats the server's state as one line, such as `answers for 2 zones; 35 of 36 targets up; Viewers are
 /// served. sin/sin-1 is down`.

@@ -5,7 +5,7 @@ use std::thread::{self, JoinHandle};
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::server::start::StartError;
+use crate::start::StartError;
 
 /// The nice value for the lowest scheduling priority.
 const NICE_IDLE: i32 = 19;

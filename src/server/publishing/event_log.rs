@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::authority::publisher::changes::StateChanges;
-use crate::config::text::duration;
-use crate::health::scheduler::{IsolationEvent, TargetResult};
-use crate::health::target::ProbeSpec;
-use crate::health::verdict::ProbeResult;
-use crate::io::admin::events::EventKind;
-use crate::server::alerts::unix_now;
-use crate::server::stats::ServerStats;
-use crate::server::{traffic::failback, traffic::overrides};
+use crate::alerts::unix_now;
+use crate::stats::ServerStats;
+use crate::traffic::{failback, overrides};
+use steerdns_config::text::duration;
+use steerdns_core::authority::publisher::changes::StateChanges;
+use steerdns_core::health::scheduler::{IsolationEvent, TargetResult};
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::ProbeResult;
+use steerdns_io::admin::events::EventKind;
 
 /// Minimum interval, per check, between log messages about probes that cannot run on this machine.
 const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use super::requests::{OperatorConfirmation, PublisherRequest, shutting_down};
-use crate::health::overrides::OverrideChange;
-use crate::io::admin::backend::AuditContext;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};
-use crate::io::clock::unix_now;
-use crate::server::config::git_sync::GitSyncCommand;
-use crate::server::context::ServerContext;
-use crate::server::dynamic_update::UpdateService;
-use crate::server::fleet::FleetHandle;
-use crate::server::traffic::overrides::{sanitize_line, validate_request};
+use crate::config::git_sync::GitSyncCommand;
+use crate::context::ServerContext;
+use crate::dynamic_update::UpdateService;
+use crate::fleet::FleetHandle;
+use crate::traffic::overrides::{sanitize_line, validate_request};
+use steerdns_core::health::overrides::OverrideChange;
+use steerdns_io::admin::backend::AuditContext;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};
+use steerdns_io::clock::unix_now;
 
 /// Sends requests to a running server from any thread. Every change is recorded in the audit log with its
 /// result.

@@ -12,33 +12,33 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::alerts::unix_now;
-use super::traffic::balancer::lock_quality;
-use crate::authority::update::acme_journal;
-use crate::io::admin::error::AdminError;
-use crate::io::clock::duration_to_millis;
+use crate::alerts::unix_now;
+use crate::traffic::balancer::lock_quality;
+use steerdns_core::authority::update::acme_journal;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::clock::duration_to_millis;
 
 use self::event_log::{LocalFailureLogger, report_state_changes};
 use self::requests::{OperatorConfirmation, PublisherRequest, ReplySender};
-use super::config::reload::ConfigReloader;
-use super::context::ServerContext;
-use super::dnssec::presign::PresignTrigger;
-use super::history::recorder::RecorderHandle;
-use super::process::threads::spawn_named;
-use super::traffic::drill::DrillRunner;
-use super::traffic::failback;
-use super::traffic::overrides::{self, OverrideEffect};
-use super::traffic::prober::ProberHandle;
-use super::transfers::zone_export::NotifySender;
-use crate::authority::publisher::changes::StateChanges;
-use crate::authority::publisher::{Publisher, PublisherEvent};
-use crate::authority::snapshot::Snapshot;
-use crate::config::server::RemovalPolicy;
-use crate::health::clock_step::WallClock;
-use crate::health::probe_details::ProbeDetail;
-use crate::health::scheduler::TargetResult;
-use crate::io::probe::runner::ProberMessage;
-use crate::io::state;
+use crate::config::reload::ConfigReloader;
+use crate::context::ServerContext;
+use crate::dnssec::presign::PresignTrigger;
+use crate::history::recorder::RecorderHandle;
+use crate::process::threads::spawn_named;
+use crate::traffic::drill::DrillRunner;
+use crate::traffic::failback;
+use crate::traffic::overrides::{self, OverrideEffect};
+use crate::traffic::prober::ProberHandle;
+use crate::transfers::zone_export::NotifySender;
+use steerdns_config::server::RemovalPolicy;
+use steerdns_core::authority::publisher::changes::StateChanges;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::clock_step::WallClock;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::scheduler::TargetResult;
+use steerdns_io::probe::runner::ProberMessage;
+use steerdns_io::state;
 
 /// Interval between the ticks that advance the publisher's time.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,25 +50,25 @@ const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The publishing task. It never waits for disk, logging, compilation or readers, because health changes must
 /// reach DNS responses promptly.
-pub(super) struct PublishingTask {
+pub(crate) struct PublishingTask {
     /// Signaled on every tick and closed when this task exits, so that `Server::wait_for_heartbeat` and
     /// `Server::wait_for_failure` can detect whether health changes still reach DNS responses.
-    pub(super) heartbeat: watch::Sender<()>,
-    pub(super) publisher: Publisher,
-    pub(super) prober: ProberHandle,
-    pub(super) requests: mpsc::Receiver<PublisherRequest>,
-    pub(super) reloader: ConfigReloader,
-    pub(super) drill_runner: DrillRunner,
-    pub(super) recorder: Arc<RecorderHandle>,
+    pub(crate) heartbeat: watch::Sender<()>,
+    pub(crate) publisher: Publisher,
+    pub(crate) prober: ProberHandle,
+    pub(crate) requests: mpsc::Receiver<PublisherRequest>,
+    pub(crate) reloader: ConfigReloader,
+    pub(crate) drill_runner: DrillRunner,
+    pub(crate) recorder: Arc<RecorderHandle>,
     /// Detects steps of the system clock, which determines when scheduled overrides start and when restored
     /// overrides expire.
-    pub(super) wall_clock: WallClock,
-    pub(super) context: ServerContext,
+    pub(crate) wall_clock: WallClock,
+    pub(crate) context: ServerContext,
     /// Wakes `zone_export::run_zone_export` on each new snapshot, to build zone versions for secondaries.
-    pub(super) export_trigger: Arc<Notify>,
-    pub(super) presign_trigger: PresignTrigger,
+    pub(crate) export_trigger: Arc<Notify>,
+    pub(crate) presign_trigger: PresignTrigger,
     /// Sends NOTIFY to secondaries.
-    pub(super) notify_sender: NotifySender,
+    pub(crate) notify_sender: NotifySender,
 }
 
 /// Work that a loop iteration defers until its changes are published.
@@ -88,7 +88,7 @@ struct PostPublishWork {
 impl PublishingTask {
     /// Runs until shutdown. `changes` accompanied the first snapshot, and includes for example overrides that
     /// expired while the server was stopped.
-    pub(super) async fn run(mut self, changes: StateChanges) {
+    pub(crate) async fn run(mut self, changes: StateChanges) {
         let reaper = spawn_snapshot_reaper();
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -109,7 +109,7 @@ impl PublishingTask {
             tokio::select! {
                 is_alive = self.prober.recv_reports(&mut reports) => {
                     if !is_alive {
-                        tracing::error!("probing ended, and begins anew: this is a bug");
+                        tracing::error!(target: "steerdns::server::publishing", "probing ended, and begins anew: this is a bug");
                         self.prober.restart(self.publisher.build_probe_list());
                         tick.tick().await;
                     }
@@ -187,7 +187,7 @@ impl PublishingTask {
     /// Notifies the publisher if the system clock was stepped.
     fn check_clock_step(&mut self, deferred: &mut PostPublishWork) {
         if let Some(step) = self.wall_clock.detect_step(Instant::now(), unix_now()) {
-            tracing::warn!("this machine's clock was set: {step:?}");
+            tracing::warn!(target: "steerdns::server::publishing", "this machine's clock was set: {step:?}");
             self.context.stats.clock_monitor().mark_clock_set();
             self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
             deferred.clock_stepped = true;

@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::authority::plan::Plan;
-use crate::authority::plan::input::GitCommit;
-use crate::config::server::ServerConfig;
-use crate::dns::dnssec::signer::SigningState;
-use crate::dns::dynamic::rrset_write::RrsetWrite;
-use crate::dns::zone::version::ZoneVersion;
-use crate::health::overrides::OverrideChange;
-use crate::health::quorum::Quorum;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::requests::DrillRequest;
-use crate::io::admin::responses::{DrillDescription, DrillStatus};
-use crate::io::load::TrackedLoad;
-use crate::server::config::removal_guard::RemovalCheck;
-use crate::server::traffic::overrides::OverrideEffect;
+use crate::config::removal_guard::RemovalCheck;
+use crate::traffic::overrides::OverrideEffect;
+use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::dns::dnssec::signer::SigningState;
+use steerdns_core::dns::dynamic::rrset_write::RrsetWrite;
+use steerdns_core::dns::zone::version::ZoneVersion;
+use steerdns_core::health::overrides::OverrideChange;
+use steerdns_core::health::quorum::Quorum;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::DrillRequest;
+use steerdns_io::admin::responses::{DrillDescription, DrillStatus};
+use steerdns_io::load::TrackedLoad;
 
-use crate::steering::rerank::RankAdjustments;
+use steerdns_core::steering::rerank::RankAdjustments;
 
 /// Maximum number of queued requests before senders block. Each takes microseconds, so a longer queue would
 /// only hide a bug.
@@ -59,7 +59,7 @@ pub(crate) enum PublisherRequest {
     /// Start a drill, or only describe it in a dry run.
     StartDrill(DrillRequest, ReplySender<DrillDescription>),
     /// Report on the drill with this ID and keep it alive. A drill that is not polled ends after
-    /// [`DRILL_POLL_TIMEOUT`](crate::health::drill::DRILL_POLL_TIMEOUT). Without an ID, report on the latest
+    /// [`DRILL_POLL_TIMEOUT`](steerdns_core::health::drill::DRILL_POLL_TIMEOUT). Without an ID, report on the latest
     /// drill.
     PollDrill(Option<u64>, ReplySender<DrillStatus>),
     /// Stop the drill with this ID.

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::metrics::{Exposition, MetricKind};
-use crate::io::net::http::player_stats::PlayerStats;
-use crate::io::net::tls_cert::CertResolver;
-use crate::io::net::{quic, stream};
-use crate::observability::status;
+use steerdns_core::base::metrics::{Exposition, MetricKind};
+use steerdns_core::observability::status;
+use steerdns_net::http::player_stats::PlayerStats;
+use steerdns_net::tls_cert::CertResolver;
+use steerdns_net::{quic, stream};
 
 /// The counters and state of the encrypted listeners.
 #[derive(Debug, Default)]

@@ -4,17 +4,17 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::{BalanceStats, ReloadStats, ServerStats, all_down_services};
-use crate::authority::answer::metrics::QueryTotals;
-use crate::authority::plan::zones::ZoneCounterId;
-use crate::authority::snapshot::Snapshot;
-use crate::base::lock::lock_ignore_poison;
-use crate::base::metrics::{Exposition, MetricKind};
-use crate::health::target::TargetKey;
-use crate::health::verdict::Verdict;
-use crate::io::net::stream::ConnectionCounters;
-use crate::observability::alert::evaluate::DatabaseBuildDate;
-use crate::topology::cluster::IpFamily;
-use crate::topology::geo::embedded::BuiltinTable;
+use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::plan::zones::ZoneCounterId;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::{Exposition, MetricKind};
+use steerdns_core::health::target::TargetKey;
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_net::stream::ConnectionCounters;
 
 impl ServerStats {
     /// Renders all metrics.
@@ -138,7 +138,7 @@ impl ServerStats {
         let sockets = lock_ignore_poison(&self.sockets).clone();
         let drops: u64 = sockets
             .iter()
-            .filter_map(|socket| crate::io::net::udp::options::kernel_drop_count(socket))
+            .filter_map(|socket| steerdns_net::udp::options::kernel_drop_count(socket))
             .map(u64::from)
             .sum();
         let help = "Queries that the kernel dropped because the sockets' queues were full.";

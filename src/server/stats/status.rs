@@ -4,27 +4,29 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{ServerStats, all_down_services};
-use crate::authority::answer::metrics::QueryTotals;
-use crate::authority::plan::Plan;
-use crate::authority::plan::input::GitCommit;
-use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::base::lock::lock_ignore_poison;
-use crate::health::certificate::CertificateExpiry;
-use crate::health::overrides::{NodeSelector, RuntimeOverride};
-use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
-use crate::health::verdict::Verdict;
-use crate::io::state::OVERRIDES_FILE;
-use crate::observability::alert::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
-use crate::observability::alert::file_faults::FileFault;
-use crate::observability::alert::git_sync::GitSyncState;
-use crate::observability::alert::manager::AlertStage;
-use crate::observability::alert::message::format_rfc3339;
-use crate::observability::alert::notification::Alert;
-use crate::observability::alert::summary::ActiveProblem;
-use crate::observability::alert::viewer_impact::ViewerImpactAnalyzer;
-use crate::observability::status::{self, ServerStatus};
-use crate::steering::service::ServiceId;
-use crate::topology::cluster::{Cluster, IpFamily, Node};
+use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::certificate::CertificateExpiry;
+use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
+use steerdns_core::health::probe_lag::LAG_ALERT_THRESHOLD;
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::observability::alert::display_state::{
+    ClusterNodeStates, DisplayState, collect_node_states,
+};
+use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::git_sync::GitSyncState;
+use steerdns_core::observability::alert::manager::AlertStage;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::notification::Alert;
+use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::alert::viewer_impact::ViewerImpactAnalyzer;
+use steerdns_core::observability::status::{self, ServerStatus};
+use steerdns_core::steering::service::ServiceId;
+use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
+use steerdns_io::state::OVERRIDES_FILE;
 
 impl ServerStats {
     /// Builds the `/status` response, except for its fleet section.

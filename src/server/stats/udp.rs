@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::lock::lock_ignore_poison;
-use crate::base::metrics::{Exposition, MetricKind};
-use crate::io::net::xdp::XdpQueueCounters;
-use crate::observability::status::UdpEngineStatus;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::{Exposition, MetricKind};
+use steerdns_core::observability::status::UdpEngineStatus;
+use steerdns_net::xdp::XdpQueueCounters;
 
 /// Which engine serves UDP, and the XDP counters.
 #[derive(Debug, Default)]

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::authority::plan::Plan;
-use crate::base::lock::lock_ignore_poison;
-use crate::base::metrics::{Exposition, MetricKind};
-use crate::dns::dynamic::rrset_write::RrsetWriter;
-use crate::dns::wire::name::Name;
-use crate::dns::wire::query::rcode;
-use crate::dns::wire::update::UpdateMessage;
-use crate::observability::alert::condition::AlertCondition;
-use crate::observability::alert::rejected::{RejectionMonitor, UpdateSource};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::metrics::{Exposition, MetricKind};
+use steerdns_core::dns::dynamic::rrset_write::RrsetWriter;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::query::rcode;
+use steerdns_core::dns::wire::update::UpdateMessage;
+use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::rejected::{RejectionMonitor, UpdateSource};
 
 /// The values of the `result` label, in the order of [`UpdateResult`].
 const RESULT_LABELS: [&str; 4] = ["accepted", "rejected", "prerequisite_failed", "failed"];

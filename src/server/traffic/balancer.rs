@@ -6,19 +6,19 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::authority::plan::Plan;
-use crate::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
-use crate::authority::snapshot::Snapshot;
-use crate::base::lock::lock_ignore_poison;
-use crate::health::quality::{QualityMonitor, compute_path_quality};
-use crate::health::target::TargetKey;
-use crate::health::verdict::Verdict;
-use crate::io::state::{demand, path_baselines};
-use crate::server::context::ServerContext;
-use crate::server::fleet::FleetHandle;
-use crate::server::publishing::requests::PublisherRequest;
-use crate::server::state_writer::StateWriter;
-use crate::steering::balance::balancer::LearnedDemand;
+use crate::context::ServerContext;
+use crate::fleet::FleetHandle;
+use crate::publishing::requests::PublisherRequest;
+use crate::state_writer::StateWriter;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
+use steerdns_core::health::target::TargetKey;
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::steering::balance::balancer::LearnedDemand;
+use steerdns_io::state::{demand, path_baselines};
 
 /// Interval between balancing steps.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,14 +165,14 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::authority::plan::ServiceGroup;
-    use crate::authority::snapshot::SnapshotCell;
-    use crate::server::admin::audit_log::AuditLog;
-    use crate::server::dynamic_update::committer::UpdateCommitter;
-    use crate::server::process::threads::spawn_named;
-    use crate::server::publishing::requests::PublisherSender;
-    use crate::server::stats::ServerStats;
-    use crate::steering::rerank::RankAdjustments;
+    use crate::admin::audit_log::AuditLog;
+    use crate::dynamic_update::committer::UpdateCommitter;
+    use crate::process::threads::spawn_named;
+    use crate::publishing::requests::PublisherSender;
+    use crate::stats::ServerStats;
+    use steerdns_core::authority::plan::ServiceGroup;
+    use steerdns_core::authority::snapshot::SnapshotCell;
+    use steerdns_core::steering::rerank::RankAdjustments;
 
     #[tokio::test]
     async fn failed_step_clears_all_rerankings() {

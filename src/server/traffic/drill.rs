@@ -11,28 +11,28 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::drill_requests::{matching_addresses, resolve_selectors};
-use crate::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
-use crate::authority::plan::ServiceRoute;
-use crate::authority::publisher::Publisher;
-use crate::authority::publisher::changes::StateChanges;
-use crate::authority::snapshot::{PoolSnapshot, Snapshot};
-use crate::config::text::duration;
-use crate::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION};
-use crate::health::overrides::MAX_TEXT_CHARS;
-use crate::health::target::TargetKey;
-use crate::health::verdict::Verdict;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::events::EventKind;
-use crate::io::admin::requests::DrillRequest;
-use crate::io::admin::responses::{
+use crate::alerts::unix_now;
+use crate::listeners::random_u64;
+use crate::stats::ServerStats;
+use steerdns_config::text::duration;
+use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
+use steerdns_core::authority::plan::ServiceRoute;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::publisher::changes::StateChanges;
+use steerdns_core::authority::snapshot::{PoolSnapshot, Snapshot};
+use steerdns_core::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION};
+use steerdns_core::health::overrides::MAX_TEXT_CHARS;
+use steerdns_core::health::target::TargetKey;
+use steerdns_core::health::verdict::Verdict;
+use steerdns_core::steering::choose::PoolStatus;
+use steerdns_core::topology::cluster::{IpFamily, format_address};
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::admin::requests::DrillRequest;
+use steerdns_io::admin::responses::{
     DrillAddressTimes, DrillDescription, DrillService, DrillState, DrillStatus, DrillTargetTimes,
 };
-use crate::io::probe::runner::DrillReceiver;
-use crate::server::alerts::unix_now;
-use crate::server::listeners::random_u64;
-use crate::server::stats::ServerStats;
-use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{IpFamily, format_address};
+use steerdns_io::probe::runner::DrillReceiver;
 
 /// Maximum number of targets, and of addresses, listed in a report.
 const MAX_REPORT_ENTRIES: usize = 1000;

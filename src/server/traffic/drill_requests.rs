@@ -5,22 +5,22 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::authority::impact::clients::select_monitored_queries;
-use crate::authority::plan::{Plan, ServiceRoute};
-use crate::authority::snapshot::Snapshot;
-use crate::config::clusters::selectors::resolve_selector;
-use crate::health::overrides::NodeSelector;
-use crate::io::admin::backend::AuditContext;
-use crate::io::admin::error::AdminError;
-use crate::io::admin::requests::{DrillRequest, StopDrillRequest};
-use crate::io::admin::responses::{DrillDescription, DrillStatus, DrillTestQuery};
-use crate::server::publishing::handle::ServerHandle;
-use crate::server::publishing::requests::PublisherRequest;
-use crate::topology::cluster::Inventory;
-use crate::topology::cluster::IpFamily;
+use crate::publishing::handle::ServerHandle;
+use crate::publishing::requests::PublisherRequest;
+use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_core::authority::impact::clients::select_monitored_queries;
+use steerdns_core::authority::plan::{Plan, ServiceRoute};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_io::admin::backend::AuditContext;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest};
+use steerdns_io::admin::responses::{DrillDescription, DrillStatus, DrillTestQuery};
 
 /// How often the drill command polls for a report. Much shorter than
-/// [`DRILL_POLL_TIMEOUT`](crate::health::drill::DRILL_POLL_TIMEOUT).
+/// [`DRILL_POLL_TIMEOUT`](steerdns_core::health::drill::DRILL_POLL_TIMEOUT).
 pub const DRILL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of targets in one request.
 const MAX_KILL_TARGETS: usize = 100;

@@ -6,15 +6,15 @@ use std::time::{Instant, SystemTime};
 
 use serde_json::json;
 
-use crate::authority::publisher::Publisher;
-use crate::authority::publisher::changes::FailbackEvent;
-use crate::config::text::duration;
-use crate::health::overrides::{ClearScope, NodeSelector};
-use crate::io::admin::events::EventKind;
-use crate::io::state::{self, FAILBACKS_FILE};
-use crate::server::alerts::unix_now;
-use crate::server::state_writer::StateWriter;
-use crate::server::stats::ServerStats;
+use crate::alerts::unix_now;
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use steerdns_config::text::duration;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::publisher::changes::FailbackEvent;
+use steerdns_core::health::overrides::{ClearScope, NodeSelector};
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::state::{self, FAILBACKS_FILE};
 
 /// Returns one line for each cluster that gets its clients back if `target` is cleared.
 pub(crate) fn describe_failbacks(

@@ -9,12 +9,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::overrides::requested_start_time;
-use crate::config::text::duration;
-use crate::health::overrides::OverrideEntry;
-use crate::io::admin::requests::OverrideRequest;
-use crate::io::state::{self, OVERRIDES_FILE};
-use crate::server::alerts::unix_now;
-use crate::server::stats::ServerStats;
+use crate::alerts::unix_now;
+use crate::stats::ServerStats;
+use steerdns_config::text::duration;
+use steerdns_core::health::overrides::OverrideEntry;
+use steerdns_io::admin::requests::OverrideRequest;
+use steerdns_io::state::{self, OVERRIDES_FILE};
 
 /// Number of audit log entries to search for overrides.
 const MAX_AUDIT_ENTRIES: usize = 15_000;
@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn restore_commands_are_reconstructed_from_the_audit_log() {
         let entry = |time: u64, target: &str, verdict: &str, length: &str, outcome: &str| {
-            let time = crate::observability::alert::message::format_rfc3339(Duration::from_secs(time));
+            let time =
+                steerdns_core::observability::alert::message::format_rfc3339(Duration::from_secs(time));
             let request = json!({ "target": target, "verdict": verdict, "why": "ana's disk", "who": "ana", "for": length });
             json!({ "at": time, "what": "override", "asked": request, "done": true, "outcome": outcome })
         };

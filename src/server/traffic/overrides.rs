@@ -12,27 +12,27 @@ use serde_json::json;
 
 pub use self::start_time::format_time_remaining;
 use super::failback;
-use crate::authority::impact::clients::describe_names_losing_answers;
-use crate::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
-use crate::authority::plan::ServiceGroup;
-use crate::authority::publisher::Publisher;
-use crate::authority::snapshot::Snapshot;
-use crate::config::clusters::selectors::resolve_selector;
-use crate::config::text::duration;
-use crate::config::text::wording;
-use crate::health::overrides::{
+use crate::alerts::unix_now;
+use crate::publishing::requests::ReplySender;
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_config::text::duration;
+use steerdns_config::text::wording;
+use steerdns_core::authority::impact::clients::describe_names_losing_answers;
+use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
+use steerdns_core::authority::plan::ServiceGroup;
+use steerdns_core::authority::publisher::Publisher;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideEvent, OverrideStage,
     RuntimeOverride, ScheduledStart,
 };
-use crate::io::admin::error::AdminError;
-use crate::io::admin::events::EventKind;
-use crate::io::admin::requests::OverrideRequest;
-use crate::io::state::{self, OVERRIDES_FILE};
-use crate::server::alerts::unix_now;
-use crate::server::publishing::requests::ReplySender;
-use crate::server::state_writer::StateWriter;
-use crate::server::stats::ServerStats;
-use crate::topology::cluster::OverrideKind;
+use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::events::EventKind;
+use steerdns_io::admin::requests::OverrideRequest;
+use steerdns_io::state::{self, OVERRIDES_FILE};
 
 /// Maximum duration of an override. A longer one must be open-ended or set in the configuration.
 const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);

@@ -6,8 +6,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::health::scheduler::ProbeList;
-use crate::io::probe::runner::{self, DrillReceiver, ProberMessage};
+use steerdns_core::health::scheduler::ProbeList;
+use steerdns_io::probe::runner::{self, DrillReceiver, ProberMessage};
 
 /// Maximum number of reports queued for the publishing task. If the queue is full, the prober continues and
 /// reports the latest state later.

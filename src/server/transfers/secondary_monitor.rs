@@ -10,12 +10,12 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::zone_export::{send_notify, sources_for_destination, unix_secs};
-use crate::authority::export::notify::{SecondaryRequest, SoaQueryResult};
-use crate::authority::plan::zones::NotifyTarget;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::dns::wire::name::Name;
-use crate::io::dns_notify::{QUERY_TIMEOUTS, send_until_answered};
-use crate::server::stats::ServerStats;
+use crate::stats::ServerStats;
+use steerdns_core::authority::export::notify::{SecondaryRequest, SoaQueryResult};
+use steerdns_core::authority::plan::zones::NotifyTarget;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::dns_notify::{QUERY_TIMEOUTS, send_until_answered};
 
 /// How often [`monitor_secondaries`] checks which serials are current and which secondaries are lagging.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -22,24 +22,24 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::authority::export::dynamic::build_incremental_version;
-use crate::authority::export::notify::SecondaryRequest;
-use crate::authority::export::{
+use crate::publishing::requests::{PublisherRequest, PublisherSender};
+use crate::state_writer::StateWriter;
+use crate::stats::ServerStats;
+use steerdns_core::authority::export::dynamic::build_incremental_version;
+use steerdns_core::authority::export::notify::SecondaryRequest;
+use steerdns_core::authority::export::{
     attach_zone_versions, build_first_version, build_next_version, initial_serial,
 };
-use crate::authority::plan::Plan;
-use crate::authority::plan::zones::NotifyTarget;
-use crate::authority::snapshot::{Snapshot, SnapshotCell};
-use crate::dns::dnssec::signer::SigningState;
-use crate::dns::wire::name::Name;
-use crate::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial};
-use crate::io::clock::unix_now;
-use crate::io::dns_notify;
-use crate::io::load::LoadedConfig;
-use crate::io::state::{self, SERIALS_FILE};
-use crate::server::publishing::requests::{PublisherRequest, PublisherSender};
-use crate::server::state_writer::StateWriter;
-use crate::server::stats::ServerStats;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::zones::NotifyTarget;
+use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::dns::dnssec::signer::SigningState;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::version::{ZoneCheckpoint, ZoneVersion, is_newer_serial};
+use steerdns_io::clock::unix_now;
+use steerdns_io::dns_notify;
+use steerdns_io::load::LoadedConfig;
+use steerdns_io::state::{self, SERIALS_FILE};
 
 /// Minimum interval between versions of a zone with generated serials. Secondaries may transfer the entire
 /// zone each time.

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use steerdns::steering::balance::balancer::LoadBalancer;
-use steerdns::steering::balance::input::{BalanceInput, ClusterCapacity, UtilizationReport, WeightedList};
-use steerdns::steering::balance::output::{BalanceSummary, BalanceTable};
-use steerdns::topology::cluster::ClusterId;
+use steerdns_core::steering::balance::balancer::LoadBalancer;
+use steerdns_core::steering::balance::input::{
+    BalanceInput, ClusterCapacity, UtilizationReport, WeightedList,
+};
+use steerdns_core::steering::balance::output::{BalanceSummary, BalanceTable};
+use steerdns_core::topology::cluster::ClusterId;
 
 use crate::support::seeded_rng::SeededRng;
 

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use steerdns::steering::balance::balancer::LoadBalancer;
-use steerdns::steering::balance::input::UtilizationReport;
-use steerdns::steering::balance::output::BalanceSummary;
-use steerdns::steering::balance::settings::BalanceConfig;
+use steerdns_core::steering::balance::balancer::LoadBalancer;
+use steerdns_core::steering::balance::input::UtilizationReport;
+use steerdns_core::steering::balance::output::BalanceSummary;
+use steerdns_core::steering::balance::settings::BalanceConfig;
 
 use super::fixtures::TestTopology;
 

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::authority::answer::worker::{ReplyAction, UpdateResponse};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::update::evaluate_challenge_update;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
-use steerdns::dns::zone::acme_challenge::TOKENS_PER_NAME_MAX;
+use steerdns_core::authority::answer::worker::{ReplyAction, UpdateResponse};
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::update::evaluate_challenge_update;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
+use steerdns_core::dns::zone::acme_challenge::TOKENS_PER_NAME_MAX;
 
 use crate::support::packet_server::{
     NOW_SECS, PacketServer, RawResponse, TSIG_SECRET, default_config, default_opt, encode_header,
@@ -268,7 +268,7 @@ fn acme_challenges_are_limited_and_expire() {
     assert_eq!(update_rcode(&mut server, &[], &many), NOERROR);
     assert_eq!(update_rcode(&mut server, &[], &[add_txt(PLAY, "more")]), REFUSED);
     assert_eq!(query_txt(&mut server, PLAY).len(), TOKENS_PER_NAME_MAX);
-    server.transport = steerdns::authority::answer::worker::Transport::Udp;
+    server.transport = steerdns_core::authority::answer::worker::Transport::Udp;
     assert!(server.query(PLAY, "TXT").message.flags.contains("tc"));
     server.sim.advance(Duration::from_secs(3599));
     assert!(server.query(PLAY, "TXT").message.flags.contains("tc"));

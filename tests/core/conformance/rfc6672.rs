@@ -2,7 +2,7 @@
 
 use crate::support::message::ParsedMessage;
 use crate::support::packet_server::{PacketServer, RawResponse};
-use steerdns::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::Name;
 
 fn server_with_records(lines: &str) -> PacketServer {
     PacketServer::from_zone(

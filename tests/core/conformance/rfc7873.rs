@@ -4,7 +4,7 @@ use crate::support::packet_server::{
     COOKIE_SECRET, PacketServer, RawResponse, default_config, encode_edns_query, encode_header, encode_opt,
     encode_query,
 };
-use steerdns::authority::answer::worker::Worker;
+use steerdns_core::authority::answer::worker::Worker;
 
 const ZONE: &str = "live.example.com.";
 const CLIENT_COOKIE: &[u8] = b"\x24\x64\xc4\xab\xcf\x10\xc9\x57";

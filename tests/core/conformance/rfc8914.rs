@@ -6,7 +6,7 @@ use crate::support::packet_server::{
     PacketServer, RawResponse, default_config, default_opt, encode_edns_query, encode_header, encode_opt,
     encode_query, encode_question,
 };
-use steerdns::authority::answer::worker::ReplyAction;
+use steerdns_core::authority::answer::worker::ReplyAction;
 
 /// Returns the INFO-CODE and EXTRA-TEXT of the response's extended error, if it has one.
 fn extended_error(response: &RawResponse) -> Option<(u16, String)> {

@@ -4,7 +4,7 @@
 use crate::support::packet_server::{
     PacketServer, default_config, encode_edns_query, encode_opt, encode_query,
 };
-use steerdns::authority::answer::worker::{ReplyAction, Worker};
+use steerdns_core::authority::answer::worker::{ReplyAction, Worker};
 
 /// Starts a server with `rrl` as the body of its `[rrl]` table.
 fn server_with_rrl(rrl: &str) -> PacketServer {

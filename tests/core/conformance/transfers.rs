@@ -5,11 +5,11 @@ use crate::support::packet_server::{
     NOW_SECS, PacketServer, RawResponse, default_config, default_opt, encode_edns_query, encode_header,
     encode_name, encode_query, encode_question,
 };
-use steerdns::authority::answer::transfer::ZoneTransfer;
-use steerdns::authority::answer::worker::ReplyAction;
-use steerdns::authority::export::{attach_zone_versions, build_next_version};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::snapshot::Snapshot;
+use steerdns_core::authority::answer::transfer::ZoneTransfer;
+use steerdns_core::authority::answer::worker::ReplyAction;
+use steerdns_core::authority::export::{attach_zone_versions, build_next_version};
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::snapshot::Snapshot;
 
 const ZONE: &str = "live.example.com.";
 const SOA: u16 = 6;

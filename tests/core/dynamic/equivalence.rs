@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use steerdns::authority::impact::estimate::estimate_failover;
-use steerdns::observability::alert::evaluate::health_conditions;
-use steerdns::observability::alert::summary::ProblemSummary;
-use steerdns::observability::history::period::ClockReading;
-use steerdns::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_core::authority::impact::estimate::estimate_failover;
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::summary::ProblemSummary;
+use steerdns_core::observability::history::period::ClockReading;
+use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
 
 use super::{DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH};
 use crate::support::updates::{K8S_ZONE, keys_toml};

@@ -9,12 +9,12 @@ mod updates;
 
 use std::sync::Arc;
 
-use steerdns::authority::answer::worker::{ReplyAction, UpdateResponse};
-use steerdns::authority::publisher::PublisherEvent;
-use steerdns::authority::update::dynamic::{SignedUpdate, evaluate_update};
-use steerdns::config::zonefile::rdata::{format_wire_rdata, is_valid_rdata, type_mnemonic};
-use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
-use steerdns::dns::wire::update::UpdateMessage;
+use steerdns_config::zonefile::rdata::{format_wire_rdata, is_valid_rdata, type_mnemonic};
+use steerdns_core::authority::answer::worker::{ReplyAction, UpdateResponse};
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::update::dynamic::{SignedUpdate, evaluate_update};
+use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
+use steerdns_core::dns::wire::update::UpdateMessage;
 
 use crate::support::dns_client::{TestQuery, TestResponse, rcode_name};
 use crate::support::message::ParsedRecord;
@@ -167,7 +167,7 @@ impl DynamicZoneFixture {
 
 /// Formats a record as it appears after `add` in a line for [`encode_update`].
 fn format_record(rr: &ParsedRecord) -> String {
-    let owner = steerdns::dns::wire::name::Name::from_wire(&rr.owner).unwrap().to_string();
+    let owner = steerdns_core::dns::wire::name::Name::from_wire(&rr.owner).unwrap().to_string();
     let owner = owner.strip_suffix(&format!(".{K8S_ORIGIN}")).unwrap_or("@");
     format!("{owner} {} {} {}", rr.ttl_secs, type_mnemonic(rr.rtype), format_wire_rdata(rr.rtype, &rr.rdata))
 }

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use proptest::prelude::*;
-use steerdns::authority::answer::worker::Worker;
-use steerdns::authority::export::{self, dynamic::build_incremental_version};
-use steerdns::authority::plan::Plan;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::dns::dnssec::key::{DnssecKey, KSK};
-use steerdns::dns::dnssec::key_file::KeyTiming;
-use steerdns::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
-use steerdns::dns::dynamic::draft::JournalDraft;
-use steerdns::dns::dynamic::journal::RecordJournal;
-use steerdns::dns::dynamic::replica::DotIssuer;
-use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::export::{self, dynamic::build_incremental_version};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::dns::dnssec::key::{DnssecKey, KSK};
+use steerdns_core::dns::dnssec::key_file::KeyTiming;
+use steerdns_core::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
+use steerdns_core::dns::dynamic::draft::JournalDraft;
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::dns::dynamic::replica::DotIssuer;
+use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetWrite};
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::TestQuery;

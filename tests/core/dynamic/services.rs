@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::authority::export;
-use steerdns::authority::impact::displaced::DisplacementReason;
-use steerdns::authority::impact::estimate::estimate_failover;
-use steerdns::authority::impact::removals::RemovalBaseline;
-use steerdns::authority::snapshot::name_groups::collect_name_groups;
-use steerdns::health::check::CheckKind;
-use steerdns::health::target::ProbeTarget;
-use steerdns::io::admin::explain_request::ExplainRequest;
-use steerdns::observability::alert::evaluate::health_conditions;
-use steerdns::observability::alert::summary::{ActiveProblem, ProblemSummary};
-use steerdns::observability::alert::viewer_impact::ViewerImpact;
-use steerdns::observability::history::period::ClockReading;
-use steerdns::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_core::authority::export;
+use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::authority::impact::estimate::estimate_failover;
+use steerdns_core::authority::impact::removals::RemovalBaseline;
+use steerdns_core::authority::snapshot::name_groups::collect_name_groups;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
+use steerdns_core::observability::alert::viewer_impact::ViewerImpact;
+use steerdns_core::observability::history::period::ClockReading;
+use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_io::admin::explain_request::ExplainRequest;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::packet_server::NOW_SECS;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::authority::impact::clients::describe_names_losing_answers;
-use steerdns::authority::impact::displaced::{ClientGroup, find_displacements};
-use steerdns::authority::snapshot::PoolSnapshot;
-use steerdns::health::target::ProbeTarget;
-use steerdns::io::admin::explain_request::ExplainRequest;
+use steerdns_core::authority::impact::clients::describe_names_losing_answers;
+use steerdns_core::authority::impact::displaced::{ClientGroup, find_displacements};
+use steerdns_core::authority::snapshot::PoolSnapshot;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_io::admin::explain_request::ExplainRequest;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::TestQuery;
-use steerdns::observability::alert::evaluate::health_conditions;
-use steerdns::observability::alert::summary::ProblemSummary;
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::summary::ProblemSummary;
 
 /// Starts a server where both clusters have added `app`, and only `sin` has added `solo`.
 fn server_with_dynamic_names() -> DynamicZoneFixture {

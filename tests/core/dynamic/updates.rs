@@ -1,6 +1,6 @@
 //! Tests dynamic updates (RFC 2136): which records each writer may change, and which it sees.
 
-use steerdns::authority::publisher::PublisherEvent;
+use steerdns_core::authority::publisher::PublisherEvent;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, ZONE_TOML_PATH, config_files};
 

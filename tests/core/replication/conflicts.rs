@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use steerdns::dns::dynamic::delta::JournalDelta;
-use steerdns::dns::dynamic::dots::{EncodedDots, dot_ranges};
-use steerdns::dns::dynamic::draft::{
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::dots::{EncodedDots, dot_ranges};
+use steerdns_core::dns::dynamic::draft::{
     JournalDraft, MergeRules, RrSetEdit, build_deletion_delta, find_obsolete_dots,
 };
-use steerdns::dns::dynamic::journal::RecordJournal;
-use steerdns::dns::dynamic::replica::{DotIssuer, REPLICAS_MAX};
-use steerdns::dns::dynamic::rrset_write::{ChallengeLease, RrsetWrite};
-use steerdns::dns::dynamic::sync::{DeltaTransfer, PAGE_BYTES, SyncSession, TransferProgress};
-use steerdns::dns::wire::name::Name;
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::dns::dynamic::replica::{DotIssuer, REPLICAS_MAX};
+use steerdns_core::dns::dynamic::rrset_write::{ChallengeLease, RrsetWrite};
+use steerdns_core::dns::dynamic::sync::{DeltaTransfer, PAGE_BYTES, SyncSession, TransferProgress};
+use steerdns_core::dns::wire::name::Name;
 
 use super::{TXT, make_authorship, make_rdata, make_write, rdata_values, rrset_key};
 use crate::support::seeded_rng::SeededRng;

@@ -7,8 +7,8 @@ mod simulation;
 
 use std::sync::Arc;
 
-use steerdns::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
-use steerdns::dns::wire::name::Name;
+use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
+use steerdns_core::dns::wire::name::Name;
 
 const TXT: u16 = 16;
 const CNAME: u16 = 5;

@@ -8,17 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use steerdns::dns::dynamic::catch_up::{CatchUpState, PeerProgress};
-use steerdns::dns::dynamic::delta::JournalDelta;
-use steerdns::dns::dynamic::dots::Dot;
-use steerdns::dns::dynamic::draft::{
+use steerdns_core::dns::dynamic::catch_up::{CatchUpState, PeerProgress};
+use steerdns_core::dns::dynamic::delta::JournalDelta;
+use steerdns_core::dns::dynamic::dots::Dot;
+use steerdns_core::dns::dynamic::draft::{
     JournalDraft, MergeRules, RrSetEdit, build_deletion_delta, find_obsolete_dots,
 };
-use steerdns::dns::dynamic::journal::RecordJournal;
-use steerdns::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot};
-use steerdns::dns::dynamic::replica::DotIssuer;
-use steerdns::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
-use steerdns::dns::dynamic::sync::{DeltaTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress};
+use steerdns_core::dns::dynamic::journal::RecordJournal;
+use steerdns_core::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot};
+use steerdns_core::dns::dynamic::replica::DotIssuer;
+use steerdns_core::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
+use steerdns_core::dns::dynamic::sync::{
+    DeltaTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
+};
 
 use super::model::{AdditionLog, KnownChanges};
 use super::{CNAME, TXT, make_authorship, make_rdata, make_write, rdata_values, rrset_key};

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use steerdns::io::admin::control;
+use steerdns_io::admin::control;
 
 use super::oracle::{ReportSource, StatusObservation};
 use crate::support::server_process::{run_steerdns, wait_until_with_details};

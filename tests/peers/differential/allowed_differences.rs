@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use steerdns::authority::answer::worker::Transport;
-use steerdns::dns::wire::edns::EMPTY_OPT_LEN;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::record::rtype;
+use steerdns_core::authority::answer::worker::Transport;
+use steerdns_core::dns::wire::edns::EMPTY_OPT_LEN;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 use super::chain::{chain_end, complete_chains};
 use super::compare::ComparisonCase;

@@ -1,9 +1,9 @@
 //! Follows CNAME and DNAME chains as a resolver does.
 
-use steerdns::authority::answer::worker::Transport;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::cname_chain::CNAME_CHAIN_MAX;
-use steerdns::dns::zone::record::rtype;
+use steerdns_core::authority::answer::worker::Transport;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::cname_chain::CNAME_CHAIN_MAX;
+use steerdns_core::dns::zone::record::rtype;
 
 use super::compare::ComparisonCase;
 use crate::support::dns_client::TestQuery;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use steerdns::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::Name;
 
 use super::allowed_differences::ALLOWED_DIFFERENCES;
 use super::zone_model::ZoneModel;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steerdns::authority::answer::worker::Transport;
-use steerdns::authority::plan::input::ZoneInput;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::record::rtype;
+use steerdns_core::authority::answer::worker::Transport;
+use steerdns_core::authority::plan::input::ZoneInput;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 use super::zone_generator::{ZoneLayout, random_nearby_name, randomize_case};
 use crate::support::dns_client::{TestQuery, type_number};

@@ -1,8 +1,8 @@
 //! Deliberate bugs (mutants) that are applied one at a time. The comparison must detect each.
 
-use steerdns::authority::plan::input::ZoneInput;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::record::{Record, rtype};
+use steerdns_core::authority::plan::input::ZoneInput;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 use super::zone_model::{ZoneModel, ancestors};
 use crate::support::dns_client::TestQuery;

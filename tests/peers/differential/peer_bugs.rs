@@ -1,9 +1,9 @@
 //! Known bugs in the peers. Where one applies, only the other peers count.
 
-use steerdns::authority::answer::worker::Transport;
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::cname_chain::CNAME_CHAIN_MAX;
-use steerdns::dns::zone::record::rtype;
+use steerdns_core::authority::answer::worker::Transport;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::cname_chain::CNAME_CHAIN_MAX;
+use steerdns_core::dns::zone::record::rtype;
 
 use super::chain::{chain_end, chain_names};
 use super::compare::ComparisonCase;

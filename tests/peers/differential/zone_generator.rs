@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steerdns::dns::wire::name::Name;
+use steerdns_core::dns::wire::name::Name;
 
 use crate::support::dns_client::type_number;
 use crate::support::seeded_rng::SeededRng;

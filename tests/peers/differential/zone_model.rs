@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steerdns::dns::wire::name::Name;
-use steerdns::dns::zone::record::rtype;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 
 use super::generator::ZoneSet;
 

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use steerdns::health::check::{
+use steerdns_core::health::check::{
     CheckKind, HttpCheck, HttpMethod, HttpVersion, RtmpCheck, SrtCheck, SrtRejectPolicy,
 };
-use steerdns::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
+use steerdns_core::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 
 use super::backends::{ListenAddrs, MediaProcess};
 use super::relay::RelayTransport;

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use steerdns::health::verdict::Verdict;
+use steerdns_core::health::verdict::Verdict;
 
 use super::backends::{MediaBackends, MediaProcess};
 use super::fault::{FaultKind, ProbeCase, probe_cases};

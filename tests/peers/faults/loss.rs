@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck};
+use steerdns_core::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck};
 
 use super::observer::{ProberObserver, default_check};
 use crate::support::netns::{NetNamespace, command_in};

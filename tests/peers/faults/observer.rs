@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use steerdns::health::check::{CheckKind, HealthCheck};
-use steerdns::health::scheduler::{ProbeList, ProbeListEntry};
-use steerdns::health::target::{ProbeSpec, TargetKey};
-use steerdns::health::target_status::TargetVerdict;
-use steerdns::health::verdict::{ProbeResult, Verdict};
-use steerdns::io::probe::runner::{DEFAULT_MAX_IN_FLIGHT, ProberMessage, run_prober};
+use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::health::scheduler::{ProbeList, ProbeListEntry};
+use steerdns_core::health::target::{ProbeSpec, TargetKey};
+use steerdns_core::health::target_status::TargetVerdict;
+use steerdns_core::health::verdict::{ProbeResult, Verdict};
+use steerdns_io::probe::runner::{DEFAULT_MAX_IN_FLIGHT, ProberMessage, run_prober};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 

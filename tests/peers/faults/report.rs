@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use steerdns::health::detection_bound::DetectionBound;
+use steerdns_core::health::detection_bound::DetectionBound;
 
 use super::fault::FaultKind;
 use super::observer::default_check;
@@ -43,7 +43,7 @@ impl FaultMeasurement {
     /// Returns the time limits for removal and recovery, based on the check's settings and the probe's extra
     /// delay.
     fn time_limits(&self) -> [Duration; 2] {
-        let check = default_check(self.probe, steerdns::health::check::CheckKind::Tcp);
+        let check = default_check(self.probe, steerdns_core::health::check::CheckKind::Tcp);
         let recovery_time = check.interval * (check.rise + 1) + check.timeout + STARTUP_TIME;
         let [before, after] = self.stalled;
         [

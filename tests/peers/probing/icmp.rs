@@ -5,9 +5,9 @@ use crate::support::{current_test_name, report_missing};
 use std::net::SocketAddr;
 use std::process::Command;
 
-use steerdns::health::check::{CheckKind, IcmpCheck, IcmpLossLimit};
-use steerdns::io::probe::TargetProbeState;
-use steerdns::io::probe::check_state::SharedCheckState;
+use steerdns_core::health::check::{CheckKind, IcmpCheck, IcmpLossLimit};
+use steerdns_io::probe::TargetProbeState;
+use steerdns_io::probe::check_state::SharedCheckState;
 
 use crate::support::probing::{
     LONG_TIMEOUT, SHORT_TIMEOUT, probe_spec, probe_with_details, probe_with_state,

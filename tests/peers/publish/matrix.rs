@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns::health::check::{CheckKind, PUBLISH_TIMEOUT, SrtCheck, SrtRejectPolicy};
+use steerdns_core::health::check::{CheckKind, PUBLISH_TIMEOUT, SrtCheck, SrtRejectPolicy};
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{CheckKind, ExecCheck};
+use steerdns_core::health::check::{CheckKind, ExecCheck};
 use tempfile::TempDir;
 
 use super::{

@@ -68,12 +68,8 @@ fn attaching_waits_for_queues_that_are_still_busy() {
     run_with_veth(2, |_| {
         // Without a configuration load in between, the kernel has rarely released the queues yet.
         for _ in 0..10 {
-            steerdns::io::net::xdp::attach::XdpAttachment::attach(
-                "near",
-                &[SERVER_V4.parse().unwrap()],
-                true,
-            )
-            .unwrap();
+            steerdns_net::xdp::attach::XdpAttachment::attach("near", &[SERVER_V4.parse().unwrap()], true)
+                .unwrap();
         }
     });
 }

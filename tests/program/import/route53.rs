@@ -1,8 +1,8 @@
 //! Tests imports from Route 53: single and nested routing policies, and health checks.
 
 use serde_json::{Value, json};
-use steerdns::config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns::config::import::ImportFormat;
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
+use steerdns_config::import::ImportFormat;
 
 use super::{
     CLIENT_DE, CLIENT_GB, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares, assert_answers, generated_file,

@@ -5,11 +5,11 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns::authority::answer::counter_ids::CounterRegistry;
-use steerdns::authority::plan::Plan;
-use steerdns::authority::plan::zones::ZoneCounterId;
-use steerdns::server::stats::ServerStats;
-use steerdns::topology::cluster::AnswerCounterId;
+use steerdns_core::authority::answer::counter_ids::CounterRegistry;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::plan::zones::ZoneCounterId;
+use steerdns_core::topology::cluster::AnswerCounterId;
+use steerdns_server::stats::ServerStats;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::Response;
-use steerdns::health::check::{CheckKind, ExpectedJsonValue, HttpCheck, HttpVersion};
-use steerdns::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
-use steerdns::health::probe_details::ProbeDetail;
+use steerdns_core::health::check::{CheckKind, ExpectedJsonValue, HttpCheck, HttpVersion};
+use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+use steerdns_core::health::probe_details::ProbeDetail;
 
 use crate::support::web::{
     BufferedRequest, TestProber, default_http_check, ok_response, probe_once, start_web_server,

@@ -7,8 +7,8 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::header::HeaderMap;
 use hyper::{Response, Version};
-use steerdns::health::check::CheckKind;
-use steerdns::health::http_resource::{GrpcCheck, HttpResource};
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::http_resource::{GrpcCheck, HttpResource};
 
 use crate::support::web::{
     BufferedRequest, generate_certificate, probe_once, root_pem, start_web_server, tls_acceptor, tls_settings,
@@ -17,7 +17,7 @@ use crate::support::web::{
 type GrpcHandler = fn(&BufferedRequest) -> GrpcResponse;
 type GrpcResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-fn grpc_check(service: &str, tls: Option<steerdns::health::check::CheckTlsConfig>) -> CheckKind {
+fn grpc_check(service: &str, tls: Option<steerdns_core::health::check::CheckTlsConfig>) -> CheckKind {
     let path = "/grpc.health.v1.Health/Check".into();
     let resource = HttpResource { path, host: None, headers: Vec::new(), tls };
     CheckKind::Grpc(GrpcCheck { resource, service: service.into() })

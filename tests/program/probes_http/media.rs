@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Response;
-use steerdns::health::check::CheckKind;
-use steerdns::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 

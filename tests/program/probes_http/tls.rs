@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use steerdns::health::check::{CheckKind, CheckTlsConfig, HttpCheck};
-use steerdns::health::probe_details::ProbeDetail;
+use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck};
+use steerdns_core::health::probe_details::ProbeDetail;
 
 use crate::support::web::{
     TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,

@@ -1,7 +1,7 @@
 //! Tests probes over HTTP/1.1 and HTTP/2.
 
 use hyper::{Response, Version};
-use steerdns::health::check::{CheckKind, HttpCheck, HttpVersion};
+use steerdns_core::health::check::{CheckKind, HttpCheck, HttpVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

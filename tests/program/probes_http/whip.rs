@@ -9,8 +9,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use http_body_util::Full;
 use hyper::{Method, Response};
 use sha1::Sha1;
-use steerdns::health::check::CheckKind;
-use steerdns::health::http_resource::{HttpResource, WhipCheck};
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::http_resource::{HttpResource, WhipCheck};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use steerdns::health::check::CheckKind;
-use steerdns::health::probe_details::ProbeDetail;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 

@@ -1,7 +1,7 @@
 //! Tests DNS probes against mock servers that send mismatched responses or drop queries.
 
-use steerdns::dns::wire::name::Name;
-use steerdns::health::check::{CheckKind, DnsCheck, DnsCheckTransport};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::{CheckKind, DnsCheck, DnsCheckTransport};
 
 use super::mock_udp::{closed_udp_addr, spawn_udp_server};
 use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};

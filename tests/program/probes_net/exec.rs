@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use steerdns::health::check::{CheckKind, ExecCheck};
-use steerdns::health::probe_details::ProbeDetail;
-use steerdns::io::probe::check_state::SharedCheckState;
-use steerdns::io::probe::{TargetProbeState, run_probe};
+use steerdns_core::health::check::{CheckKind, ExecCheck};
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_io::probe::check_state::SharedCheckState;
+use steerdns_io::probe::{TargetProbeState, run_probe};
 use tempfile::TempDir;
 
 use crate::support::probing::{LONG_TIMEOUT, probe_spec, probe_with_details};
@@ -245,7 +245,7 @@ async fn hung_commands_do_not_starve_healthy_targets() {
 /// Runs all probes concurrently, and returns their results as `Debug` text.
 async fn join_probes<F>(probes: impl Iterator<Item = F>) -> Vec<String>
 where
-    F: Future<Output = (steerdns::health::verdict::ProbeResult, Vec<ProbeDetail>)>,
+    F: Future<Output = (steerdns_core::health::verdict::ProbeResult, Vec<ProbeDetail>)>,
 {
     let mut probes: Vec<_> = probes.map(Box::pin).collect();
     let mut results = vec![None; probes.len()];

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 
-use steerdns::dns::wire::name::{Name, wire_len};
-use steerdns::health::check::CheckKind;
-use steerdns::health::target::{NamedHost, ProbeSpec};
-use steerdns::io::probe::TargetProbeState;
-use steerdns::io::probe::check_state::SharedCheckState;
-use steerdns::topology::geo::location::Prefix;
+use steerdns_core::dns::wire::name::{Name, wire_len};
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::target::{NamedHost, ProbeSpec};
+use steerdns_core::topology::geo::location::Prefix;
+use steerdns_io::probe::TargetProbeState;
+use steerdns_io::probe::check_state::SharedCheckState;
 use tokio::net::TcpListener;
 
 use super::mock_udp::spawn_udp_server;

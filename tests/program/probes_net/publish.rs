@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use steerdns::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
+use steerdns_core::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use steerdns::health::check::{CheckKind, RtmpCheck};
+use steerdns_core::health::check::{CheckKind, RtmpCheck};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use steerdns::health::check::{CheckKind, SrtCheck, SrtRejectPolicy};
+use steerdns_core::health::check::{CheckKind, SrtCheck, SrtRejectPolicy};
 use tokio::net::UdpSocket;
 
 use super::mock_udp::{closed_udp_addr, spawn_udp_server};

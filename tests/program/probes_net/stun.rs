@@ -1,6 +1,6 @@
 //! Tests STUN probes against mock servers, including ones that misbehave.
 
-use steerdns::health::check::CheckKind;
+use steerdns_core::health::check::CheckKind;
 
 use super::mock_udp::{closed_udp_addr, spawn_udp_server};
 use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};

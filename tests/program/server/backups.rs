@@ -446,7 +446,7 @@ fn a_malicious_or_corrupt_archive_changes_nothing() {
         for bytes in [&intact[..offset], &corrupted] {
             fs::write(&tampered_path, bytes).unwrap();
             let plan =
-                steerdns::server::backup::plan_restore(&tampered_path, &target.join("steerdns.toml"), &[]);
+                steerdns_server::backup::plan_restore(&tampered_path, &target.join("steerdns.toml"), &[]);
             // Trailing zeros, timestamps and owners do not affect the contents.
             assert!(plan.is_err() || part > 15, "{part}");
         }

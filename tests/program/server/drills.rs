@@ -6,8 +6,8 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use steerdns::io::admin::control;
-use steerdns::io::admin::requests::DrillRequest;
+use steerdns_io::admin::control;
+use steerdns_io::admin::requests::DrillRequest;
 
 use crate::support::fixture::{
     SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,

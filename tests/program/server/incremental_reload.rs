@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use proptest::prelude::*;
-use steerdns::authority::answer::worker::Worker;
-use steerdns::authority::snapshot::Snapshot;
-use steerdns::config::diagnostic::render;
-use steerdns::io::load::geo_data::ActiveGeoSources;
-use steerdns::io::load::map_cache::MapCache;
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_io::load::geo_data::ActiveGeoSources;
+use steerdns_io::load::map_cache::MapCache;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 use super::map_cache::build_database;
 use crate::support::countries;

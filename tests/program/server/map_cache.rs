@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
-use steerdns::io::load::map_cache::MapCache;
-use steerdns::io::load::{ConfigLoader, LoadedConfig};
+use steerdns_io::load::map_cache::MapCache;
+use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 use crate::support::fixture::{GERMANY, SERVER_TOML, SINGAPORE, ServerFixture, resolve_play};
 use crate::support::server_process::{ServerProcess, wait_until};

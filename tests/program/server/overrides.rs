@@ -5,8 +5,8 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use steerdns::io::clock::unix_now;
-use steerdns::observability::alert::message::{format_rfc3339, humanize_rfc3339};
+use steerdns_core::observability::alert::message::{format_rfc3339, humanize_rfc3339};
+use steerdns_io::clock::unix_now;
 
 use crate::support::fixture::{
     SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,

@@ -3,8 +3,8 @@
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use steerdns::io::clock::unix_now;
-use steerdns::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_io::clock::unix_now;
 
 use super::map_cache::build_database;
 use crate::support::countries;

@@ -10,8 +10,8 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, build_query, wait_until};
 use crate::support::current_test_name;
-use steerdns::authority::answer::counters::QueryEvent;
-use steerdns::io::net::stream::ConnectionLimits;
+use steerdns_core::authority::answer::counters::QueryEvent;
+use steerdns_net::stream::ConnectionLimits;
 
 fn connect(server: SocketAddr) -> TcpStream {
     let client = TcpStream::connect(server).unwrap();

@@ -8,8 +8,8 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, UdpEngine, build_query, wait_until};
 use crate::support::skip_without_ipv6;
-use steerdns::authority::answer::counters::QueryEvent;
-use steerdns::io::net::stream::ConnectionLimits;
+use steerdns_core::authority::answer::counters::QueryEvent;
+use steerdns_net::stream::ConnectionLimits;
 
 /// Returns a socket that accepts datagrams only from `server`.
 fn connect(server: SocketAddr) -> UdpSocket {
@@ -200,7 +200,7 @@ fn a_wildcard_listener_responds_from_the_queried_address() {
 
 #[test]
 fn sockets_on_one_port_share_its_queries() {
-    use steerdns::io::net::listen;
+    use steerdns_net::listen;
     let listeners = listen::bind_listeners("127.0.0.1:0".parse().unwrap(), 4, 0).unwrap();
     // The kernel chooses the socket by the client's port, among other things.
     let clients: Vec<_> = (0..200).map(|_| connect(listeners.address)).collect();

@@ -7,12 +7,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns::steering::ranker::estimate_rtt_ms;
-use steerdns::topology::geo::cities;
-use steerdns::topology::geo::embedded::BuiltinTable;
-use steerdns::topology::geo::location::{GeoLocation, GeoPoint};
-use steerdns::topology::geo::location_table::LocationTable;
-use steerdns::topology::geo::region_table;
+use steerdns_core::steering::ranker::estimate_rtt_ms;
+use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::location::{GeoLocation, GeoPoint};
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::region_table;
 
 use crate::clustering::CartesianPoint;
 use crate::source::{LocatedRange, SourceData};

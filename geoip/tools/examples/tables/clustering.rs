@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use steerdns::topology::geo::countries::subdivision_point;
-use steerdns::topology::geo::location::{Country, EARTH_RADIUS_KM, GeoLocation, GeoPoint, Subdivision};
+use steerdns_core::topology::geo::countries::subdivision_point;
+use steerdns_core::topology::geo::location::{Country, EARTH_RADIUS_KM, GeoLocation, GeoPoint, Subdivision};
 
 /// A region is split while its cities are farther than this from its center (root mean square)...
 const RADIUS_KM: f64 = 130.0;

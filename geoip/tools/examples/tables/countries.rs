@@ -1,10 +1,10 @@
-//! Generates the country table, in the format that `src/topology/geo/country_table.rs` reads.
+//! Generates the country table, in the format that `src/core/topology/geo/country_table.rs` reads.
 
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns::topology::geo::location::Country;
-use steerdns::topology::geo::location_table::LocationRange;
+use steerdns_core::topology::geo::location::Country;
+use steerdns_core::topology::geo::location_table::LocationRange;
 
 use crate::encoding::{build_header, compress, push_leb128};
 use crate::source::SourceData;

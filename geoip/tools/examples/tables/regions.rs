@@ -1,9 +1,9 @@
-//! Generates the region table, in the format that `src/topology/geo/region_table.rs` reads.
+//! Generates the region table, in the format that `src/core/topology/geo/region_table.rs` reads.
 
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
-use steerdns::topology::geo::region_table::{self, SAME_AS_SECOND_LAST, SAME_COUNTRY, UNKNOWN};
+use steerdns_core::topology::geo::region_table::{self, SAME_AS_SECOND_LAST, SAME_COUNTRY, UNKNOWN};
 
 use crate::clustering::{RegionSet, TableRegion, group_into_regions};
 use crate::encoding::{build_header, compress, push_leb128};
@@ -172,7 +172,7 @@ fn encode_columns(runs: &[RegionRun], numbers: &[(u8, u8)]) -> [Vec<u8>; 3] {
 
 #[cfg(test)]
 mod tests {
-    use steerdns::topology::geo::location::{Country, GeoPoint, Subdivision};
+    use steerdns_core::topology::geo::location::{Country, GeoPoint, Subdivision};
 
     use super::*;
     use crate::clustering::CartesianPoint;

@@ -4,7 +4,7 @@
 //! minimizes the sum. A /24 in Singapore inside an American block thus keeps its location, while a /24 in the
 //! next town joins its neighbors.
 
-use steerdns::topology::geo::location::GeoLocation;
+use steerdns_core::topology::geo::location::GeoLocation;
 
 use crate::clustering::{CartesianPoint, RegionSet};
 use crate::source::LocatedRange;
@@ -102,7 +102,7 @@ fn loss_km(
 
 #[cfg(test)]
 mod tests {
-    use steerdns::topology::geo::location::{Country, GeoPoint};
+    use steerdns_core::topology::geo::location::{Country, GeoPoint};
 
     use super::*;
     use crate::clustering::group_into_regions;

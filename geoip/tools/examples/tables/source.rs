@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use steerdns::topology::geo::database::GeoDatabase;
-use steerdns::topology::geo::embedded::BuiltinTable;
-use steerdns::topology::geo::geofeed::{Geofeed, GeofeedEntry};
-use steerdns::topology::geo::location::Prefix;
-use steerdns::topology::geo::location_table::{LocationRange, LocationTable};
-use steerdns::topology::geo::region_table::{UNIT_BITS_V4, UNIT_BITS_V6};
+use steerdns_core::topology::geo::database::GeoDatabase;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::geofeed::{Geofeed, GeofeedEntry};
+use steerdns_core::topology::geo::location::Prefix;
+use steerdns_core::topology::geo::location_table::{LocationRange, LocationTable};
+use steerdns_core::topology::geo::region_table::{UNIT_BITS_V4, UNIT_BITS_V6};
 
 /// Special-purpose blocks (RFC 6890), which sources may assign to countries although they have no clients.
 const NEVER_ROUTED: [&str; 21] = [

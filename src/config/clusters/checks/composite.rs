@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{SpannedValue, TableReader};
-use crate::config::text::wording::format_list;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{SpannedValue, TableReader};
+use crate::text::wording::format_list;
 
 /// Maximum number of checks in `of`.
 const MEMBERS_MAX: usize = 16;

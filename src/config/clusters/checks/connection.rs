@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::health::check::{CheckKind, ProxyProtocol};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use steerdns_core::health::check::{CheckKind, ProxyProtocol};
 
 /// The values of `proxy_protocol`.
 const VERSIONS: [(&str, ProxyProtocol); 2] = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];

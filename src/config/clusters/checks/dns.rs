@@ -1,11 +1,11 @@
 //! Parses the settings of `dns` checks.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader};
-use crate::config::zonefile::rdata;
-use crate::dns::wire::name::Name;
-use crate::dns::wire::query::rcode;
-use crate::health::check::{DnsCheck, DnsCheckTransport, RCODES};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader};
+use crate::zonefile::rdata;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::wire::query::rcode;
+use steerdns_core::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
 /// Parses the keys specific to a DNS check. `answers` defaults to 0 if `rcode` is not NOERROR.
 pub(super) fn parse_dns_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> DnsCheck {

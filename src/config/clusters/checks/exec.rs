@@ -1,9 +1,9 @@
 //! Parses the settings of `exec` checks.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader};
-use crate::config::text::wording::{closest_match, format_list};
-use crate::health::check::{EXEC_VARIABLES, ExecCheck};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader};
+use crate::text::wording::{closest_match, format_list};
+use steerdns_core::health::check::{EXEC_VARIABLES, ExecCheck};
 
 /// Maximum number of elements in `command`, including the program.
 const ARGS_MAX: usize = 64;
@@ -30,7 +30,7 @@ fn parse_command(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
 }
 
 /// Returns the elements of `command`. Reports and truncates a list that is too long.
-pub(in crate::config) fn command_elements<'d>(
+pub(crate) fn command_elements<'d>(
     value: &ConfigValue<'d>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<ConfigValue<'d>> {
@@ -43,10 +43,7 @@ pub(in crate::config) fn command_elements<'d>(
 }
 
 /// Parses the program path. It must be absolute, so that neither PATH nor the working directory matters.
-pub(in crate::config) fn parse_program_path(
-    arg: &ConfigValue<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Option<String> {
+pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
     let text = arg.parse_non_empty_string(diagnostics)?;
     if text.starts_with('/') && !text.ends_with('/') {
         return Some(text.into());

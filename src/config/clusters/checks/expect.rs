@@ -1,11 +1,11 @@
 //! Parses `expect` and `load` of HTTP(S) checks: the required response, and where it reports the node's load.
 
 use super::request::parse_header;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::{ConfigValue, TableReader};
-use crate::config::text::wording::format_value;
-use crate::health::check::{ExpectedJsonValue, HttpMethod};
-use crate::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::{ConfigValue, TableReader};
+use crate::text::wording::format_value;
+use steerdns_core::health::check::{ExpectedJsonValue, HttpMethod};
+use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
 
 /// The response that a probe requires.
 pub(super) struct ExpectedResponse {
@@ -53,7 +53,7 @@ fn reject_body_key_for_head(
 }
 
 /// Parses a table that maps JSON pointers to their expected values.
-pub(in crate::config) fn parse_json_expectations(
+pub(crate) fn parse_json_expectations(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<(String, ExpectedJsonValue)> {
@@ -139,7 +139,7 @@ pub(super) fn parse_load_source(
 }
 
 /// Parses `200`, `"200-299"` or a list of these into inclusive ranges of status codes.
-pub(in crate::config) fn parse_status_ranges(
+pub(crate) fn parse_status_ranges(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<(u16, u16)> {
@@ -161,7 +161,7 @@ fn parse_status_element(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
 }
 
 /// Parses `200`, `200-299` or `any` into the first and last status code.
-pub(in crate::config) fn parse_status_range(text: &str) -> Option<(u16, u16)> {
+pub(crate) fn parse_status_range(text: &str) -> Option<(u16, u16)> {
     if text == "any" {
         // Some servers use codes above 599.
         return Some((100, 999));

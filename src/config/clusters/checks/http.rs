@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use super::expect::{parse_expected_response, parse_load_source};
 use super::request::{parse_request_headers, parse_request_host, parse_request_path};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::health::check::{CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use steerdns_core::health::check::{CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
 
 /// The values of `http`.
 const VERSIONS: [(&str, HttpVersion); 3] =

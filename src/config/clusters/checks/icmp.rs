@@ -1,8 +1,8 @@
 //! Parses the settings of `icmp` checks.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::TableReader;
-use crate::health::check::{IcmpCheck, IcmpLossLimit};
+use crate::diagnostic::Diagnostic;
+use crate::document::TableReader;
+use steerdns_core::health::check::{IcmpCheck, IcmpLossLimit};
 
 /// Parses the optional packet loss limit of an ICMP check. Reports a `window` without `loss_max`.
 pub(super) fn parse_icmp_check(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> IcmpCheck {

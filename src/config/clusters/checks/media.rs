@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use super::http::parse_tls_settings;
 use super::request::{parse_request_headers, parse_request_host, parse_request_path};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use steerdns_core::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 
 /// The keys that have no effect without TLS.
 const TLS_KEYS: [&str; 6] = ["sni", "verify", "roots", "expires_within", "client_certificate", "client_key"];

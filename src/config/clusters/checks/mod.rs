@@ -3,8 +3,8 @@
 mod composite;
 mod connection;
 mod dns;
-pub(in crate::config) mod exec;
-pub(in crate::config) mod expect;
+pub(crate) mod exec;
+pub(crate) mod expect;
 mod http;
 mod icmp;
 mod media;
@@ -31,14 +31,14 @@ use self::rtmp::parse_rtmp_check;
 pub use self::secrets::CheckSecretFiles;
 use self::secrets::parse_secret_files;
 use self::srt::parse_srt_check;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::text::duration::format_duration;
-use crate::health::check::{
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::duration::format_duration;
+use steerdns_core::health::check::{
     CheckKind, CheckSecrets, CompositeCheck, HealthCheck, HoldDown, PUBLISH_INTERVAL, PUBLISH_RISE,
     PUBLISH_TIMEOUT,
 };
-use crate::health::http_resource::HttpResource;
+use steerdns_core::health::http_resource::HttpResource;
 
 /// Placeholder port for check kinds that do not use one.
 const NO_PORT: u16 = 0;

@@ -1,8 +1,8 @@
 //! Parses `publish` of `rtmp`, `rtmps` and `srt` checks, and applies the timing defaults of publishing
 //! checks.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader};
 
 /// Maximum length of `publish`, in bytes.
 const PUBLISH_BYTES_MAX: usize = 400;

@@ -1,9 +1,9 @@
 //! Parses the host, path and headers of a probe's request.
 
-use crate::base::uri;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::ConfigValue;
-use crate::config::text::wording::{format_value, redact_query_string};
+use crate::diagnostic::Diagnostic;
+use crate::document::ConfigValue;
+use crate::text::wording::{format_value, redact_query_string};
+use steerdns_core::base::uri;
 
 /// Parses a host name or address for a Host header, SNI or an RTMP `tcUrl`.
 pub(super) fn parse_request_host(

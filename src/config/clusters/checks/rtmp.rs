@@ -2,9 +2,9 @@
 
 use super::publish::parse_publish_name;
 use super::request::parse_request_host;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::TableReader;
-use crate::health::check::RtmpCheck;
+use crate::diagnostic::Diagnostic;
+use crate::document::TableReader;
+use steerdns_core::health::check::RtmpCheck;
 
 /// Parses the keys specific to an RTMP check. Reports `play` together with `publish`, and keys that have no
 /// effect with `connect = false`.

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use super::connection::{ClientIdentityFiles, parse_client_identity};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{SpannedValue, TableReader};
-use crate::health::check::{CheckKind, KEY_PLACEHOLDER};
+use crate::diagnostic::Diagnostic;
+use crate::document::{SpannedValue, TableReader};
+use steerdns_core::health::check::{CheckKind, KEY_PLACEHOLDER};
 
 /// The files that hold a check's secrets.
 #[derive(Clone, Debug, Default)]

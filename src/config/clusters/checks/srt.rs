@@ -1,9 +1,9 @@
 //! Parses the settings of `srt` checks.
 
 use super::publish::parse_publish_name;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader};
-use crate::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtCheck, SrtRejectPolicy};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader};
+use steerdns_core::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtCheck, SrtRejectPolicy};
 
 /// Parses the keys specific to an SRT check. With `publish` or `passphrase_file`, a rejected connection fails
 /// the check by default.

@@ -10,14 +10,14 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::bind_raw::{self, BindByteReader};
-use crate::config::import::loader::ImportFileLoader;
-use crate::config::import::model::ImportedZone;
-use crate::config::import::zonefile;
-use crate::config::text::wording::{format_count, format_value};
-use crate::dns::wire::name::{Name, wire_len};
-use crate::dns::zone::record::{Record, rtype};
+use crate::diagnostic::Diagnostic;
+use crate::import::bind_raw::{self, BindByteReader};
+use crate::import::loader::ImportFileLoader;
+use crate::import::model::ImportedZone;
+use crate::import::zonefile;
+use crate::text::wording::{format_count, format_value};
+use steerdns_core::dns::wire::name::{Name, wire_len};
+use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// One change to a zone.
 struct JournalTransaction {
@@ -28,7 +28,7 @@ struct JournalTransaction {
 
 /// Applies the journal's changes that are newer than the zone file, with a warning. Does nothing if there is
 /// no journal.
-pub(in crate::config::import) fn apply_journal(
+pub(in crate::import) fn apply_journal(
     zone: &mut ImportedZone,
     journal: &Path,
     loader: &ImportFileLoader<'_>,

@@ -12,9 +12,9 @@ use super::format_truncated_list;
 use super::loader::ImportFileLoader;
 use super::unsupported_settings::{self, UnsupportedSettings};
 use super::value::MAX_NESTING_DEPTH;
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones that allow dynamic updates.
 const DYNAMIC_UPDATE_HINT: &str =

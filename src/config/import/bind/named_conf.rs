@@ -4,10 +4,10 @@ use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::import::loader::{ImportFileLoader, resolve_relative_to};
-use crate::config::import::value::MAX_NESTING_DEPTH;
-use crate::config::text::wording::format_value;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::import::loader::{ImportFileLoader, resolve_relative_to};
+use crate::import::value::MAX_NESTING_DEPTH;
+use crate::text::wording::format_value;
 
 /// A named.conf statement, such as `zone "example.com" IN { … };`.
 pub(super) struct BindStatement {

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{DEFAULT_TTL_SECS, DnsControlRecord, FORMATS_HINT, parse_name};
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::import::record_list::ImportedZoneBuilder;
-use crate::config::import::zonefile;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::ttl::parse_seconds;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::import::record_list::ImportedZoneBuilder;
+use crate::import::zonefile;
+use crate::text::wording::format_value;
+use crate::zonefile::ttl::parse_seconds;
+use steerdns_core::dns::wire::name::Name;
 
 /// Parses the zones in a file. Each starts with `$ORIGIN`, and each record line is
 /// `[owner] [ttl] IN type data`.

@@ -1,14 +1,14 @@
 //! Parses the output of `dnscontrol print-ir`: the zones of a dnsconfig.js as JSON.
 
 use super::{DEFAULT_TTL_SECS, DnsControlRecord, FORMATS_HINT, parse_name};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::record_list::ImportedZoneBuilder;
-use crate::config::import::unsupported_settings::UnsupportedSettings;
-use crate::config::import::value::SourceValue;
-use crate::config::import::zonefile;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::normalize::quote_character_string;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::Diagnostic;
+use crate::import::record_list::ImportedZoneBuilder;
+use crate::import::unsupported_settings::UnsupportedSettings;
+use crate::import::value::SourceValue;
+use crate::import::zonefile;
+use crate::text::wording::format_value;
+use crate::zonefile::normalize::quote_character_string;
+use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones with records that DNSControl does not manage.
 const UNMANAGED_HINT: &str =

@@ -15,9 +15,9 @@ use super::route53::{self, Route53References};
 use super::unsupported_settings::UnsupportedSettings;
 use super::value::SourceValue;
 use super::yaml;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// DNSControl's default TTL.
 const DEFAULT_TTL_SECS: u32 = 300;

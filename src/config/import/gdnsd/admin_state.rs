@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::loader::{ImportFileLoader, matches_glob};
-use crate::config::import::model::ImportedSite;
-use crate::config::import::value::SourceValue;
-use crate::config::import::vscf;
-use crate::config::read::parent_directory;
+use crate::diagnostic::Diagnostic;
+use crate::import::loader::{ImportFileLoader, matches_glob};
+use crate::import::model::ImportedSite;
+use crate::import::value::SourceValue;
+use crate::import::vscf;
+use crate::read::parent_directory;
 
 /// The directory of `admin_state` if `state_dir` is not set and the configuration is in Debian's location.
 const DEFAULT_STATE_DIR: &str = "/var/lib/gdnsd";

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::model::ImportedRule;
-use crate::config::import::value::{SourceContent, SourceValue};
-use crate::config::text::wording::format_value;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, GeoPoint, Prefix, Subdivision};
+use crate::diagnostic::Diagnostic;
+use crate::import::model::ImportedRule;
+use crate::import::value::{SourceContent, SourceValue};
+use crate::text::wording::format_value;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Prefix, Subdivision};
 
 /// The keyword that replaces a datacenter list to select the nearest datacenter.
 const AUTO_KEYWORD: &str = "auto";

@@ -18,13 +18,13 @@ use self::resources::{GdnsdResolver, ResolvedResource};
 use super::loader::ImportFileLoader;
 use super::model::{ImportModel, ImportedService};
 use super::{global_warning, vscf, zonefile};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::read::parent_directory;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::normalize::ZoneSyntax;
-use crate::config::zonefile::ttl::parse_seconds;
-use crate::config::zonefile::{VendorRecord, ZoneDialect};
-use crate::dns::wire::name::Name;
+use crate::diagnostic::Diagnostic;
+use crate::read::parent_directory;
+use crate::text::wording::format_value;
+use crate::zonefile::normalize::ZoneSyntax;
+use crate::zonefile::ttl::parse_seconds;
+use crate::zonefile::{VendorRecord, ZoneDialect};
+use steerdns_core::dns::wire::name::Name;
 
 /// The default of `zones_default_ttl`: the TTL of records without one.
 const DEFAULT_TTL_SECS: u32 = 86_400;

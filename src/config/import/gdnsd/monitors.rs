@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::checks::build_check;
-use crate::config::import::model::ImportedProbe;
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
+use crate::diagnostic::Diagnostic;
+use crate::import::checks::build_check;
+use crate::import::model::ImportedProbe;
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
 
 /// Converts the service type `name` into a probe. Returns `None` if it monitors nothing, or, with a warning,
 /// if it cannot be imported.

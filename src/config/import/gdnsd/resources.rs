@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use super::admin_state::GdnsdAdminState;
 use super::geoip_map;
 use super::sites::{GdnsdSiteParser, MAX_REFERENCE_DEPTH};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::import::loader::ImportFileLoader;
-use crate::config::import::merge::SiteRouting;
-use crate::config::import::model::{ImportedRule, ImportedSite};
-use crate::config::import::value::SourceValue;
-use crate::config::import::vscf;
-use crate::config::read::parent_directory;
-use crate::config::text::wording::format_value;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::import::loader::ImportFileLoader;
+use crate::import::merge::SiteRouting;
+use crate::import::model::{ImportedRule, ImportedSite};
+use crate::import::value::SourceValue;
+use crate::import::vscf;
+use crate::read::parent_directory;
+use crate::text::wording::format_value;
 
 /// The maximum number of datacenters visited for one name.
 const MAX_DATACENTER_VISITS: usize = 10_000;

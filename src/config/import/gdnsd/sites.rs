@@ -4,11 +4,11 @@ use std::net::IpAddr;
 
 use super::admin_state::GdnsdAdminState;
 use super::monitors;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
-use crate::config::import::value::{SourceContent, SourceEntry, SourceValue};
-use crate::dns::wire::name::Name;
-use crate::topology::cluster::IpFamily;
+use crate::diagnostic::Diagnostic;
+use crate::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
+use crate::import::value::{SourceContent, SourceEntry, SourceValue};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::topology::cluster::IpFamily;
 
 /// Keys that are parameters rather than address labels. Nested values inherit them.
 const PARAMETER_KEYS: [&str; 6] =

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::checks::build_check;
-use crate::config::import::http_checks;
-use crate::config::import::model::{
+use crate::diagnostic::Diagnostic;
+use crate::import::checks::build_check;
+use crate::import::http_checks;
+use crate::import::model::{
     ImportedNode, ImportedProbe, ImportedRule, ImportedService, ImportedSite, add_node,
 };
-use crate::config::import::value::{SourceContent, SourceValue};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::health::check::CheckKind;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, Prefix, Subdivision};
+use crate::import::value::{SourceContent, SourceValue};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivision};
 
 /// Probe timing. Route 53's defaults are assumed for every provider.
 const INTERVAL: Duration = Duration::from_secs(30);

@@ -15,8 +15,8 @@ use super::loader::{ImportFileLoader, matches_glob, resolve_relative_to};
 use super::model::ImportModel;
 use super::value::{SourceContent, SourceEntry, SourceValue};
 use super::yaml;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::text::wording::format_value;
+use crate::diagnostic::Diagnostic;
+use crate::text::wording::format_value;
 
 /// The octoDNS default for `default_ttl`.
 const DEFAULT_TTL_SECS: u32 = 3600;

@@ -1,12 +1,12 @@
 //! Converts octoDNS records into master file lines and services.
 
 use super::dynamic;
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::import::model::{ImportedService, ImportedZone, add_service};
-use crate::config::import::value::{SourceContent, SourceValue};
-use crate::config::import::zonefile;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::import::model::{ImportedService, ImportedZone, add_service};
+use crate::import::value::{SourceContent, SourceValue};
+use crate::import::zonefile;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// All files of a zone.
 pub(super) struct OctoDnsZoneFiles {

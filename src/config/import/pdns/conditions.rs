@@ -2,10 +2,10 @@
 
 use super::lua::LuaExpr;
 use super::lua_record::collect_strings;
-use crate::config::import::merge::{MAX_RULES, intersect_clients};
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, Prefix};
+use crate::import::merge::{MAX_RULES, intersect_clients};
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, Prefix};
 
 /// Converts a condition into alternatives: a client satisfies it by matching any of them. The error names the
 /// unsupported construct.

@@ -6,18 +6,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::geoip_formats::{CustomMapping, GeoipNames, UNKNOWN};
-use crate::config::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
-use crate::config::import::loader::{ImportFileLoader, resolve_relative_to};
-use crate::config::import::model::{
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::import::loader::{ImportFileLoader, resolve_relative_to};
+use crate::import::model::{
     CommentReason, ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone,
     add_node,
 };
-use crate::config::import::value::{SourceContent, SourceEntry, SourceValue};
-use crate::config::import::{yaml, zonefile};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::location::{Continent, Prefix};
+use crate::import::value::{SourceContent, SourceEntry, SourceValue};
+use crate::import::{yaml, zonefile};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::location::{Continent, Prefix};
 
 /// Adds the zones of a geoip YAML file, and those in its `zones_dir`, to `model`.
 pub(super) fn import_zones(

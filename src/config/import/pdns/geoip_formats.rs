@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::import::value::SourceValue;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, Subdivision};
+use crate::import::value::SourceValue;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
 
 /// ISO 3166-1: each country's alpha-3 code, followed by its alpha-2 code.
 const COUNTRY_CODES: &str = "\

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use crate::config::import::merge::MAX_RULES;
-use crate::config::import::value::MAX_NESTING_DEPTH;
+use crate::import::merge::MAX_RULES;
+use crate::import::value::MAX_NESTING_DEPTH;
 
 /// A Lua expression.
 #[derive(Clone, Debug, PartialEq)]

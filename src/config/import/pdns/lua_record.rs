@@ -5,19 +5,19 @@ use std::net::IpAddr;
 use super::check_options::LuaCheckOptions;
 use super::conditions::{convert_condition, intersect_alternatives, parse_networks};
 use super::lua::{LuaExpr, LuaStatement, parse_snippet};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::checks::build_check;
-use crate::config::import::http_checks;
-use crate::config::import::merge::MAX_RULES;
-use crate::config::import::model::{
+use crate::diagnostic::Diagnostic;
+use crate::import::checks::build_check;
+use crate::import::http_checks;
+use crate::import::merge::MAX_RULES;
+use crate::import::model::{
     ImportedNode, ImportedProbe, ImportedRule, ImportedService, ImportedSite, add_node,
 };
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::VendorRecord;
-use crate::config::zonefile::ttl::parse_seconds;
-use crate::dns::wire::name::Name;
-use crate::health::check::CheckKind;
-use crate::steering::rules::ClientMatch;
+use crate::text::wording::format_value;
+use crate::zonefile::VendorRecord;
+use crate::zonefile::ttl::parse_seconds;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::steering::rules::ClientMatch;
 
 /// Builds the service for a LUA or ALIAS record. Returns `None`, with a warning, if it cannot be imported.
 pub(super) fn build_service(

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::{ImportModel, ImportedZone, add_service};
 use super::{ImportFormat, bind, nsd, zonefile};
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::ZoneDialect;
-use crate::config::zonefile::normalize::ZoneSyntax;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::text::wording::format_value;
+use crate::zonefile::ZoneDialect;
+use crate::zonefile::normalize::ZoneSyntax;
+use steerdns_core::dns::wire::name::Name;
 
 /// The PowerDNS master file dialect: extra record types, the default TTL, and the meaning of `$ORIGIN`.
 const DIALECT: ZoneDialect = ZoneDialect {

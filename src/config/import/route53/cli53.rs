@@ -11,16 +11,16 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 
 use super::{Route53References, add_record_sets};
-use crate::config::diagnostic::{Diagnostic, SourceFile};
-use crate::config::import::loader::ImportFileLoader;
-use crate::config::import::model::{CommentReason, ImportedZone};
-use crate::config::import::record_list::ImportedZoneBuilder;
-use crate::config::import::value::SourceValue;
-use crate::config::import::zonefile;
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::ZoneDialect;
-use crate::config::zonefile::ttl::parse_seconds;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::import::loader::ImportFileLoader;
+use crate::import::model::{CommentReason, ImportedZone};
+use crate::import::record_list::ImportedZoneBuilder;
+use crate::import::value::SourceValue;
+use crate::import::zonefile;
+use crate::text::wording::format_value;
+use crate::zonefile::ZoneDialect;
+use crate::zonefile::ttl::parse_seconds;
+use steerdns_core::dns::wire::name::Name;
 
 /// The start of the comment that holds a record's routing policy.
 const ROUTING_COMMENT_PREFIX: &str = "; AWS ";

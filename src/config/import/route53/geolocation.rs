@@ -1,14 +1,14 @@
 //! Parses Route 53 locations, and orders rules the way Route 53 matches them.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::merge::SiteRouting;
-use crate::config::import::model::ImportedRule;
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::cities;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, GeoPoint, Subdivision};
+use crate::diagnostic::Diagnostic;
+use crate::import::merge::SiteRouting;
+use crate::import::model::ImportedRule;
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Subdivision};
 
 /// Sorts rules in Route 53's match order: networks, then locations from most to least specific. Each location
 /// rule gets the sites of the enclosing locations as fallbacks.

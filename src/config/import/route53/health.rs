@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Route53Converter;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::checks;
-use crate::config::import::http_checks;
-use crate::config::import::model::{ImportedProbe, ImportedSite};
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::health::check::CheckKind;
+use crate::diagnostic::Diagnostic;
+use crate::import::checks;
+use crate::import::http_checks;
+use crate::import::model::{ImportedProbe, ImportedSite};
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::health::check::CheckKind;
 
 impl Route53Converter<'_> {
     /// Applies the health check of `record`, if any, to `site`. A disabled or inverted check becomes an

@@ -16,9 +16,9 @@ use super::model::ImportModel;
 use super::record_list::ImportedZoneBuilder;
 use super::value::{SourceContent, SourceValue};
 use super::{format_truncated_list, yaml};
-use crate::config::diagnostic::{Diagnostic, has_errors};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, has_errors};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// The keys of routing policies. A record that has one is one of several with its name and type.
 const ROUTING_POLICY_KEYS: [&str; 7] = [

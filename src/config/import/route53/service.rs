@@ -7,17 +7,17 @@ use super::{
     MAX_ALIAS_DEPTH, MAX_ALIASES_FOLLOWED, Route53Converter, alias_target, has_routing_policy,
     routing_policy_key,
 };
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::merge::SiteRouting;
-use crate::config::import::model::{
+use crate::diagnostic::Diagnostic;
+use crate::import::merge::SiteRouting;
+use crate::import::model::{
     HostnameTarget, ImportedNode, ImportedService, ImportedSite, add_node, add_service, merge_nodes,
 };
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::cities;
-use crate::topology::geo::location::Prefix;
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::location::Prefix;
 
 /// The maximum number of addresses in a multivalue answer.
 const MAX_MULTIVALUE_ANSWERS: usize = 8;

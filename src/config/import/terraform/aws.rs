@@ -9,10 +9,10 @@ use super::state::{
     TerraformState, is_set, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
 };
 use super::zones::TerraformZones;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::route53::{self, Route53References};
-use crate::config::import::value::SourceValue;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::Diagnostic;
+use crate::import::route53::{self, Route53References};
+use crate::import::value::SourceValue;
+use steerdns_core::dns::wire::name::Name;
 
 pub(super) const RECORD_TYPES: [&str; 1] = ["aws_route53_record"];
 const HEALTH_CHECK_TYPE: &str = "aws_route53_health_check";

@@ -6,12 +6,12 @@ use super::state::{
 };
 use super::zones::RecordInZone;
 use super::{pools, regions};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::http_checks;
-use crate::config::import::model::{ImportedProbe, ImportedRule, ImportedService, ImportedSite};
-use crate::config::import::value::SourceValue;
-use crate::health::check::CheckKind;
-use crate::steering::rules::ClientMatch;
+use crate::diagnostic::Diagnostic;
+use crate::import::http_checks;
+use crate::import::model::{ImportedProbe, ImportedRule, ImportedService, ImportedSite};
+use crate::import::value::SourceValue;
+use steerdns_core::health::check::CheckKind;
+use steerdns_core::steering::rules::ClientMatch;
 
 pub(super) const RECORD_TYPES: [&str; 1] = ["google_dns_record_set"];
 

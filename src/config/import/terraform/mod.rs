@@ -25,8 +25,8 @@ use self::zones::{RecordInZone, TerraformZones};
 use super::loader::ImportFileLoader;
 use super::model::ImportModel;
 use super::{ImportOptions, format_truncated_list};
-use crate::config::diagnostic::{Diagnostic, has_errors};
-use crate::config::text::wording::format_value;
+use crate::diagnostic::{Diagnostic, has_errors};
+use crate::text::wording::format_value;
 
 /// The resource types that are zone records, and those that records refer to.
 const RECORD_TYPES: [&[&str]; 5] = [

@@ -9,10 +9,10 @@ use serde_json::Value as Json;
 
 use super::state::{RawResourceInstance, is_ignored_attribute, json_elements};
 use super::zones::parse_owner;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::global_warning;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::Diagnostic;
+use crate::import::global_warning;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// Attributes that hold one ID, and those that hold several.
 const ID_ATTRIBUTES: [&str; 11] = [

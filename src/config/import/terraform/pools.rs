@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::zones::parse_fqdn;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::checks;
-use crate::config::import::model::{HostnameTarget, ImportedNode, ImportedProbe, ImportedSite, add_node};
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::health::check::{CheckKind, HttpCheck};
-use crate::topology::cluster::WEIGHT_MAX;
+use crate::diagnostic::Diagnostic;
+use crate::import::checks;
+use crate::import::model::{HostnameTarget, ImportedNode, ImportedProbe, ImportedSite, add_node};
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::health::check::{CheckKind, HttpCheck};
+use steerdns_core::topology::cluster::WEIGHT_MAX;
 
 /// Parses an address or a host name into a node. Returns `None`, with a warning at `context`, if `raw` is
 /// neither.

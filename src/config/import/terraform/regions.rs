@@ -1,8 +1,8 @@
 //! Locations of the Google Cloud, Azure and Cloudflare regions.
 
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::cities;
-use crate::topology::geo::location::{Continent, Country, GeoPoint, Subdivision};
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::cities;
+use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Subdivision};
 
 /// Google Cloud and Azure regions, each list prefixed with the code of a nearby city from [`cities`].
 const REGIONS_BY_CITY: &str = "iad:us-east4,eastus,eastus2 cmh:us-east5 atl:us-east1 dfw:us-south1,southcentralus pdx:us-west1 lax:us-west2 \

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 
 use super::plan;
-use crate::config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
-use crate::config::import::format_truncated_list;
-use crate::config::import::loader::ImportFileLoader;
-use crate::config::import::value::{SourceContent, SourceValue};
-use crate::config::text::wording::format_value;
-use crate::config::zonefile::encoding;
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use crate::import::format_truncated_list;
+use crate::import::loader::ImportFileLoader;
+use crate::import::value::{SourceContent, SourceValue};
+use crate::text::wording::format_value;
+use crate::zonefile::encoding;
 
 /// The hint on how to export a supported file.
 const EXPORT_HINT: &str =

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::state::{TerraformResource, TerraformState, is_set, nested_blocks, string_attr};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::import::model::ImportedZone;
-use crate::config::import::record_list::ImportedZoneBuilder;
-use crate::config::import::route53::octal_escapes_to_decimal;
-use crate::config::import::{ImportOptions, format_truncated_list};
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::import::model::ImportedZone;
+use crate::import::record_list::ImportedZoneBuilder;
+use crate::import::route53::octal_escapes_to_decimal;
+use crate::import::{ImportOptions, format_truncated_list};
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
 
 /// The resource types of zones.
 pub(super) const ZONE_TYPES: [&str; 4] =

@@ -1,12 +1,12 @@
 //! Parses a receiver's `body` and `expect`: the payload template and the required response.
 
-use crate::config::clusters::checks::expect::parse_json_expectations;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader};
-use crate::config::text::wording::{closest_match, format_list, format_value};
-use crate::observability::alert::message::{PLACEHOLDERS, RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
-use crate::observability::alert::receiver::DeliveryCriteria;
-use crate::observability::alert::template::{BodyEscaping, MessageTemplate, TemplateError};
+use crate::clusters::checks::expect::parse_json_expectations;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader};
+use crate::text::wording::{closest_match, format_list, format_value};
+use steerdns_core::observability::alert::message::{PLACEHOLDERS, RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
+use steerdns_core::observability::alert::receiver::DeliveryCriteria;
+use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate, TemplateError};
 
 /// Maximum length of `body`, in bytes. Real templates are far shorter.
 const BODY_BYTES_MAX: usize = 64 * 1024;

@@ -2,12 +2,12 @@
 
 use super::body::{parse_expected_response, parse_json_body};
 use super::raw::RawDeliveryMethod;
-use crate::config::clusters::checks::exec::{command_elements, parse_program_path};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::TableReader;
-use crate::observability::alert::message::{PLACEHOLDERS, TOKEN_PLACEHOLDER};
-use crate::observability::alert::receiver::{ExecReceiverConfig, SecretString};
-use crate::observability::alert::template::MessageTemplate;
+use crate::clusters::checks::exec::{command_elements, parse_program_path};
+use crate::diagnostic::Diagnostic;
+use crate::document::TableReader;
+use steerdns_core::observability::alert::message::{PLACEHOLDERS, TOKEN_PLACEHOLDER};
+use steerdns_core::observability::alert::receiver::{ExecReceiverConfig, SecretString};
+use steerdns_core::observability::alert::template::MessageTemplate;
 
 /// Maximum size of `env_file`, in bytes. The kernel cannot start a program with a variable twice this size.
 const ENV_FILE_BYTES_MAX: usize = 64 * 1024;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, SpannedValue, TableReader};
-use crate::config::text::wording::closest_match;
-use crate::observability::alert::condition::{AlertKind, AlertSeverity};
-use crate::observability::alert::filter::AlertFilter;
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::wording::closest_match;
+use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
+use steerdns_core::observability::alert::filter::AlertFilter;
 
 /// Parses the filter. Also returns its regions with their spans, to be validated against clusters.toml later.
 pub(super) fn parse_alert_filter(

@@ -2,10 +2,10 @@
 
 use super::raw::{RECEIVERS_MAX, RawDeliveryMethod};
 use super::webhook::{is_loopback_host, split_host_port};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader, enforce_max_count, reject_duplicates};
-use crate::config::text::wording::invalid_key_reason;
-use crate::observability::alert::receiver::{EmailConfig, MailTls};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader, enforce_max_count, reject_duplicates};
+use crate::text::wording::invalid_key_reason;
+use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
 
 /// Parses an `email` receiver. `has_password` is whether it has a `password_file`.
 pub(super) fn parse_email_receiver(

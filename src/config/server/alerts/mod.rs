@@ -17,12 +17,12 @@ pub use self::raw::RawAlertConfig;
 use self::raw::{RECEIVERS_MAX, RawDeliveryMethod, RawReceiver, ReceiverKindTag};
 pub use self::resolve::resolve_alerts;
 use self::webhook::parse_http_receiver;
-use crate::config::diagnostic::{self, Diagnostic};
-use crate::config::document::{ConfigValue, TableReader};
-use crate::observability::alert::receiver::{ChatPlatform, MailTls};
-use crate::observability::alert::runbook::{ALERT_PLACEHOLDER, RunbookLink};
-use crate::observability::alert::template::MessageTemplate;
-use crate::observability::alert::timing::AlertTiming;
+use crate::diagnostic::{self, Diagnostic};
+use crate::document::{ConfigValue, TableReader};
+use steerdns_core::observability::alert::receiver::{ChatPlatform, MailTls};
+use steerdns_core::observability::alert::runbook::{ALERT_PLACEHOLDER, RunbookLink};
+use steerdns_core::observability::alert::template::MessageTemplate;
+use steerdns_core::observability::alert::timing::AlertTiming;
 
 /// Maximum length of the runbook URL, in bytes. Every message includes it, and WeCom limits a message to 2048
 /// bytes.

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::document::SpannedValue;
-use crate::observability::alert::filter::AlertFilter;
-use crate::observability::alert::receiver::{
+use crate::document::SpannedValue;
+use steerdns_core::observability::alert::filter::AlertFilter;
+use steerdns_core::observability::alert::receiver::{
     ChatBotConfig, ChatPlatform, DeliveryCriteria, EmailConfig, ExecReceiverConfig,
 };
-use crate::observability::alert::runbook::RunbookLink;
-use crate::observability::alert::template::{BodyEscaping, MessageTemplate};
-use crate::observability::alert::timing::AlertTiming;
+use steerdns_core::observability::alert::runbook::RunbookLink;
+use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate};
+use steerdns_core::observability::alert::timing::AlertTiming;
 
 /// Maximum number of receivers, and of recipients per email.
 pub(super) const RECEIVERS_MAX: usize = 64;

@@ -10,14 +10,14 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::exec::parse_env_file;
 use super::raw::{RawAlertConfig, RawDeliveryMethod, RawPayload, RawReceiver, ReceiverUrl};
-use crate::config::diagnostic::{Diagnostic, SourceSpan};
-use crate::config::document::SpannedValue;
-use crate::config::text::wording::format_value;
-use crate::observability::alert::receiver::{
+use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::document::SpannedValue;
+use crate::text::wording::format_value;
+use steerdns_core::observability::alert::receiver::{
     AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig,
     SecretString, WebhookEndpoint,
 };
-use crate::observability::alert::template::MessageTemplate;
+use steerdns_core::observability::alert::template::MessageTemplate;
 
 /// Maximum length of a secret, in bytes.
 const SECRET_BYTES_MAX: usize = 4096;

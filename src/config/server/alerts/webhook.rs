@@ -7,12 +7,12 @@ use super::body::{
 };
 use super::chat_bot::parse_chat_bot;
 use super::raw::{RawDeliveryMethod, RawPayload, ReceiverKindTag, ReceiverUrl};
-use crate::config::clusters::checks::expect::{parse_status_range, parse_status_ranges};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::document::{ConfigValue, TableReader};
-use crate::config::text::wording::format_value;
-use crate::observability::alert::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
-use crate::observability::alert::template::{BodyEscaping, MessageTemplate};
+use crate::clusters::checks::expect::{parse_status_range, parse_status_ranges};
+use crate::diagnostic::Diagnostic;
+use crate::document::{ConfigValue, TableReader};
+use crate::text::wording::format_value;
+use steerdns_core::observability::alert::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
+use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate};
 
 /// The content type that selects form encoding for placeholders.
 const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
@@ -251,7 +251,7 @@ fn parse_header_templates(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observability::alert::message::{RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
+    use steerdns_core::observability::alert::message::{RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
 
     #[test]
     fn splits_valid_urls_and_rejects_invalid_ones() {

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::config::zonefile::lexer::{ZoneSyntaxError, parse_decimal};
-use crate::config::zonefile::rdata::fields::RdataCursor;
+use crate::zonefile::lexer::{ZoneSyntaxError, parse_decimal};
+use crate::zonefile::rdata::fields::RdataCursor;
 
 /// Parses `[!]family:address/length` items up to the end of the record (RFC 3123 §5), and appends them to
 /// `out`.

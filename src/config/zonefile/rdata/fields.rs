@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use domain::utils::base64::Decoder;
 
-use crate::config::zonefile::lexer::{ZoneSyntaxError, ZoneToken, parse_decimal, truncate_token};
-use crate::dns::wire::name;
+use crate::zonefile::lexer::{ZoneSyntaxError, ZoneToken, parse_decimal, truncate_token};
+use steerdns_core::dns::wire::name;
 
 /// The maximum length of a character-string (RFC 1035 §3.3).
 const STRING_BYTES_MAX: usize = 255;

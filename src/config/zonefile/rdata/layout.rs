@@ -2,14 +2,12 @@
 
 use std::net::IpAddr;
 
-use crate::config::zonefile::lexer::ZoneSyntaxError;
-use crate::config::zonefile::rdata::fields::{
-    RdataCursor, parse_number_or_mnemonic, read_number_or_mnemonic,
-};
-use crate::config::zonefile::rdata::types::mnemonic_with_article;
-use crate::config::zonefile::rdata::{apl, loc, svcb, type_bitmap, wks};
-use crate::config::zonefile::ttl::parse_seconds;
-use crate::dns::wire::name::wire_len;
+use crate::zonefile::lexer::ZoneSyntaxError;
+use crate::zonefile::rdata::fields::{RdataCursor, parse_number_or_mnemonic, read_number_or_mnemonic};
+use crate::zonefile::rdata::types::mnemonic_with_article;
+use crate::zonefile::rdata::{apl, loc, svcb, type_bitmap, wks};
+use crate::zonefile::ttl::parse_seconds;
+use steerdns_core::dns::wire::name::wire_len;
 
 /// The kind of an RDATA field. Some kinds cover several fields that are parsed together.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,12 @@
 //! Warns about RDATA that is valid for its type but almost certainly wrong.
 
-use crate::config::zonefile::rdata::layout::{DigestTypes, RdataField};
-use crate::config::zonefile::rdata::svcb;
-use crate::config::zonefile::rdata::types::{mnemonic_with_article, rdata_layout, type_mnemonic};
-use crate::dns::wire::name::Name;
+use crate::zonefile::rdata::layout::{DigestTypes, RdataField};
+use crate::zonefile::rdata::svcb;
+use crate::zonefile::rdata::types::{mnemonic_with_article, rdata_layout, type_mnemonic};
+use steerdns_core::dns::wire::name::Name;
 
 /// Returns a warning message and a hint if the uncompressed RDATA of a record in `zone` looks wrong.
-pub(in crate::config) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(String, String)> {
+pub(crate) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(String, String)> {
     let mut offset = 0;
     for (_, field) in rdata_layout(rtype)? {
         // A zone file may contain an empty digest, `""`, which `end_offset` rejects.
@@ -33,10 +33,7 @@ pub(in crate::config) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Op
 
 /// Returns the domain names in uncompressed RDATA, each with its field name. Skips the root, which means
 /// "none", and mailboxes that [`lint_rdata`] warns about.
-pub(in crate::config) fn embedded_names(
-    rtype: u16,
-    rdata: &[u8],
-) -> impl Iterator<Item = (&'static str, Name)> {
+pub(crate) fn embedded_names(rtype: u16, rdata: &[u8]) -> impl Iterator<Item = (&'static str, Name)> {
     let mut next = Some(0);
     let fields = rdata_layout(rtype).unwrap_or_default().iter().filter_map(move |(role, field)| {
         let offset = next?;

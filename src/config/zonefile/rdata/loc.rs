@@ -1,7 +1,7 @@
 //! Parses and validates LOC records, which give the geographic location of a name (RFC 1876).
 
-use crate::config::zonefile::lexer::ZoneSyntaxError;
-use crate::config::zonefile::rdata::fields::RdataCursor;
+use crate::zonefile::lexer::ZoneSyntaxError;
+use crate::zonefile::rdata::fields::RdataCursor;
 
 /// The length of LOC RDATA in bytes (RFC 1876 §2).
 pub(super) const LOC_RDATA_LEN: usize = 16;

@@ -22,13 +22,13 @@ use domain::base::zonefile_fmt::{DisplayKind, ZonefileFmt};
 use domain::dep::octseq::parse::Parser;
 use domain::rdata::ZoneRecordData;
 
-pub(in crate::config) use self::lint::{embedded_names, lint_rdata};
-pub(in crate::config) use self::types::{is_meta_type, mnemonic_with_article};
+pub(crate) use self::lint::{embedded_names, lint_rdata};
+pub(crate) use self::types::{is_meta_type, mnemonic_with_article};
 pub use self::types::{parse_rtype, type_mnemonic};
-use crate::config::zonefile::lexer::{ZoneSyntaxError, ZoneToken};
-use crate::config::zonefile::rdata::fields::RdataCursor;
-use crate::config::zonefile::rdata::types::rdata_layout;
-use crate::dns::wire::rdata_rules::follows_type_rules;
+use crate::zonefile::lexer::{ZoneSyntaxError, ZoneToken};
+use crate::zonefile::rdata::fields::RdataCursor;
+use crate::zonefile::rdata::types::rdata_layout;
+use steerdns_core::dns::wire::rdata_rules::follows_type_rules;
 
 /// Formats uncompressed RDATA for a zone file. Uses the generic hexadecimal form (RFC 3597 §5) if `domain`
 /// does not support the type.
@@ -47,7 +47,7 @@ pub fn format_wire_rdata(rtype: u16, wire: &[u8]) -> String {
 ///
 /// `type_range` is the location of the record type in `text`. `origin`, in wire format, is appended to
 /// relative names.
-pub(in crate::config) fn parse_rdata(
+pub(crate) fn parse_rdata(
     rtype: u16,
     text: &str,
     tokens: &[ZoneToken],

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use domain::utils::base64;
 
-use crate::config::zonefile::lexer::{ZoneSyntaxError, parse_decimal, truncate_token};
-use crate::config::zonefile::rdata::fields::RdataCursor;
-use crate::dns::wire::name::wire_len;
-use crate::dns::wire::rdata_rules::svcb::parameters;
+use crate::zonefile::lexer::{ZoneSyntaxError, parse_decimal, truncate_token};
+use crate::zonefile::rdata::fields::RdataCursor;
+use steerdns_core::dns::wire::name::wire_len;
+use steerdns_core::dns::wire::rdata_rules::svcb::parameters;
 
 const MANDATORY: u16 = 0;
 const ALPN: u16 = 1;

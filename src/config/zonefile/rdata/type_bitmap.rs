@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::zonefile::lexer::ZoneSyntaxError;
-use crate::config::zonefile::rdata::fields::RdataCursor;
-use crate::config::zonefile::rdata::types::parse_rtype;
+use crate::zonefile::lexer::ZoneSyntaxError;
+use crate::zonefile::rdata::fields::RdataCursor;
+use crate::zonefile::rdata::types::parse_rtype;
 
 /// Parses type mnemonics up to the end of the record, and appends their bitmap to `out`.
 pub(super) fn parse_type_bitmap(

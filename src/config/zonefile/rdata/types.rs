@@ -2,14 +2,14 @@
 
 use domain::base::iana::Rtype;
 
-use crate::config::zonefile::lexer::parse_decimal;
-use crate::config::zonefile::rdata::layout::RdataField::{
+use crate::zonefile::lexer::parse_decimal;
+use crate::zonefile::rdata::layout::RdataField::{
     Algorithm, AplPrefixes, Base64, CaaTag, CertificateType, CharString, CharStrings, Digest, Eui, Gateway,
     GatewayKey, Hex, Ipv4, Ipv6, Location, Locator, Mailbox, Name, Nsap, OneOrTwoCharStrings, ServiceBinding,
     Time, TypeBitmap, U8, U16, U32, UnprefixedString, WksServices,
 };
-use crate::config::zonefile::rdata::layout::{DigestTypes, RdataField};
-use crate::dns::zone::record::rtype as known;
+use crate::zonefile::rdata::layout::{DigestTypes, RdataField};
+use steerdns_core::dns::zone::record::rtype as known;
 
 /// Returns the RDATA fields of a type in order, each with its name for messages. Returns `None` if the type's
 /// text format is unsupported.
@@ -136,12 +136,12 @@ pub fn type_mnemonic(rtype: u16) -> String {
 }
 
 /// Returns whether a record type can appear only in messages, never in a zone.
-pub(in crate::config) fn is_meta_type(rtype: u16) -> bool {
+pub(crate) fn is_meta_type(rtype: u16) -> bool {
     matches!(rtype, 0 | known::OPT | META_FIRST..=META_LAST)
 }
 
 /// Returns a type's mnemonic with its indefinite article: `an MX`, `a TXT`.
-pub(in crate::config) fn mnemonic_with_article(rtype: u16) -> String {
+pub(crate) fn mnemonic_with_article(rtype: u16) -> String {
     let mnemonic = type_mnemonic(rtype);
     let starts_with_vowel_sound =
         mnemonic.starts_with(['A', 'E', 'H', 'I', 'L', 'M', 'N', 'O', 'R', 'S', 'X']);

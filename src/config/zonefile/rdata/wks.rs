@@ -1,7 +1,7 @@
 //! Parses the protocol and port bitmap of a WKS record (RFC 1035 §3.4.2).
 
-use crate::config::zonefile::lexer::ZoneSyntaxError;
-use crate::config::zonefile::rdata::fields::{RdataCursor, read_number_or_mnemonic};
+use crate::zonefile::lexer::ZoneSyntaxError;
+use crate::zonefile::rdata::fields::{RdataCursor, read_number_or_mnemonic};
 
 const PROTOCOLS: [(&str, u8); 2] = [("tcp", 6), ("udp", 17)];
 

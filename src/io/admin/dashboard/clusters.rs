@@ -4,10 +4,10 @@ use maud::{Markup, html};
 
 use super::format::{format_count, format_duration, format_percent};
 use super::{render_heading, render_state};
-use crate::authority::impact::coverage_map::CoverageMap;
-use crate::health::verdict::PARTIAL_LAYER;
-use crate::observability::alert::display_state::DisplayState;
-use crate::observability::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
+use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::health::verdict::PARTIAL_LAYER;
+use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
 
 /// The utilization above which a cluster is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;

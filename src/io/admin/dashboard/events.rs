@@ -5,9 +5,9 @@ use serde_json::Value;
 
 use super::format::{date_part, format_duration, json_str, render_command, time_part};
 use super::render_heading;
-use crate::io::admin::responses::{DrillState, DrillStatus};
-use crate::observability::alert::message::humanize_rfc3339;
-use crate::observability::status::OverrideStatus;
+use crate::admin::responses::{DrillState, DrillStatus};
+use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_core::observability::status::OverrideStatus;
 
 /// How many recent events the dashboard reads.
 pub const MAX_DASHBOARD_EVENTS: usize = 2000;

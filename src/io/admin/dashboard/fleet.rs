@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use super::format::format_duration;
 use super::{render_heading, render_state};
-use crate::observability::alert::git_sync::short_commit_id;
-use crate::observability::status::FleetStatus;
+use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::status::FleetStatus;
 
 /// Renders a row for each nameserver: whether it is reachable, has all changes, and runs the same
 /// configuration.

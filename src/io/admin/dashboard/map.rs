@@ -6,10 +6,10 @@ use maud::{Markup, html};
 use super::clusters::{ClusterUtilization, state_icon};
 use super::format::{format_number, format_percent, strip_trailing_dot};
 use super::{DashboardData, render_heading};
-use crate::authority::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
-use crate::observability::status::{ClusterStatus, ServerStatus};
-use crate::topology::geo::grid::grid_position;
-use crate::topology::geo::location::GeoPoint;
+use steerdns_core::authority::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
+use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
+use steerdns_core::topology::geo::grid::grid_position;
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// The width of a grid cell in SVG units.
 const CELL_SIZE: f64 = 10.0;

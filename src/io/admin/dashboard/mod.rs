@@ -33,12 +33,12 @@ pub use self::players::format_throughput;
 pub use self::report::render_report_html;
 
 use self::format::{format_count, format_duration, time_part};
-use crate::authority::impact::coverage_map::CoverageMap;
-use crate::io::admin::requests::MapRequest;
-use crate::io::admin::responses::DrillStatus;
-use crate::observability::alert::git_sync::short_commit_id;
-use crate::observability::status::ServerStatus;
-use crate::topology::geo::embedded::BuiltinTable;
+use crate::admin::requests::MapRequest;
+use crate::admin::responses::DrillStatus;
+use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::status::ServerStatus;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 /// The style sheet.
 pub const STYLESHEET: &str = include_str!("page.css");

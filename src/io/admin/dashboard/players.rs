@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::format::format_number;
 use super::render_heading;
-use crate::observability::status::PlayerReportStatus;
+use steerdns_core::observability::status::PlayerReportStatus;
 
 /// How many rows are displayed. Rows with the most reports come first.
 const MAX_ROWS: usize = 12;

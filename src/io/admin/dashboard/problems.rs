@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use super::format::{date_part, format_percent, time_part};
 use super::{render_heading, render_state};
-use crate::authority::impact::coverage_map::CoverageMap;
-use crate::observability::alert::condition::{AlertLabel, AlertSeverity};
-use crate::observability::alert::manager::AlertStage;
-use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
-use crate::observability::status::ServerStatus;
+use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::observability::alert::condition::{AlertLabel, AlertSeverity};
+use steerdns_core::observability::alert::manager::AlertStage;
+use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
+use steerdns_core::observability::status::ServerStatus;
 
 /// Returns the browser tab's title. It includes the server's name because several dashboards may be open.
 pub(super) fn tab_title(status: &ServerStatus) -> String {

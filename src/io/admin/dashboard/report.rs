@@ -4,7 +4,7 @@
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::render_attribution;
-use crate::observability::history::document::{ReportDocument, ReportRow, ReportSection};
+use steerdns_core::observability::history::document::{ReportDocument, ReportRow, ReportSection};
 
 /// The report's Content Security Policy (CSP 3), which allows only inline styles.
 const CSP: &str = "default-src 'none'; style-src 'unsafe-inline'";

@@ -12,17 +12,17 @@ use tokio::sync::Semaphore;
 
 use super::query_param;
 use super::read::run_with_permit;
-use crate::authority::impact::coverage_map::CoverageMap;
-use crate::io::admin::authorization::ReadAccess;
-use crate::io::admin::backend::SharedBackend;
-use crate::io::admin::dashboard::{
+use crate::admin::authorization::ReadAccess;
+use crate::admin::backend::SharedBackend;
+use crate::admin::dashboard::{
     CSP, DashboardData, DashboardParams, MAX_DASHBOARD_EVENTS, SCRIPT, STYLESHEET, render_dashboard,
 };
-use crate::io::admin::explain_request::ExplainRequest;
-use crate::io::admin::problem::ApiError;
-use crate::io::admin::requests::MapRequest;
-use crate::io::clock::unix_now;
-use crate::observability::alert::message::format_rfc3339;
+use crate::admin::explain_request::ExplainRequest;
+use crate::admin::problem::ApiError;
+use crate::admin::requests::MapRequest;
+use crate::clock::unix_now;
+use steerdns_core::authority::impact::coverage_map::CoverageMap;
+use steerdns_core::observability::alert::message::format_rfc3339;
 
 /// Returns the dashboard routes. `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {

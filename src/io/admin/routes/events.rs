@@ -17,10 +17,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::{query_param, query_param_u64, read};
-use crate::io::admin::authorization::{AdminPeer, ReadAccess, StreamingGuard};
-use crate::io::admin::backend::SharedBackend;
-use crate::io::admin::events::EventLog;
-use crate::io::admin::problem::ApiError;
+use crate::admin::authorization::{AdminPeer, ReadAccess, StreamingGuard};
+use crate::admin::backend::SharedBackend;
+use crate::admin::events::EventLog;
+use crate::admin::problem::ApiError;
 
 /// How many clients may stream events concurrently, per listener.
 const MAX_SUBSCRIBERS: usize = 24;

@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{TextBody, query_param};
-use crate::authority::plan::access::AdminRole;
-use crate::io::admin::authorization::{AdminPeer, bearer_token};
-use crate::io::admin::backend::SharedBackend;
-use crate::io::admin::error::{AdminError, AdminErrorKind};
-use crate::io::admin::problem::ApiError;
-use crate::io::admin::requests::{LoadReporter, PushedLoad, or_default};
+use crate::admin::authorization::{AdminPeer, bearer_token};
+use crate::admin::backend::SharedBackend;
+use crate::admin::error::{AdminError, AdminErrorKind};
+use crate::admin::problem::ApiError;
+use crate::admin::requests::{LoadReporter, PushedLoad, or_default};
+use steerdns_core::authority::plan::access::AdminRole;
 
 /// The body of `PUT /load/CLUSTER/NODE`.
 #[derive(Default, Deserialize)]

@@ -14,18 +14,18 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::{deserialize_query, query_param, query_param_u64};
-use crate::base::metrics::Exposition;
-use crate::io::admin::authorization::ReadAccess;
-use crate::io::admin::backend::SharedBackend;
-use crate::io::admin::background::{ResponseCoalescer, run_in_background};
-use crate::io::admin::error::AdminError;
-use crate::io::admin::explain_request::ExplainRequest;
-use crate::io::admin::problem::ApiError;
-use crate::io::admin::requests::{HistoryRequest, RecordQuery};
-use crate::io::admin::responses::DrillStatus;
-use crate::io::state::HistoryPage;
-use crate::observability::alert::message::parse_rfc3339;
-use crate::observability::history::period::{ReportPeriod, saturating_millis};
+use crate::admin::authorization::ReadAccess;
+use crate::admin::backend::SharedBackend;
+use crate::admin::background::{ResponseCoalescer, run_in_background};
+use crate::admin::error::AdminError;
+use crate::admin::explain_request::ExplainRequest;
+use crate::admin::problem::ApiError;
+use crate::admin::requests::{HistoryRequest, RecordQuery};
+use crate::admin::responses::DrillStatus;
+use crate::state::HistoryPage;
+use steerdns_core::base::metrics::Exposition;
+use steerdns_core::observability::alert::message::parse_rfc3339;
+use steerdns_core::observability::history::period::{ReportPeriod, saturating_millis};
 
 /// How many audit log entries are returned by default.
 const DEFAULT_AUDIT_ENTRIES: u64 = 100;

@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::TextBody;
-use crate::io::admin::authorization::OperatorAccess;
-use crate::io::admin::backend::{AuditContext, SharedBackend};
-use crate::io::admin::error::AdminError;
-use crate::io::admin::problem::ApiError;
-use crate::io::admin::requests::{ChangeRequest, ClearOverrideRequest};
-use crate::io::admin::responses::ChangeResponse;
+use crate::admin::authorization::OperatorAccess;
+use crate::admin::backend::{AuditContext, SharedBackend};
+use crate::admin::error::AdminError;
+use crate::admin::problem::ApiError;
+use crate::admin::requests::{ChangeRequest, ClearOverrideRequest};
+use crate::admin::responses::ChangeResponse;
 
 /// Deserializes the parameters of one route. It may rewrite them into the form that the audit log records.
 type RequestParser = fn(&mut Value) -> Result<ChangeRequest, MalformedRequest>;

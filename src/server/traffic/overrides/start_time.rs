@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::config::text::wording::format_count;
-use crate::observability::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
+use steerdns_config::text::wording::format_count;
+use steerdns_core::observability::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
 
 /// How far in the future an override may start.
 const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);

@@ -2,16 +2,16 @@
 
 use std::net::IpAddr;
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::merge::SiteRouting;
-use crate::config::import::model::ImportedRule;
-use crate::config::import::terraform::regions;
-use crate::config::import::terraform::state::{nested_blocks, string_attr, string_list_attr};
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::{Continent, Country, Prefix, Subdivision};
+use crate::diagnostic::Diagnostic;
+use crate::import::merge::SiteRouting;
+use crate::import::model::ImportedRule;
+use crate::import::terraform::regions;
+use crate::import::terraform::state::{nested_blocks, string_attr, string_list_attr};
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivision};
 
 /// Converts geographic routing. The most specific location wins, and its clients get no other endpoint.
 pub(super) fn convert_geographic_routing(

@@ -8,10 +8,10 @@ use super::state::{
     TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
 };
 use super::zones::RecordInZone;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::value::SourceValue;
-use crate::config::import::zonefile;
-use crate::config::zonefile::normalize::quote_character_string;
+use crate::diagnostic::Diagnostic;
+use crate::import::value::SourceValue;
+use crate::import::zonefile;
+use crate::zonefile::normalize::quote_character_string;
 
 pub(super) const RECORD_TYPES: [&str; 9] = [
     "azurerm_dns_a_record",

@@ -5,21 +5,21 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::geo_routing::{convert_geographic_routing, convert_subnet_routing};
 use super::{ENDPOINT_TYPES, PROFILE_TYPES};
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::http_checks;
-use crate::config::import::merge::SiteRouting;
-use crate::config::import::model::{ImportedProbe, ImportedService, ImportedSite, add_node};
-use crate::config::import::record_list::ImportedZoneBuilder;
-use crate::config::import::terraform::state::{
+use crate::diagnostic::Diagnostic;
+use crate::import::http_checks;
+use crate::import::merge::SiteRouting;
+use crate::import::model::{ImportedProbe, ImportedService, ImportedSite, add_node};
+use crate::import::record_list::ImportedZoneBuilder;
+use crate::import::terraform::state::{
     TerraformResource, TerraformState, nested_blocks, string_attr, string_list_attr,
     warn_unsupported_attributes,
 };
-use crate::config::import::terraform::zones::{TerraformZones, parse_fqdn};
-use crate::config::import::terraform::{pools, regions};
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::health::check::CheckKind;
+use crate::import::terraform::zones::{TerraformZones, parse_fqdn};
+use crate::import::terraform::{pools, regions};
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::CheckKind;
 
 const TRAFFIC_MANAGER_DOMAIN: &str = "trafficmanager.net";
 /// The maximum number of profiles followed for one name, and Azure's nesting limit. A file can still contain
@@ -35,7 +35,7 @@ const ENDPOINT_ATTRIBUTES: &str = "profile_id profile_name type target target_re
     min_child_endpoints";
 
 /// The Traffic Manager profiles from all files.
-pub(in crate::config::import::terraform) struct TrafficManagers<'s> {
+pub(in crate::import::terraform) struct TrafficManagers<'s> {
     state: &'s TerraformState,
     /// The profiles by DNS name, in lowercase and without the trailing dot.
     by_name: HashMap<String, &'s TerraformResource>,
@@ -54,7 +54,7 @@ fn profile_fqdn(profile: &TerraformResource) -> Option<String> {
 
 impl<'s> TrafficManagers<'s> {
     /// Indexes the Traffic Manager profiles in `state` by domain name, and their endpoints by profile.
-    pub(in crate::config::import::terraform) fn new(state: &'s TerraformState) -> TrafficManagers<'s> {
+    pub(in crate::import::terraform) fn new(state: &'s TerraformState) -> TrafficManagers<'s> {
         let by_name = state
             .managed_resources(&PROFILE_TYPES)
             .filter_map(|profile| Some((profile_fqdn(profile)?, profile)))
@@ -85,7 +85,7 @@ impl<'s> TrafficManagers<'s> {
 
     /// Adds a service for `owner` if `target`, the name or ID that its `record` points to, is a known
     /// profile. Returns whether it is.
-    pub(in crate::config::import::terraform) fn try_add_service(
+    pub(in crate::import::terraform) fn try_add_service(
         &mut self,
         zone: &mut ImportedZoneBuilder,
         owner: &Name,
@@ -112,7 +112,7 @@ impl<'s> TrafficManagers<'s> {
 
     /// Adds a service for each profile that no record points to, in `default_zone` or else in Azure's own
     /// zone.
-    pub(in crate::config::import::terraform) fn add_unreferenced_profiles(
+    pub(in crate::import::terraform) fn add_unreferenced_profiles(
         mut self,
         zones: &mut TerraformZones<'_>,
         default_zone: Option<&Name>,

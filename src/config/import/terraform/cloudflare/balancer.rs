@@ -1,19 +1,19 @@
 //! Converts Cloudflare load balancers into services: which clients get which pools, and in what order.
 
 use super::pool;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::format_truncated_list;
-use crate::config::import::model::{ImportedRule, ImportedService, ImportedSite};
-use crate::config::import::terraform::state::{
+use crate::diagnostic::Diagnostic;
+use crate::import::format_truncated_list;
+use crate::import::model::{ImportedRule, ImportedService, ImportedSite};
+use crate::import::terraform::state::{
     TerraformState, is_set, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
 };
-use crate::config::import::terraform::{pools, regions};
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::dns::wire::name::Name;
-use crate::steering::rules::ClientMatch;
-use crate::topology::geo::countries;
-use crate::topology::geo::location::Country;
+use crate::import::terraform::{pools, regions};
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::Country;
 
 /// Attributes that are imported, or that do not affect answers. Session attributes matter only with
 /// `session_affinity`, which gets a warning.

@@ -7,10 +7,10 @@ mod pool;
 use super::azure::TrafficManagers;
 use super::state::{TerraformState, nested_blocks, string_attr, warn_unsupported_attributes};
 use super::zones::RecordInZone;
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::value::SourceValue;
-use crate::config::import::zonefile;
-use crate::config::zonefile::normalize::quote_character_string;
+use crate::diagnostic::Diagnostic;
+use crate::import::value::SourceValue;
+use crate::import::zonefile;
+use crate::zonefile::normalize::quote_character_string;
 
 pub(super) const RECORD_TYPES: [&str; 2] = ["cloudflare_record", "cloudflare_dns_record"];
 pub(super) const BALANCER_TYPES: [&str; 1] = ["cloudflare_load_balancer"];

@@ -1,16 +1,16 @@
 //! Converts Cloudflare load balancer pools and their monitors.
 
-use crate::config::diagnostic::Diagnostic;
-use crate::config::import::http_checks;
-use crate::config::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
-use crate::config::import::terraform::pools;
-use crate::config::import::terraform::state::{
+use crate::diagnostic::Diagnostic;
+use crate::import::http_checks;
+use crate::import::model::{ImportedNode, ImportedProbe, ImportedSite, add_node};
+use crate::import::terraform::pools;
+use crate::import::terraform::state::{
     TerraformState, nested_blocks, string_attr, string_list_attr, warn_unsupported_attributes,
 };
-use crate::config::import::value::SourceValue;
-use crate::config::text::wording::format_value;
-use crate::health::check::{CheckKind, HttpMethod, IcmpCheck};
-use crate::topology::geo::location::GeoPoint;
+use crate::import::value::SourceValue;
+use crate::text::wording::format_value;
+use steerdns_core::health::check::{CheckKind, HttpMethod, IcmpCheck};
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// Attributes that are imported, or that do not affect answers.
 const POOL_ATTRIBUTES: &str = "origins enabled minimum_origins latitude longitude monitor origin_steering load_shedding check_regions \

@@ -1,0 +1,12 @@
+//! The core of steerdns: the DNS protocol, health state, steering, and query answering.
+//!
+//! This crate performs no I/O and reads no clock. Time, bytes and randomness are arguments, so tests can run
+//! it in virtual time. It is internal to steerdns and has no stable API.
+
+pub mod authority;
+pub mod base;
+pub mod dns;
+pub mod health;
+pub mod observability;
+pub mod steering;
+pub mod topology;

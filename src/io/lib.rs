@@ -1,0 +1,15 @@
+//! All code that touches sockets, disks and other programs. These modules do not import each other, except
+//! for [`clock`], so each can be read on its own.
+
+pub mod admin;
+pub mod clock;
+pub mod dns_notify;
+pub mod dnstap;
+pub mod fleet;
+#[cfg(unix)]
+pub mod git;
+pub mod load;
+pub mod logs;
+pub mod notifier;
+pub mod probe;
+pub mod state;

@@ -1,0 +1,62 @@
+//! The slow path: a queue for queries that must wait for the first probes, need a signature, or need the disk
+//! or the publisher. Each query carries a callback that sends its response.
+
+use std::fmt;
+
+use tokio::sync::mpsc;
+
+use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
+use steerdns_core::authority::answer::worker::DeferredQuery;
+
+/// The sending end of the bounded slow path queue. A full queue rejects queries.
+#[derive(Clone, Debug)]
+pub struct SlowPathSender(mpsc::Sender<SlowPathJob>);
+
+/// A deferred query, with the callback that sends its response to the client.
+pub struct SlowPathJob {
+    /// The query.
+    pub query: DeferredQuery,
+    /// The client address, server address and transport.
+    pub endpoints: ExchangeEndpoints,
+    send_response: ResponseCallback,
+}
+
+/// Sends a response to the client.
+type ResponseCallback = Box<dyn FnOnce(&[u8]) + Send>;
+
+/// Creates a slow path queue for `capacity` queries (at least 1), and returns both ends.
+pub fn slow_path_channel(capacity: usize) -> (SlowPathSender, mpsc::Receiver<SlowPathJob>) {
+    let (sender, receiver) = mpsc::channel(capacity.max(1));
+    (SlowPathSender(sender), receiver)
+}
+
+impl SlowPathSender {
+    /// Queues `job` without blocking. Returns `false` if the queue is full or closed.
+    pub(crate) fn try_enqueue(&self, job: SlowPathJob) -> bool {
+        self.0.try_send(job).is_ok()
+    }
+}
+
+impl SlowPathJob {
+    /// Creates a job that passes the response to `query`, if any, to `send_response`.
+    pub(crate) fn new(
+        query: DeferredQuery,
+        endpoints: ExchangeEndpoints,
+        send_response: impl FnOnce(&[u8]) + Send + 'static,
+    ) -> SlowPathJob {
+        SlowPathJob { query, endpoints, send_response: Box::new(send_response) }
+    }
+
+    /// Sends `message` from the socket on which the query arrived. Never blocks: over UDP, the response is
+    /// lost if the send buffer is full. If the job is dropped instead, the client gets no response.
+    pub fn respond(self, message: &[u8]) {
+        (self.send_response)(message);
+    }
+}
+
+impl fmt::Debug for SlowPathJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SlowPathJob { query, endpoints, send_response: _ } = self;
+        f.debug_struct("Errand").field("query", query).field("endpoints", endpoints).finish()
+    }
+}

@@ -1,0 +1,288 @@
+//! Content Steering: the manifest that HLS and DASH players reload during playback
+//! (draft-pantos-content-steering, ETSI TS 103 998).
+//!
+//! The playlist only needs one pathway, its *base*; the clusters are clones of it with other hosts. The
+//! server keeps no per-player state. `RELOAD-URI` is the player's URL with its own parameters, plus the state
+//! that the next manifest depends on:
+//!
+//! ```text
+//! base    the playlist's pathway
+//! asked   the Unix time of the player's previous request, in seconds
+//! due     the time at which the player should reload
+//! ```
+//!
+//! Behind a proxy, only the player knows its URL. Shaka Player does not accept a relative reference, so
+//! `RELOAD-URI` is omitted there. Players then reuse the same URL, with the proxy's path and their tokens.
+//!
+//! A player that can continue always gets a manifest, whatever is down: after an error, some players retry in
+//! a tight loop and others never retry.
+
+use std::iter::repeat;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use hyper::header::{self, HeaderValue};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::json::parse_domain_name;
+use super::resolve::select_client_subnet;
+use super::{
+    HttpConnectionContext, HttpRequestInfo, HttpResponse, privately_cacheable_response, text_response,
+};
+use crate::handler::CachedClock;
+use steerdns_core::authority::content_steering::{
+    PathwayError, PathwayRanking, SteeredPlayer, rank_pathways,
+};
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::topology::cluster::{ClusterId, Inventory};
+
+/// The media type of the manifest.
+const MANIFEST_TYPE: &str = "application/vnd.apple.steering-list";
+/// The pathway of playlists that do not name one.
+const DEFAULT_PATHWAY: &str = ".";
+/// How many times a request checks whether the first probes after startup have finished. It waits for them,
+/// as DNS queries do.
+const WARMUP_POLLS: u32 = 40;
+/// The interval between those checks.
+const WARMUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum TTL of a manifest built before the first probes have finished.
+const WARMUP_TTL_SECS: u32 = 5;
+/// The maximum number of pathways read from one report. A manifest has fewer.
+const MAX_REPORTED_PATHWAYS: usize = 16;
+/// The maximum number of the player's own URL parameters that `RELOAD-URI` repeats.
+const MAX_PASSTHROUGH_PARAMS: usize = 16;
+/// The maximum TTL for players that poll too often. Rejecting the request instead would disable steering in
+/// some players.
+const MAX_BACKOFF_TTL_SECS: u32 = 300;
+
+/// Returns the steering manifest for `service`, and records the throughput that the player reports.
+pub(super) async fn handle_get(
+    context: &HttpConnectionContext,
+    request: &HttpRequestInfo,
+    service: &str,
+) -> HttpResponse {
+    let snapshot_cell = Arc::clone(&context.responder.borrow().handler_context().snapshot_cell);
+    for _ in 0..WARMUP_POLLS {
+        if !snapshot_cell.load().is_warming_up {
+            break;
+        }
+        sleep(WARMUP_POLL_INTERVAL).await;
+    }
+    let (now, snapshot) = (CachedClock::start().now(), snapshot_cell.load());
+    let inventory = &snapshot.plan.inventory;
+    let base_param = request.non_empty_param("base");
+    let assumed_last_request = now.unix_secs.saturating_sub(2 * u64::from(context.config.max_ttl_secs));
+    let PlayerReport { base, used, current } = parse_player_report(request, inventory, assumed_last_request);
+    let subnet = select_client_subnet(
+        request.non_empty_param("edns_client_subnet"),
+        request.client.endpoints.peer.ip(),
+    );
+    if subnet.is_none() && base_param.is_none() {
+        return text_response(StatusCode::BAD_REQUEST, "`edns_client_subnet` is no network");
+    }
+    let network = subnet.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
+    let player =
+        SteeredPlayer { address: request.client.endpoints.peer.ip(), network, current_cluster: current };
+    let pathway_set = parse_domain_name(service).map_err(|_| PathwayError::UnknownService);
+    let pathway_set = pathway_set
+        .and_then(|name| rank_pathways(&snapshot, &name, player, context.config.drain_period, now));
+    let (pathway_set, ttl_secs) = match (pathway_set, base_param) {
+        (Ok(pathway_set), _) => {
+            let ttl_secs = pathway_set.ttl_secs.min(context.config.max_ttl_secs);
+            (pathway_set, if snapshot.is_warming_up { ttl_secs.min(WARMUP_TTL_SECS) } else { ttl_secs })
+        }
+        (Err(_), Some(_)) => (PathwayRanking::default(), MAX_BACKOFF_TTL_SECS),
+        (Err(PathwayError::UnknownService), None) => {
+            return text_response(StatusCode::NOT_FOUND, "no service has this name");
+        }
+        (Err(PathwayError::NotExposed), None) => {
+            let message = "the clusters have no names that players could use: write `expose = \"clusters\"` into the file of the zone";
+            return text_response(StatusCode::NOT_FOUND, message);
+        }
+    };
+    let player_ip = network.and_then(|network| network.address()).unwrap_or(player.address);
+    for (id, throughput) in used {
+        context.config.player_stats.record_report(
+            &inventory.cluster(id).key,
+            player_ip,
+            throughput,
+            now.unix_secs,
+        );
+    }
+    let ttl_secs = apply_polling_backoff(ttl_secs, parse_time_param(request, "due"), now.unix_secs);
+    let (priority, clones) = build_priority_and_clones(inventory, &pathway_set, base);
+    let mut manifest = json!({ "VERSION": 1, "TTL": ttl_secs, "PATHWAY-PRIORITY": priority });
+    if let Some(url) = &request.url {
+        manifest["RELOAD-URI"] =
+            (url.clone() + &build_reload_query(&request.query_string, base, now.unix_secs, ttl_secs)).into();
+    }
+    // An empty list is an error for media3.
+    if !clones.is_empty() {
+        manifest["PATHWAY-CLONES"] = clones.into();
+    }
+    let mut response = privately_cacheable_response(MANIFEST_TYPE, 0, manifest.to_string().into());
+    let exposed = HeaderValue::from_static("Retry-After");
+    response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+    response
+}
+
+/// The state that a player reports in its request.
+struct PlayerReport<'a> {
+    /// The pathway of the player's playlist.
+    base: &'a str,
+    /// The clusters that the player has used since its last request, with their throughputs in bit/s. The
+    /// current one is last.
+    used: Vec<(ClusterId, Option<f64>)>,
+    /// The player's current cluster and the Unix time of its previous request, in seconds. `None` if it is
+    /// just starting playback, or uses a pathway that is not a cluster.
+    current: Option<(ClusterId, u64)>,
+}
+
+/// Parses the player's state from the query parameters. A player without `RELOAD-URI` is assumed to have last
+/// polled at `assumed_last_request` (Unix seconds), and to be playing if it uses a pathway other than its
+/// playlist's.
+fn parse_player_report<'a>(
+    request: &'a HttpRequestInfo,
+    inventory: &Inventory,
+    assumed_last_request: u64,
+) -> PlayerReport<'a> {
+    let mut reported = parse_reported_pathways(|key| request.param(key));
+    let base =
+        request.non_empty_param("base").or(reported.first().map(|(key, _)| *key)).unwrap_or(DEFAULT_PATHWAY);
+    let is_reload = parse_time_param(request, "due").is_some();
+    let is_playing = is_reload || reported.iter().any(|(key, _)| *key != base);
+    // In its first request, a player only reports where it would start, and has not measured anything.
+    if !is_reload && request.url.is_some() {
+        reported.clear();
+    }
+    let used: Vec<_> = reported
+        .into_iter()
+        .filter_map(|(key, throughput)| Some((inventory.find_id(key)?, throughput)))
+        .collect();
+    let last_request = parse_time_param(request, "asked").unwrap_or_default().max(assumed_last_request);
+    let current = used.last().filter(|_| is_playing).map(|(id, _)| (*id, last_request));
+    PlayerReport { base, used, current }
+}
+
+/// Parses the query parameter `key` as a Unix time in seconds, as set by `RELOAD-URI`.
+fn parse_time_param(request: &HttpRequestInfo, key: &str) -> Option<u64> {
+    request.param(key)?.parse().ok()
+}
+
+/// Builds the query string of `RELOAD-URI` from the current `query`. Parameters that neither this server nor
+/// the player's engine adds are copied byte for byte, because a proxy may have signed them.
+fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) -> String {
+    let is_passthrough = |pair: &&str| {
+        let key = form_urlencoded::parse(pair.as_bytes()).next().map(|(key, _)| key).unwrap_or_default();
+        let is_ours = matches!(&*key, "" | "base" | "asked" | "due");
+        !is_ours && !key.starts_with("_HLS_") && !key.starts_with("_DASH_")
+    };
+    let base = form_urlencoded::Serializer::new(String::new()).append_pair("base", base).finish();
+    let mut reload_query = format!("?{base}");
+    for pair in query.split('&').filter(is_passthrough).take(MAX_PASSTHROUGH_PARAMS) {
+        reload_query.extend(["&", pair]);
+    }
+    reload_query + &format!("&asked={unix_secs}&due={}", unix_secs + u64::from(ttl_secs))
+}
+
+/// Parses the pathways that a player has used since its last request, with their throughputs in bit/s. The
+/// current one is last. `param` looks up a query parameter. DASH players list several pathways, and some
+/// quote the values.
+fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(&'a str, Option<f64>)> {
+    let list = |keys: [&str; 2]| {
+        let value = keys.into_iter().find_map(&param).unwrap_or_default();
+        value.trim_matches('"').split(',').map(str::trim)
+    };
+    let throughputs = list(["_HLS_throughput", "_DASH_throughput"]).map(|throughput| throughput.parse().ok());
+    let reports = list(["_HLS_pathway", "_DASH_pathway"]).zip(throughputs.chain(repeat(None)));
+    reports.filter(|(key, _)| !key.is_empty()).take(MAX_REPORTED_PATHWAYS).collect()
+}
+
+/// Builds `PATHWAY-PRIORITY` and `PATHWAY-CLONES` (clones of `base`). Clusters that are out of rotation get a
+/// clone too, because video.js ignores clones added later.
+fn build_priority_and_clones<'p>(
+    inventory: &'p Inventory,
+    pathway_set: &PathwayRanking,
+    base: &'p str,
+) -> (Vec<&'p str>, Vec<Value>) {
+    let mut clones = Vec::new();
+    let mut priority: Vec<&str> =
+        pathway_set.clusters.iter().map(|(id, _)| &*inventory.cluster(*id).key).collect();
+    for (id, host) in pathway_set.clusters.iter().chain(&pathway_set.unavailable) {
+        let key = &*inventory.cluster(*id).key;
+        if key != base {
+            let host = host.to_string();
+            let replacement = json!({ "HOST": host.trim_end_matches('.'), "PARAMS": {} });
+            clones.push(json!({ "BASE-ID": base, "ID": key, "URI-REPLACEMENT": replacement }));
+        }
+    }
+    // With a single entry, hls.js would not fail over by itself when segments fail.
+    if !priority.contains(&base) && (inventory.find_id(base).is_none() || priority.len() <= 1) {
+        priority.push(base);
+    }
+    (priority, clones)
+}
+
+/// Extends `ttl_secs` for a player that reloads well before `due` (Unix seconds), by more each time. If `due`
+/// is further away than the maximum TTL, a clock was wrong, and no backoff applies.
+fn apply_polling_backoff(ttl_secs: u32, due: Option<u64>, unix_secs: u64) -> u32 {
+    let early_secs = due.map_or(0, |due| due.saturating_sub(unix_secs));
+    let early_secs =
+        if early_secs > MAX_BACKOFF_TTL_SECS.max(ttl_secs).into() { 0 } else { early_secs as u32 };
+    if early_secs > ttl_secs / 2 {
+        (ttl_secs + early_secs).min(MAX_BACKOFF_TTL_SECS.max(ttl_secs))
+    } else {
+        ttl_secs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{apply_polling_backoff, build_reload_query, parse_reported_pathways};
+
+    #[test]
+    fn reload_query_keeps_player_parameters_and_drops_engine_parameters() {
+        let query = "base=old&hdnts=exp=1~acl=/*~hmac=f%2f&_HLS_pathway=%22sin%22&due=9&&edns_client_subnet=192.0.2.0%2F24&_DASH_throughput=5";
+        let passthrough = "hdnts=exp=1~acl=/*~hmac=f%2f&edns_client_subnet=192.0.2.0%2F24";
+        assert_eq!(
+            build_reload_query(query, "a b&c", 1000, 20),
+            format!("?base=a+b%26c&{passthrough}&asked=1000&due=1020")
+        );
+        assert_eq!(build_reload_query("", "dns", 1000, 20), "?base=dns&asked=1000&due=1020");
+    }
+
+    #[test]
+    fn frequent_polling_increases_the_ttl_up_to_five_minutes() {
+        assert_eq!(apply_polling_backoff(30, None, 1000), 30);
+        assert_eq!(apply_polling_backoff(30, Some(1000), 1001), 30);
+        assert_eq!(apply_polling_backoff(30, Some(1010), 1000), 30, "a little early");
+        let (mut ttl_secs, mut ttls) = (30, Vec::new());
+        for _ in 0..12 {
+            ttl_secs = apply_polling_backoff(30, Some(1000 + u64::from(ttl_secs)), 1001);
+            ttls.push(ttl_secs);
+        }
+        assert_eq!(ttls[..3], [59, 88, 117]);
+        assert_eq!(ttls[11], 300);
+        assert_eq!(apply_polling_backoff(30, Some(1000 + 3600), 1000), 30, "the clock was ahead");
+        assert_eq!(apply_polling_backoff(600, Some(2000), 1000), 600, "what the service has may be longer");
+    }
+
+    #[test]
+    fn hls_players_report_one_pathway_and_dash_players_several() {
+        let parse = |pathways: &'static str, throughputs: &'static str, kind: &str| {
+            let keys = [format!("_{kind}_pathway"), format!("_{kind}_throughput")];
+            parse_reported_pathways(move |key| {
+                keys.iter().position(|candidate| candidate == key).map(|index| [pathways, throughputs][index])
+            })
+        };
+        assert_eq!(parse("sin", "4000000", "HLS"), [("sin", Some(4e6))]);
+        assert_eq!(
+            parse("\"sin,fra\"", "\"4000000,250\"", "DASH"),
+            [("sin", Some(4e6)), ("fra", Some(250.0))]
+        );
+        assert_eq!(parse("sin, fra", "", "DASH"), [("sin", None), ("fra", None)]);
+        assert_eq!(parse("", "5", "HLS"), []);
+    }
+}

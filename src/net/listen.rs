@@ -1,0 +1,184 @@
+//! Binds sockets without reading from them, so that errors surface before anything is served.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::handler::STOP_POLL_INTERVAL;
+
+/// The send and receive buffer size of a UDP socket: enough for about 10,000 queries.
+const SOCKET_BUFFER_BYTES: usize = 4 << 20;
+/// The maximum number of connections that the kernel queues until they are accepted.
+const BACKLOG: i32 = 1024;
+/// For port 0: how many free UDP ports to try until one is also free for TCP.
+const MAX_BIND_ATTEMPTS: usize = 16;
+
+/// The UDP sockets and TCP listeners bound to one address.
+#[derive(Debug)]
+pub struct BoundSockets {
+    /// The bound address. If port 0 was requested, this has the port that the kernel chose.
+    pub address: SocketAddr,
+    /// One socket per worker thread. They share the load through `SO_REUSEPORT`.
+    pub udp: Vec<UdpSocket>,
+    /// One listener per worker thread. They share the load through `SO_REUSEPORT`.
+    pub tcp: Vec<TcpListener>,
+}
+
+/// Binds `udp_count` UDP sockets and `tcp_count` TCP listeners to the same address and port.
+///
+/// Only Linux balances load between sockets on one port, so other systems get at most one of each.
+pub fn bind_listeners(address: SocketAddr, udp_count: usize, tcp_count: usize) -> io::Result<BoundSockets> {
+    bind_with_retries(address, udp_count, tcp_count, false)
+}
+
+/// Like [`bind_listeners`], but for an address that this machine does not have yet, such as a floating IP.
+/// The sockets work once the address is assigned. Requires Linux.
+pub fn bind_nonlocal(address: SocketAddr, udp_count: usize, tcp_count: usize) -> io::Result<BoundSockets> {
+    bind_with_retries(address, udp_count, tcp_count, true)
+}
+
+/// Binds the sockets. For port 0, retries until the chosen port is free for both UDP and TCP. `freebind`
+/// allows a nonlocal address.
+fn bind_with_retries(
+    address: SocketAddr,
+    udp_count: usize,
+    tcp_count: usize,
+    freebind: bool,
+) -> io::Result<BoundSockets> {
+    let max_count = if cfg!(target_os = "linux") { usize::MAX } else { 1 };
+    let (udp_count, tcp_count) = (udp_count.min(max_count), tcp_count.min(max_count));
+    let mut attempts_left =
+        if address.port() == 0 && udp_count > 0 && tcp_count > 0 { MAX_BIND_ATTEMPTS } else { 1 };
+    loop {
+        attempts_left -= 1;
+        match try_bind_sockets(address, udp_count, tcp_count, freebind) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempts_left > 0 => {}
+            result => return result,
+        }
+    }
+}
+
+/// Makes one attempt to bind all sockets to the same port. Fails if another process already uses it.
+fn try_bind_sockets(
+    mut address: SocketAddr,
+    udp_count: usize,
+    tcp_count: usize,
+    freebind: bool,
+) -> io::Result<BoundSockets> {
+    let mut listeners = BoundSockets { address, udp: Vec::new(), tcp: Vec::new() };
+    for kind in [Type::DGRAM, Type::STREAM] {
+        let count = if kind == Type::DGRAM { udp_count } else { tcp_count };
+        if count > 0 && address.port() != 0 {
+            // With SO_REUSEPORT, a second server run by the same user would silently take half of the
+            // queries. This trial bind without it fails if another process has the port.
+            create_socket(address, kind, freebind)?.bind(&address.into())?;
+        }
+        for _ in 0..count {
+            let socket = create_socket(address, kind, freebind)?;
+            if count > 1 {
+                enable_reuse_port(&socket)?;
+            }
+            socket.bind(&address.into())?;
+            if kind == Type::DGRAM {
+                let socket = UdpSocket::from(socket);
+                address = socket.local_addr()?;
+                listeners.udp.push(socket);
+            } else {
+                socket.listen(BACKLOG)?;
+                let listener = TcpListener::from(socket);
+                address = listener.local_addr()?;
+                listeners.tcp.push(listener);
+            }
+        }
+    }
+    listeners.address = address;
+    Ok(listeners)
+}
+
+/// Creates a socket with all options that must be set before binding. `freebind` allows a nonlocal address.
+fn create_socket(address: SocketAddr, kind: Type, freebind: bool) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), kind, None::<Protocol>)?;
+    #[cfg(target_os = "linux")]
+    match address {
+        _ if !freebind => {}
+        SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
+        SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = freebind;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?; // IPv4 has its own listeners
+    }
+    if kind == Type::DGRAM {
+        // The system may silently limit the size (net.core.rmem_max).
+        let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+        let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+        socket.set_read_timeout(Some(STOP_POLL_INTERVAL))?;
+        #[cfg(target_os = "linux")]
+        crate::udp::options::apply_udp_options(&socket, address)?;
+    } else {
+        socket.set_reuse_address(true)?; // connections from the previous run may still be in TIME_WAIT
+        socket.set_nonblocking(true)?;
+    }
+    Ok(socket)
+}
+
+/// Sets `SO_REUSEPORT`, so that each worker thread can bind its own socket to the same address.
+#[cfg(unix)]
+fn enable_reuse_port(socket: &Socket) -> io::Result<()> {
+    socket.set_reuse_port(true)
+}
+
+/// Does nothing, because only Unix has `SO_REUSEPORT`.
+#[cfg(not(unix))]
+fn share_port(_: &Socket) -> io::Result<()> {
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_0_resolves_to_the_same_port_for_all_sockets() {
+        let listeners = bind_listeners("127.0.0.1:0".parse().unwrap(), 3, 2).unwrap();
+        assert_ne!(listeners.address.port(), 0);
+        for socket in &listeners.udp {
+            assert_eq!(socket.local_addr().unwrap(), listeners.address);
+        }
+        for listener in &listeners.tcp {
+            assert_eq!(listener.local_addr().unwrap(), listeners.address);
+        }
+        if cfg!(target_os = "linux") {
+            assert_eq!((listeners.udp.len(), listeners.tcp.len()), (3, 2));
+        }
+    }
+
+    #[test]
+    fn a_second_server_cannot_share_the_port_by_accident() {
+        let first = bind_listeners("127.0.0.1:0".parse().unwrap(), 2, 0).unwrap();
+        assert_eq!(bind_listeners(first.address, 2, 0).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let first = bind_listeners("127.0.0.1:0".parse().unwrap(), 0, 2).unwrap();
+        assert_eq!(bind_listeners(first.address, 0, 2).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn nonlocal_address_can_be_bound() {
+        // TEST-NET-1: no machine has it.
+        let absent = "192.0.2.53:0".parse().unwrap();
+        assert_eq!(bind_listeners(absent, 1, 1).unwrap_err().kind(), io::ErrorKind::AddrNotAvailable);
+        assert_ne!(bind_nonlocal(absent, 1, 1).unwrap().address.port(), 0);
+    }
+
+    #[test]
+    fn ipv6_wildcard_does_not_bind_ipv4() {
+        // A port that is free for one family may be taken for the other, but hardly on every attempt.
+        let bound_both = (0..MAX_BIND_ATTEMPTS).any(|_| {
+            let v6 = bind_listeners("[::]:0".parse().unwrap(), 1, 1).unwrap();
+            bind_listeners(SocketAddr::new("0.0.0.0".parse().unwrap(), v6.address.port()), 1, 1).is_ok()
+        });
+        assert!(bound_both);
+    }
+}

@@ -1,0 +1,153 @@
+//! Logs panics in the query handler, which are always bugs. Each source location is logged once, with the
+//! packet, so that a flood of such packets cannot flood the log.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::fmt::Write;
+use std::panic::{self, PanicHookInfo};
+use std::sync::{Mutex, Once};
+
+use steerdns_core::base::lock::lock_ignore_poison;
+
+/// How many bytes at the end of a packet are saved while it is handled. They almost always include its OPT
+/// record.
+const TAIL_LEN: usize = 64;
+/// The length of a DNS message header.
+const HEADER_LEN: usize = 12;
+
+thread_local! {
+    /// The location and message of this thread's last handler panic.
+    static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    static IN_HANDLER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Installs a panic hook that captures panics in the query handler, so that each is logged once with its
+/// packet. Other panics go to the previous hook.
+pub fn install_panic_hook() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let previous_hook = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if IN_HANDLER.get() {
+                LAST_PANIC.set(Some(describe_panic(info)));
+            } else {
+                previous_hook(info);
+            }
+        }));
+    });
+}
+
+/// Marks the current thread as running the query handler until dropped, so that the panic hook captures its
+/// panics.
+pub(crate) struct HandlerPanicGuard(());
+
+impl HandlerPanicGuard {
+    /// Marks the current thread as running the query handler until the guard is dropped.
+    #[inline]
+    pub(crate) fn enter() -> HandlerPanicGuard {
+        IN_HANDLER.set(true);
+        HandlerPanicGuard(())
+    }
+}
+
+impl Drop for HandlerPanicGuard {
+    #[inline]
+    fn drop(&mut self) {
+        IN_HANDLER.set(false);
+    }
+}
+
+/// Formats a panic as `location: message`.
+fn describe_panic(info: &PanicHookInfo<'_>) -> String {
+    let location = info.location().map(ToString::to_string).unwrap_or_default();
+    let payload = info.payload();
+    let text = payload
+        .downcast_ref::<&str>()
+        .copied()
+        .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+    let message = text.unwrap_or("without a message");
+    format!("{location}: {message}")
+}
+
+/// The source locations of the handler panics logged so far, across all worker threads.
+#[derive(Debug, Default)]
+pub struct HandlerPanicLog(Mutex<HashSet<String>>);
+
+/// The maximum number of locations that are logged. Further panics are only counted.
+const MAX_LOGGED_LOCATIONS: usize = 100;
+
+impl HandlerPanicLog {
+    /// Logs this thread's last handler panic with the packet that caused it, unless its source location was
+    /// logged before. `buf` is the partly overwritten packet buffer.
+    #[cold]
+    pub(crate) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
+        let description = LAST_PANIC.take().unwrap_or_else(|| "at a place that was not noted".into());
+        let mut logged = lock_ignore_poison(&self.0);
+        // Deduplicate by location only. A message may contain values from the packet, and a flood of variants
+        // would hide other bugs.
+        let location = description.split(": ").next().unwrap_or_default();
+        if logged.len() < MAX_LOGGED_LOCATIONS && logged.insert(location.to_owned()) {
+            let packet = packet.reconstruct_hex(buf);
+            tracing::error!(
+                target: "steerdns::net::panics",
+                %packet, "an answer panicked, this is a bug, and SERVFAIL was sent: {description}; packet {packet}"
+            );
+        }
+    }
+}
+
+/// The header and tail of a query, saved before the response overwrites them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SavedPacket {
+    /// The packet's header.
+    pub(crate) header: [u8; HEADER_LEN],
+    tail: [u8; TAIL_LEN],
+    len: usize,
+}
+
+impl SavedPacket {
+    pub(crate) const EMPTY: SavedPacket =
+        SavedPacket { header: [0; HEADER_LEN], tail: [0; TAIL_LEN], len: 0 };
+
+    /// Saves the header and tail of the `len`-byte packet at the start of `buf`. Returns `None` if the header
+    /// is incomplete, or `buf` is shorter than `TAIL_LEN`.
+    #[inline]
+    pub(crate) fn capture(buf: &[u8], len: usize) -> Option<SavedPacket> {
+        let header = *buf.first_chunk()?;
+        let tail = *buf.get(len.saturating_sub(TAIL_LEN)..)?.first_chunk()?;
+        (len >= HEADER_LEN).then_some(SavedPacket { header, tail, len })
+    }
+
+    /// Reconstructs the packet from `buf` and the saved parts, as hexadecimal. The response leaves the
+    /// question intact, but may have overwritten the bytes between it and the tail.
+    fn reconstruct_hex(&self, buf: &[u8]) -> String {
+        let mut packet = buf[..self.len.min(buf.len())].to_vec();
+        let tail = self.len.min(TAIL_LEN);
+        let start = self.len - tail;
+        packet[start..].copy_from_slice(&self.tail[..tail]);
+        packet[..HEADER_LEN].copy_from_slice(&self.header);
+        packet.iter().fold(String::new(), |mut hex, byte| {
+            let _ = write!(hex, "{byte:02x}");
+            hex
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packet_is_reconstructed_after_the_response_overwrites_it() {
+        for len in [12, 40, 64, 76, 120] {
+            let mut buf = vec![0; 512];
+            (0..len).for_each(|index| buf[index] = index as u8);
+            let saved = SavedPacket::capture(&buf, len).unwrap();
+            let original = buf[..len].iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+            buf[..HEADER_LEN].fill(0xff);
+            buf[HEADER_LEN.max(len.saturating_sub(TAIL_LEN))..].fill(0xff);
+            assert_eq!(saved.reconstruct_hex(&buf), original, "{len}");
+        }
+        assert!(SavedPacket::capture(&[0; 512], 11).is_none());
+    }
+}

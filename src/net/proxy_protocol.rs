@@ -1,0 +1,212 @@
+//! Finds the address of a client behind a proxy, from the PROXY protocol or the `Forwarded` (RFC 7239) or
+//! `X-Forwarded-For` header.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::TcpStream;
+
+use steerdns_core::topology::geo::location::Prefix;
+
+/// The start of a PROXY protocol v2 header. Neither TLS nor HTTP starts this way.
+const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
+/// The start of a PROXY protocol v1 header.
+const V1_SIGNATURE: &[u8] = b"PROXY ";
+/// The maximum length of a v1 header in bytes. Proxies send it in one write, so a single read returns all of
+/// it.
+const V1_MAX_HEADER_LEN: usize = 107;
+/// The maximum number of bytes after the fixed part of a v2 header: addresses and proxy-specific extensions.
+const V2_MAX_PAYLOAD_LEN: usize = 1024;
+
+/// Returns whether `address` is in any of `networks`.
+pub(crate) fn is_in_networks(address: IpAddr, networks: &[Prefix]) -> bool {
+    let address = address.to_canonical();
+    networks.iter().any(|network| network.contains(address))
+}
+
+/// Consumes the PROXY protocol header if `stream` starts with one, and returns the client's address. Returns
+/// `None` if there is no header, or the proxy connected on its own behalf.
+pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
+    let mut peeked = [0; V1_MAX_HEADER_LEN];
+    let len = stream.peek(&mut peeked).await?;
+    let peeked = &peeked[..len];
+    if peeked.starts_with(V1_SIGNATURE) {
+        let end = peeked.windows(2).position(|pair| pair == b"\r\n").ok_or(io::ErrorKind::InvalidData)?;
+        stream.read_exact(&mut [0; V1_MAX_HEADER_LEN][..end + 2]).await?;
+        return parse_v1_line(&peeked[V1_SIGNATURE.len()..end])
+            .ok_or_else(|| io::ErrorKind::InvalidData.into());
+    }
+    if peeked.first() == V2_SIGNATURE.first() { read_v2_header(stream).await } else { Ok(None) }
+}
+
+/// Parses the client from a v1 header after its signature, such as `TCP4 198.51.100.7 192.0.2.1 12345 443`.
+/// Returns `None` if it is malformed, and `Some(None)` for `UNKNOWN`.
+fn parse_v1_line(line: &[u8]) -> Option<Option<SocketAddr>> {
+    let mut fields = std::str::from_utf8(line).ok()?.split(' ');
+    if fields.next()? == "UNKNOWN" {
+        return Some(None);
+    }
+    let client: IpAddr = fields.next()?.parse().ok()?;
+    Some(Some((client.to_canonical(), fields.nth(1)?.parse().ok()?).into()))
+}
+
+/// Reads a PROXY protocol v2 header and returns the client's address, or `None` for a LOCAL command or a
+/// non-IP family.
+async fn read_v2_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+    let mut fixed = [0; 16];
+    stream.read_exact(&mut fixed).await?;
+    let [signature @ .., command, family, high, low] = fixed;
+    let len = usize::from(u16::from_be_bytes([high, low]));
+    if signature != V2_SIGNATURE || command >> 4 != 2 || len > V2_MAX_PAYLOAD_LEN {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut addresses = vec![0; len];
+    stream.read_exact(&mut addresses).await?;
+    // LOCAL: the proxy's own health check.
+    if command & 15 == 0 {
+        return Ok(None);
+    }
+    let port = |offset: usize| Some(u16::from_be_bytes(*addresses.get(offset..)?.first_chunk()?));
+    let client = match family >> 4 {
+        1 => addresses.first_chunk::<4>().map(|bytes| IpAddr::from(Ipv4Addr::from(*bytes))).zip(port(8)),
+        2 => addresses.first_chunk::<16>().map(|bytes| IpAddr::from(Ipv6Addr::from(*bytes))).zip(port(32)),
+        _ => return Ok(None),
+    };
+    let client = client.map(|(client, port)| Some((client.to_canonical(), port).into()));
+    client.ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// Returns the client from the values of `Forwarded` headers: the last address that is not in `proxies`,
+/// since earlier ones could be forged. If all addresses are in `proxies`, returns the first, a client in
+/// their network.
+pub(crate) fn client_from_forwarded<'h>(
+    headers: impl DoubleEndedIterator<Item = &'h str>,
+    proxies: &[Prefix],
+) -> Option<IpAddr> {
+    let hops = headers.rev().flat_map(|header| header.rsplit(',')).map(|element| {
+        element.split(';').find_map(|pair| {
+            let (name, value) = pair.trim().split_once('=')?;
+            name.eq_ignore_ascii_case("for").then(|| parse_hop_address(value.trim().trim_matches('"')))?
+        })
+    });
+    find_client_hop(hops, proxies)
+}
+
+/// Like [`client_from_forwarded`], but for `X-Forwarded-For` headers.
+pub(crate) fn client_from_x_forwarded_for<'h>(
+    headers: impl DoubleEndedIterator<Item = &'h str>,
+    proxies: &[Prefix],
+) -> Option<IpAddr> {
+    find_client_hop(
+        headers.rev().flat_map(|header| header.rsplit(',')).map(|element| parse_hop_address(element.trim())),
+        proxies,
+    )
+}
+
+/// Walks `hops` from nearest to farthest and returns the first that is not in `proxies`, or the farthest if
+/// all are. Returns `None` on reaching an unparsable (`None`) hop.
+fn find_client_hop(hops: impl Iterator<Item = Option<IpAddr>>, proxies: &[Prefix]) -> Option<IpAddr> {
+    let mut client = None;
+    for hop in hops {
+        client = Some(hop?);
+        if !is_in_networks(hop?, proxies) {
+            break;
+        }
+    }
+    client
+}
+
+/// Parses an address with an optional port, such as `192.0.2.1:80` or `[2001:db8::1]`.
+fn parse_hop_address(text: &str) -> Option<IpAddr> {
+    let bare = text.strip_prefix('[').and_then(|rest| rest.split_once(']')).map(|(address, _)| address);
+    let bare = bare.or_else(|| text.split(':').next().filter(|_| text.matches(':').count() == 1));
+    Some(bare.unwrap_or(text).parse::<IpAddr>().ok()?.to_canonical())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn parse_v2_bytes(header_bytes: &[u8]) -> Result<Option<SocketAddr>, io::ErrorKind> {
+        read_v2_header(&mut &header_bytes[..]).await.map_err(|error| error.kind())
+    }
+
+    fn encode_v2_header(command: u8, family: u8, addresses: &[u8]) -> Vec<u8> {
+        let len = (addresses.len() as u16).to_be_bytes();
+        [&V2_SIGNATURE[..], &[command, family], &len, addresses].concat()
+    }
+
+    #[tokio::test]
+    async fn v2_header_yields_the_client_address() {
+        let v4 = [198, 51, 100, 7, 192, 0, 2, 1, 0x30, 0x39, 1, 187];
+        assert_eq!(
+            parse_v2_bytes(&encode_v2_header(0x21, 0x11, &v4)).await,
+            Ok(Some("198.51.100.7:12345".parse().unwrap()))
+        );
+        let mut v6 = [0; 36];
+        (v6[0], v6[1], v6[15], v6[33]) = (0x20, 1, 9, 53);
+        assert_eq!(
+            parse_v2_bytes(&encode_v2_header(0x21, 0x21, &v6)).await,
+            Ok(Some("[2001::9]:53".parse().unwrap()))
+        );
+        (v6[0], v6[1], v6[10], v6[11]) = (0, 0, 0xff, 0xff);
+        assert_eq!(
+            parse_v2_bytes(&encode_v2_header(0x21, 0x21, &v6)).await,
+            Ok(Some("0.0.0.9:53".parse().unwrap()))
+        );
+        assert_eq!(parse_v2_bytes(&encode_v2_header(0x20, 0, &[])).await, Ok(None), "its own health check");
+        for invalid in [
+            encode_v2_header(0x11, 0x11, &v4),
+            encode_v2_header(0x21, 0x11, &v4[..3]),
+            encode_v2_header(0x21, 0x11, &[0; 2000]),
+        ] {
+            assert_eq!(parse_v2_bytes(&invalid).await, Err(io::ErrorKind::InvalidData));
+        }
+        assert_eq!(
+            parse_v2_bytes(&encode_v2_header(0x21, 0x11, &v4)[..20]).await,
+            Err(io::ErrorKind::UnexpectedEof)
+        );
+    }
+
+    #[test]
+    fn v1_header_yields_the_client_address() {
+        let client = parse_v1_line(b"TCP4 198.51.100.7 192.0.2.1 12345 443");
+        assert_eq!(client, Some("198.51.100.7:12345".parse().ok()));
+        assert_eq!(
+            parse_v1_line(b"TCP6 2001:db8::7 2001:db8::1 1 443"),
+            Some("[2001:db8::7]:1".parse().ok())
+        );
+        assert_eq!(parse_v1_line(b"UNKNOWN"), Some(None));
+        for invalid in [&b"TCP4 198.51.100.7"[..], b"TCP4 x 192.0.2.1 1 2", b"\xff", b""] {
+            assert_eq!(parse_v1_line(invalid), None);
+        }
+    }
+
+    #[test]
+    fn forwarded_header_yields_the_last_non_proxy_address() {
+        let proxies = [Prefix::parse("10.0.0.0/8").unwrap()];
+        let client_from = |headers: &[&str]| {
+            client_from_forwarded(headers.iter().copied(), &proxies).map(|ip| ip.to_string())
+        };
+        assert_eq!(client_from(&["for=198.51.100.7"]).unwrap(), "198.51.100.7");
+        assert_eq!(client_from(&["for=\"[::ffff:198.51.100.7]\""]).unwrap(), "198.51.100.7");
+        assert_eq!(client_from(&["for=192.0.2.1, for=198.51.100.7;proto=https"]).unwrap(), "198.51.100.7");
+        assert_eq!(client_from(&["For=\"[2001:db8::7]:4711\"", "for=10.0.0.2:80"]).unwrap(), "2001:db8::7");
+        assert_eq!(
+            client_from(&["for=198.51.100.7, for=unknown"]),
+            None,
+            "what stands before it is not to be trusted"
+        );
+        assert_eq!(client_from(&["by=10.0.0.1"]), None);
+        assert_eq!(
+            client_from(&["for=10.9.9.9, for=10.0.0.2"]).unwrap(),
+            "10.9.9.9",
+            "a client in the proxies' network"
+        );
+        let from_xff =
+            client_from_x_forwarded_for(["192.0.2.1", "198.51.100.7, 10.0.0.2"].into_iter(), &proxies);
+        assert_eq!(from_xff, "198.51.100.7".parse().ok());
+        assert_eq!(client_from(&[]), None);
+    }
+}

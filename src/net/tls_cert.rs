@@ -1,0 +1,170 @@
+//! The TLS certificate of the encrypted listeners, reloaded when its files change.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the disk and the clock.
+
+use std::fmt;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use arc_swap::ArcSwapOption;
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use steerdns_core::base::cert_expiry;
+use steerdns_core::base::lock::lock_ignore_poison;
+
+/// The current TLS certificate and the files that it is loaded from.
+pub struct CertResolver {
+    paths: [PathBuf; 2],
+    /// The contents of the files when they were last read.
+    last_contents: Mutex<[Vec<u8>; 2]>,
+    /// The current certificate. `None` until the files hold a valid one; all handshakes fail until then.
+    current: ArcSwapOption<CertifiedKey>,
+}
+
+impl CertResolver {
+    /// Creates a resolver for the PEM files of a certificate chain and its private key. They are not read
+    /// until [`CertResolver::reload_if_changed`] is called.
+    pub fn new(certificate: PathBuf, key: PathBuf) -> CertResolver {
+        CertResolver {
+            paths: [certificate, key],
+            last_contents: Mutex::default(),
+            current: ArcSwapOption::empty(),
+        }
+    }
+
+    /// Rereads the files, and returns whether a new certificate was loaded.
+    ///
+    /// # Errors
+    /// Returns a message if the files cannot be read or do not hold a matching certificate and key. The
+    /// previous certificate stays in use. Invalid contents are reported only once, until the files change.
+    pub fn reload_if_changed(&self) -> Result<bool, String> {
+        let contents = read_pem_files(&self.paths)?;
+        let mut last_contents = lock_ignore_poison(&self.last_contents);
+        if *last_contents == contents {
+            return Ok(false);
+        }
+        let certified = parse_certified_key(&self.paths, &contents);
+        *last_contents = contents;
+        self.current.store(Some(Arc::new(certified?)));
+        Ok(true)
+    }
+
+    /// Returns the time until the certificate expires.
+    pub fn remaining_validity(&self) -> Duration {
+        self.leaf_duration(|der| cert_expiry::remaining_validity(der, SystemTime::now()))
+    }
+
+    /// Returns the certificate's total validity period.
+    pub fn validity_period(&self) -> Duration {
+        self.leaf_duration(cert_expiry::total_lifetime)
+    }
+
+    /// Applies `extract` to the DER of the leaf certificate. Returns zero if there is no certificate or no
+    /// result.
+    fn leaf_duration(&self, extract: impl Fn(&[u8]) -> Option<Duration>) -> Duration {
+        let current = self.current.load();
+        let certificate = current.as_ref().and_then(|current| current.cert.first());
+        certificate.and_then(|der| extract(der)).unwrap_or_default()
+    }
+
+    /// Builds a TLS server configuration that uses this certificate and offers the ALPN `protocols`.
+    ///
+    /// # Errors
+    /// Returns the message of a rustls error.
+    pub fn build_server_config(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<ServerConfig, String> {
+        let stringify = |error: rustls::Error| error.to_string();
+        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().map_err(stringify)?;
+        let resolver = Arc::clone(self) as Arc<dyn ResolvesServerCert>;
+        let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        // With session tickets, clients hold the session state, so resumption takes no memory here.
+        config.ticketer = ring::Ticketer::new().map_err(stringify)?;
+        Ok(config)
+    }
+}
+
+impl ResolvesServerCert for CertResolver {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.current.load_full()
+    }
+}
+
+impl fmt::Debug for CertResolver {
+    /// Omits the key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CertResolver").field("files", &self.paths).finish_non_exhaustive()
+    }
+}
+
+/// Reads both files without parsing them. The error message names the file that could not be read.
+fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
+    let read = |path: &PathBuf| {
+        fs::read(path).map_err(|error| format!("`{}` cannot be read: {error}", path.display()))
+    };
+    Ok([read(&paths[0])?, read(&paths[1])?])
+}
+
+/// Parses the PEM `contents` of the certificate chain and the key, and checks that they match. The paths are
+/// only used in error messages.
+fn parse_certified_key(
+    [certificate, key]: &[PathBuf; 2],
+    contents: &[Vec<u8>; 2],
+) -> Result<CertifiedKey, String> {
+    let file_error = |path: &PathBuf, reason: &dyn fmt::Display| format!("`{}`: {reason}", path.display());
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
+    let chain = chain.map_err(|error| file_error(certificate, &error))?;
+    if chain.is_empty() {
+        return Err(file_error(certificate, &"holds no certificate"));
+    }
+    let private = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|error| file_error(key, &error))?;
+    CertifiedKey::from_der(chain, private, &ring::default_provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            format!("`{}` is not the key of the certificate in `{}`", key.display(), certificate.display())
+        }
+        error => file_error(key, &error),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertifiedKey, generate_simple_self_signed};
+
+    use super::*;
+
+    #[test]
+    fn changed_files_are_reloaded_and_a_mismatched_pair_keeps_the_previous_certificate() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let write = |name: &str, text: String| fs::write(path(name), text).unwrap();
+        let generate = || generate_simple_self_signed(["ns1.example.com".to_owned()]).unwrap();
+        let [one, other] = [generate(), generate()];
+        let write_pair = |CertifiedKey { cert, signing_key }: &CertifiedKey<_>| {
+            write("certificate", cert.pem());
+            write("key", rcgen::KeyPair::serialize_pem(signing_key));
+        };
+        write_pair(&one);
+        let resolver = CertResolver::new(path("certificate"), path("key"));
+        assert_eq!(resolver.reload_if_changed(), Ok(true));
+        let current_cert = || resolver.current.load_full().unwrap().cert[0].clone();
+        assert_eq!(current_cert(), *one.cert.der());
+        assert!(resolver.remaining_validity() > Duration::from_secs(86_400));
+        assert_eq!(resolver.reload_if_changed(), Ok(false));
+
+        // The certificate is replaced before its key.
+        write("certificate", other.cert.pem());
+        let message = resolver.reload_if_changed().unwrap_err();
+        assert!(message.contains("is not the key of the certificate"), "{message}");
+        assert_eq!(resolver.reload_if_changed(), Ok(false), "it is said once");
+        assert_eq!(current_cert(), *one.cert.der());
+        write_pair(&other);
+        assert_eq!(resolver.reload_if_changed(), Ok(true));
+        assert_eq!(current_cert(), *other.cert.der());
+    }
+}

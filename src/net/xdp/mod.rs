@@ -1,0 +1,37 @@
+//! UDP over AF_XDP: takes queries from the queues of one Ethernet interface before the kernel's network stack
+//! sees them. Linux only.
+//!
+//! ```text
+//! interface -> filter   UDP to an address and port in `listen` -> the AF_XDP socket of its receive queue
+//!                       other frames, and those on a queue without a socket -> the kernel -> the regular sockets
+//! queue     one thread per receive queue: UdpFrame::parse -> udp::answer_batch -> UdpFrame::rewrite_as_response -> the same interface
+//!           slow path responses, and those larger than the MTU, are sent through the regular socket
+//! attach    sets all this up, tracks the machine's addresses, and reports when XDP must stop
+//! ```
+//!
+//! The filter and the sockets are file descriptors of this process, so the kernel removes them however the
+//! process exits. All `unsafe` code is in `kernel`.
+
+#[cfg(target_os = "linux")]
+pub mod attach;
+#[cfg(target_os = "linux")]
+mod filter;
+pub mod frame;
+#[cfg(target_os = "linux")]
+pub mod interface;
+#[cfg(target_os = "linux")]
+pub mod kernel;
+#[cfg(target_os = "linux")]
+pub mod queue;
+
+use steerdns_core::base::metrics::Counter;
+
+/// The counters of one receive queue. Only the queue's thread writes them.
+#[derive(Debug, Default)]
+#[repr(align(128))] // aligned like the query counters
+pub struct XdpQueueCounters {
+    /// Frames that the thread received.
+    pub received: Counter,
+    /// Frames that the kernel dropped because the thread had no free buffers for them.
+    pub dropped: Counter,
+}

@@ -1,0 +1,334 @@
+//! The worker thread of one XDP receive queue, which answers batches of frames in place.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use super::XdpQueueCounters;
+use super::filter::MAX_REDIRECTED_LEN;
+use super::frame::{
+    ETHERNET_HEADER_LEN, IPV6_HEADER_LEN, MAX_VLAN_TAGS, UDP_HEADER_LEN, UdpFrame, VLAN_TAG_LEN,
+};
+use super::kernel::socket::{FRAME_CAPACITY, XdpFrame, XdpSocket};
+use crate::handler::{CachedClock, HandlerContext, STOP_POLL_INTERVAL};
+use crate::udp::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN};
+use crate::udp::{DatagramBatch, answer_batch, send_datagram};
+use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
+use steerdns_core::authority::answer::prefetch::BatchPrefetcher;
+use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
+use steerdns_core::authority::answer::worker::{Transport, Worker};
+
+/// How long a thread under load lets queries accumulate once its ring is empty. A wakeup costs more than a
+/// response, and without this delay nearly every query would cause one. A thread is under load if its last
+/// wait yielded several queries.
+const COALESCE_DELAY: Duration = Duration::from_micros(250);
+/// How soon to retry responses that found the interface's transmit queue full.
+const SEND_RETRY_DELAY: Duration = Duration::from_millis(2);
+
+const _: () = assert!(
+    ETHERNET_HEADER_LEN
+        + MAX_VLAN_TAGS * VLAN_TAG_LEN
+        + IPV6_HEADER_LEN
+        + UDP_HEADER_LEN
+        + DEFAULT_BUFFER_LEN
+        <= FRAME_CAPACITY
+        && MAX_REDIRECTED_LEN <= DEFAULT_BUFFER_LEN
+);
+
+/// The interface state that all queue threads share.
+#[derive(Debug)]
+pub(super) struct LinkState {
+    pub(super) index: u32,
+    pub(super) mtu: AtomicUsize,
+    /// Whether the filter has been detached, so that no more frames will arrive.
+    pub(super) is_detached: AtomicBool,
+}
+
+/// A `listen` address as served by one queue's thread. As with sockets, each has its own rate limits and
+/// counters.
+#[derive(Debug)]
+pub struct XdpListener {
+    /// The bound address.
+    pub address: SocketAddr,
+    /// A regular socket bound to that address, for responses that XDP cannot send.
+    pub socket: Arc<UdpSocket>,
+    /// The query handler's per-thread state.
+    pub worker: Worker,
+    /// The query counters.
+    pub counters: Arc<QueryCounters>,
+}
+
+impl XdpListener {
+    /// Returns whether this listener's socket would receive a datagram sent to `destination`.
+    #[inline]
+    fn matches_destination(&self, destination: SocketAddr) -> bool {
+        let bound = self.address;
+        bound.port() == destination.port()
+            && (bound.ip() == destination.ip()
+                || bound.ip().is_unspecified() && bound.is_ipv4() == destination.is_ipv4())
+    }
+}
+
+/// One receive queue of an interface. Once it is dropped, its queries go to the regular sockets.
+#[derive(Debug)]
+pub struct XdpQueue {
+    /// The queue's counters.
+    pub counters: Arc<XdpQueueCounters>,
+    socket: XdpSocket,
+    link_state: Arc<LinkState>,
+    /// The current batch.
+    queries: Vec<QueryFrame>,
+    /// One buffer per query of a batch if responses can be larger than a frame; otherwise empty.
+    large_buffers: Vec<[u8; LARGE_BUFFER_LEN]>,
+    /// The state of the random generator for IPv4 identifications.
+    rng_state: u64,
+}
+
+/// A query frame in the current batch.
+#[derive(Debug)]
+struct QueryFrame {
+    frame: XdpFrame,
+    datagram: UdpFrame,
+    /// The index of its listener.
+    listener_index: usize,
+    /// The length of its response, once there is one.
+    response_len: Option<usize>,
+}
+
+impl XdpQueue {
+    pub(super) fn new(socket: XdpSocket, link_state: Arc<LinkState>) -> XdpQueue {
+        let queries = Vec::with_capacity(BATCH_SIZE);
+        XdpQueue {
+            counters: Arc::default(),
+            socket,
+            link_state,
+            queries,
+            large_buffers: Vec::new(),
+            rng_state: 0,
+        }
+    }
+
+    /// Answers queries until shutdown or until the filter is detached. Fails if the interface goes away.
+    /// Blocks, so run it on its own thread.
+    ///
+    /// `listeners` must not be empty. `max_message_len` is the maximum response length in bytes, and `seed`
+    /// is a random seed for IPv4 identifications.
+    pub fn serve(
+        mut self,
+        mut listeners: Vec<XdpListener>,
+        handler: &HandlerContext,
+        max_message_len: usize,
+        seed: u64,
+    ) -> io::Result<()> {
+        self.rng_state = seed;
+        self.large_buffers =
+            vec![[0; LARGE_BUFFER_LEN]; if max_message_len > DEFAULT_BUFFER_LEN { BATCH_SIZE } else { 0 }];
+        let (mut clock, mut prefetch, mut frames) =
+            (CachedClock::start(), BatchPrefetcher::new(BATCH_SIZE), Vec::with_capacity(BATCH_SIZE));
+        let (mut last_check, mut frames_since_wait) = (clock.now().instant, 0);
+        while !handler.is_stopping() {
+            let (is_detached, now) = (self.link_state.is_detached.load(Ordering::Acquire), clock.now());
+            if now.instant.saturating_duration_since(last_check) >= STOP_POLL_INTERVAL {
+                last_check = now.instant;
+                self.socket.check_bound()?;
+                self.counters
+                    .dropped
+                    .add(self.socket.dropped_frame_count()?.saturating_sub(self.counters.dropped.count()));
+            }
+            self.socket.receive_frames(BATCH_SIZE, &mut frames);
+            if frames.is_empty() {
+                if is_detached {
+                    break;
+                }
+                match std::mem::take(&mut frames_since_wait) {
+                    2.. => thread::park_timeout(COALESCE_DELAY),
+                    _ => self.socket.wait_readable(if self.socket.has_pending_tx() {
+                        SEND_RETRY_DELAY
+                    } else {
+                        STOP_POLL_INTERVAL
+                    }),
+                }
+            } else {
+                frames_since_wait += frames.len();
+                self.counters.received.add(frames.len() as u64);
+                frames.drain(..).for_each(|frame| self.add_to_batch(frame, &listeners));
+                self.queries.sort_unstable_by_key(|query| query.listener_index);
+                while let Some(last) = self.queries.last() {
+                    let XdpListener { socket, worker, counters, .. } = &mut listeners[last.listener_index];
+                    let first =
+                        self.queries.partition_point(|query| query.listener_index < last.listener_index);
+                    let received = self.queries.len() - first;
+                    let mut batch = ListenerBatch::new(&mut self, first);
+                    answer_batch(&mut batch, received, socket, handler, worker, &mut prefetch, counters, now);
+                    self.send_responses(first, socket, counters);
+                }
+            }
+            // The kernel does not report which listener's responses the interface dropped.
+            listeners[0].counters.counts[QueryEvent::SendFailed].add(self.socket.flush());
+        }
+        Ok(())
+    }
+
+    /// Parses `frame` and adds it to the batch, or discards and counts it if it is invalid or matches no
+    /// listener.
+    #[inline]
+    fn add_to_batch(&mut self, frame: XdpFrame, listeners: &[XdpListener]) {
+        let bytes = self.socket.frame_buffer_mut(&frame);
+        let parsed = bytes.get(..frame.len).and_then(UdpFrame::parse);
+        let listener = parsed.and_then(|parsed| {
+            listeners.iter().position(|listener| listener.matches_destination(parsed.local))
+        });
+        match (parsed, listener) {
+            // No response can reach port 0, and a sender using our own port is a nameserver, not a resolver.
+            (Some(datagram), Some(listener))
+                if ![0, datagram.local.port()].contains(&datagram.peer.port())
+                    && datagram.payload_len <= DEFAULT_BUFFER_LEN
+                    && datagram.payload_offset + DEFAULT_BUFFER_LEN <= bytes.len() =>
+            {
+                self.queries.push(QueryFrame {
+                    frame,
+                    datagram,
+                    listener_index: listener,
+                    response_len: None,
+                });
+            }
+            _ => {
+                listeners[listener.unwrap_or(0)].counters.counts[QueryEvent::Dropped].increment();
+                self.socket.discard(frame);
+            }
+        }
+    }
+
+    /// Queues the responses to the queries from index `first` on, and removes those queries from the batch.
+    /// Responses too large for the MTU or the frame are sent through `socket`.
+    #[inline]
+    fn send_responses(&mut self, first: usize, socket: &UdpSocket, counters: &QueryCounters) {
+        let mtu = self.link_state.mtu.load(Ordering::Relaxed);
+        for (index, QueryFrame { frame, datagram, response_len, .. }) in
+            self.queries.drain(first..).enumerate()
+        {
+            let Some(len) = response_len else {
+                self.socket.discard(frame);
+                continue;
+            };
+            let (bytes, large_buf) = (self.socket.frame_buffer_mut(&frame), self.large_buffers.get(index));
+            let payload = &mut bytes[datagram.payload_offset..];
+            if datagram.ip_packet_len(len) > mtu || len > payload.len() {
+                // The kernel fragments it.
+                let response = large_buf.map_or(&*payload, |large_buf| large_buf);
+                if send_datagram(
+                    socket,
+                    scoped_peer_address(&datagram, &self.link_state),
+                    &build_pktinfo_message(datagram.local.ip()),
+                    &response[..len],
+                )
+                .is_err()
+                {
+                    counters.counts[QueryEvent::SendFailed].increment();
+                }
+                self.socket.discard(frame);
+                continue;
+            }
+            if let Some(large_buf) = large_buf {
+                payload[..len].copy_from_slice(&large_buf[..len]);
+            }
+            // A router may fragment the response, and a sequential ID would make fragments easier to forge.
+            // This is Knuth's MMIX generator.
+            self.rng_state = self
+                .rng_state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
+            let len = datagram.rewrite_as_response(bytes, len, (self.rng_state >> 48) as u16);
+            self.socket.queue_send(frame, len);
+        }
+    }
+}
+
+/// The queries of a batch that belong to one listener.
+struct ListenerBatch<'q> {
+    socket: &'q mut XdpSocket,
+    queries: &'q mut [QueryFrame],
+    large_buffers: &'q mut [[u8; LARGE_BUFFER_LEN]],
+    link_state: &'q LinkState,
+}
+
+impl<'q> ListenerBatch<'q> {
+    /// Borrows the queries of `queue` from index `first` on, and copies them to the large buffers, if there
+    /// are any.
+    #[inline]
+    fn new(queue: &'q mut XdpQueue, first: usize) -> ListenerBatch<'q> {
+        let XdpQueue { socket, link_state, queries, large_buffers, .. } = queue;
+        let queries = &mut queries[first..];
+        for (QueryFrame { frame, datagram, .. }, large_buf) in queries.iter().zip(&mut *large_buffers) {
+            large_buf[..datagram.payload_len].copy_from_slice(
+                &socket.frame_buffer_mut(frame)[datagram.payload_offset..][..datagram.payload_len],
+            );
+        }
+        ListenerBatch { socket, queries, large_buffers, link_state }
+    }
+}
+
+impl DatagramBatch for ListenerBatch<'_> {
+    #[inline]
+    fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
+        let QueryFrame { frame, datagram, .. } = &self.queries[index];
+        let buffer = match self.large_buffers.get_mut(index) {
+            Some(large_buf) => &mut large_buf[..],
+            None => &mut self.socket.frame_buffer_mut(frame)[datagram.payload_offset..][..DEFAULT_BUFFER_LEN],
+        };
+        Some((datagram.peer.ip(), datagram.payload_len, buffer))
+    }
+
+    #[inline]
+    fn commit_response(&mut self, index: usize, len: usize) {
+        self.queries[index].response_len = Some(len);
+    }
+
+    fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
+        if let Some((_, _, buffer)) = self.query_mut(index) {
+            buffer[..bytes.len()].copy_from_slice(bytes);
+        }
+    }
+
+    fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
+        let datagram = &self.queries[index].datagram;
+        Some(ExchangeEndpoints {
+            peer: scoped_peer_address(datagram, self.link_state),
+            local: datagram.local,
+            transport: Transport::Udp,
+        })
+    }
+
+    fn control_message(&self, index: usize) -> Box<[u8]> {
+        build_pktinfo_message(self.queries[index].datagram.local.ip())
+    }
+}
+
+/// Returns the sender of `datagram` as a socket would report it: a link-local address gets the interface as
+/// its scope.
+fn scoped_peer_address(datagram: &UdpFrame, link_state: &LinkState) -> SocketAddr {
+    let mut peer = datagram.peer;
+    if let SocketAddr::V6(v6) = &mut peer
+        && v6.ip().is_unicast_link_local()
+    {
+        v6.set_scope_id(link_state.index);
+    }
+    peer
+}
+
+/// Builds the control message that makes a socket send from `source`, over the interface that routing chooses
+/// (ip(7), ipv6(7)).
+#[cold]
+fn build_pktinfo_message(source: IpAddr) -> Box<[u8]> {
+    let (level, kind, data) = match source {
+        IpAddr::V4(v4) => (libc::IPPROTO_IP, libc::IP_PKTINFO, [[0; 4], v4.octets(), [0; 4]].concat()),
+        IpAddr::V6(v6) => (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, [&v6.octets()[..], &[0; 4]].concat()),
+    };
+    let len = size_of::<libc::cmsghdr>() + data.len();
+    let mut message = [&len.to_ne_bytes()[..], &level.to_ne_bytes(), &kind.to_ne_bytes(), &data].concat();
+    message.resize(len.next_multiple_of(size_of::<usize>()), 0);
+    message.into()
+}
