@@ -1,11 +1,11 @@
-//! The targets of log messages, by which operators filter (`RUST_LOG=steerdns::net=debug`), are released:
-//! they outlive the places of modules.
+//! Operators filter logs by target (`RUST_LOG=steerdns::net=debug`), so targets are a released interface. They
+//! keep their names when modules move.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// All targets. A module that moves keeps its own by `target: "…"` in each message; new modules add theirs.
+/// All log targets. Each message names its own with `target: "…"`, because the default is the module path.
 const TARGETS: &[&str] = &[
     "QUERIES", // the constant of that name
     "steerdns::cli::serve",
@@ -62,36 +62,32 @@ const TARGETS: &[&str] = &[
 
 #[test]
 fn log_targets_keep_their_names() {
-    let mut found = BTreeSet::new();
-    visit(Path::new("src"), &mut found);
-    let found: Vec<&str> = found.iter().map(|target| &**target).collect();
-    assert_eq!(found, TARGETS, "left: the targets of today's messages; right: the released ones");
+    let mut targets = BTreeSet::new();
+    collect_targets(Path::new("src"), &mut targets);
+    let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
+    assert_eq!(targets, TARGETS, "left: the targets in the source; right: the released ones");
 }
 
-/// Collects the targets of the messages in all files of a directory: those that are given, and else, as
-/// `tracing` does, the module's path.
-fn visit(directory: &Path, found: &mut BTreeSet<String>) {
+/// Adds the targets of all log messages below `directory`. Panics if a message has none.
+fn collect_targets(directory: &Path, targets: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            visit(&path, found);
+            collect_targets(&path, targets);
             continue;
         }
-        if path.extension().is_none_or(|end| end != "rs") {
+        if path.extension().is_none_or(|extension| extension != "rs") {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
         let code = text.split("#[cfg(test)]").next().unwrap();
-        let below = path.strip_prefix("src").unwrap().with_extension("");
-        let parts = below.iter().map(|part| part.to_str().unwrap()).filter(|part| *part != "mod");
-        let module = ["steerdns"].into_iter().chain(parts).collect::<Vec<_>>().join("::");
-        for message in ["error", "warn", "info", "debug", "trace"] {
-            for (at, call) in code.match_indices(&format!("tracing::{message}!(")) {
-                let arguments = code[at + call.len()..].trim_start();
-                let given = arguments
-                    .strip_prefix("target: ")
-                    .map(|rest| rest.split(',').next().unwrap().trim_matches('"'));
-                found.insert(given.unwrap_or(&module).to_owned());
+        for level in ["error", "warn", "info", "debug", "trace"] {
+            for (offset, call) in code.match_indices(&format!("tracing::{level}!(")) {
+                let arguments = code[offset + call.len()..].trim_start();
+                let Some(rest) = arguments.strip_prefix("target: ") else {
+                    panic!("{}: a log message has no `target:`", path.display());
+                };
+                targets.insert(rest.split(',').next().unwrap().trim_matches('"').to_owned());
             }
         }
     }
