@@ -1,188 +1,82 @@
-//! **steerdns**: an authoritative nameserver for a delegated subdomain. It sends every viewer and every
-//! streamer to the nearest healthy cluster, and takes a dead node out of its answers within one TTL.
+//! steerdns is an authoritative nameserver for global server load balancing (GSLB). It answers each query with
+//! the nearest healthy cluster, and removes a failed node from its responses within one TTL.
 //!
-//! One pure function answers a query from one immutable [`authority::snapshot::Snapshot`]. Every change (a
-//! probe's outcome, a reload) is an event for one writer, the [`authority::publisher::Publisher`], which
-//! makes the next Snapshot.
+//! **The Rust crates and modules are internal** and may change in any release. The supported interfaces are
+//! the command line, the configuration and state files, DNS, and the HTTP API.
 //!
-//! # How a query flows
+//! # Design
 //!
-//! ```text
-//! io/net/udp   receives a batch of datagrams; the batch shares one Snapshot and one `now`
-//!   serving/answer/ahead   reads all questions and prefetches what their answers need, before the first one is answered
-//!   serving/answer/respond: respond(&snapshot, &mut worker, now, buf, len, peer, transport) -> Reply      answers in place
-//!     dns/wire/query    bytes -> Query {qtype, qclass, edns, tsig}, with the name lower-cased and hashed; or a Reject
-//!     dns/zone/lookup   one hash probe -> Found::{Template, Steered, Bound, Alias, Dname, Outside}
-//!       plan.place(client) -> (ranked list, slot, scope); snapshot.choose -> the first open pool -> its address set
-//!     copies a template, or writes the addresses of the set; applies the rate limit of the client's network; header, OPT
-//! io/net/udp   sends the batch, and counts the facts
-//! Reply = Drop | Limited | Done(len, Fact) | Later(Ask) | Stream(Transfer)
-//!     Later: the cold lane (`_why`, UPDATE, answers that lack a signature, and steered questions before the first probes end);
-//!     Stream: AXFR and IXFR, message by message
-//! ```
+//! The configuration is compiled into a `Plan`. A `Snapshot` is a plan plus the health of all nodes at one
+//! instant, and it is immutable. A pure function answers a query from the current snapshot, without locks or
+//! allocations. Every change, such as a probe result, a reload or an override, is an event for a single
+//! writer, the `Publisher`, which builds the next snapshot and swaps it in atomically.
 //!
-//! With `engine = "xdp"`, [`io::net::xdp`] takes batches of frames from an interface's queues, in front of
-//! the sockets, and answers them by the same loop.
+//! # Crates
 //!
-//! TCP, TLS, HTTP and QUIC ([`io::net::stream`], [`io::net::http`], [`io::net::quic`]) call the same
-//! `respond`, message by message. Only the manifests for players come from [`authority::content_steering`].
+//! Each directory of `src` except `cli` is a crate. Imports point only to earlier rows of this table, and
+//! `tests/core/layering.rs` checks the same within a crate.
 //!
-//! Copies of queries and answers go to dnstap and the log: [`authority::answer::query_tap`] --bounded
-//! queue--> `server::listeners::query_log` --> [`io::dnstap`], the log.
-//!
-//! # How a probe's outcome flows
-//!
-//! ```text
-//! io/probe/schedule   runs on threads of its own; starts the probes that health::rounds asks for, and reports their outcomes to it
-//!   health/rounds       a state machine for each target: health/pace times its probes, health/tracker concludes its verdict
-//!   --Report: targets whose verdict or details changed--> publisher.handle(event, now); publisher.publish(now) -> (Option<Snapshot>, News)
-//!     --Snapshot--> Live --> the next batch of queries          --News--> log, stats, state directory
-//! ```
-//!
-//! Alerts follow from the current state, not from events: `server::alerts` reads the Snapshot in force,
-//! [`observability::alert::manager`] decides when an alert fires, and [`io::notifier`] sends it.
-//!
-//! Operators and their tools send requests to [`io::admin::routes`]: commands through a Unix socket, browsers
-//! and programs through the admin listener. [`server::stats`] keeps the latest events for clients that follow
-//! them, and `server::admin::audit_log` writes each change to the audit log.
-//!
-//! `server::history` compares each Snapshot with the one before on a thread of its own
-//! ([`observability::history::outages`], [`observability::history::traffic_shifts`]), and appends what
-//! changed to the history in the state directory, with changes, alerts and notifications. `steerdns report`
-//! makes one [`observability::history::report`] of the histories of a fleet.
-//!
-//! With `failback = "manual"`, [`health::failback`] remembers that a cluster has failed: its pools are up,
-//! but closed to all slots, until an operator clears it.
-//!
-//! Once a second, apart from that flow, `server::traffic::balancer` reads the latency and the load that
-//! probes measured ([`health::quality`]), [`authority::rerank`] derives the current order of the ranked
-//! lists, and `PublisherEvent::Reranked` puts it in force.
-//!
-//! SIGHUP, a command, changed files (`server::config::file_watcher`) and a new commit of the repository
-//! (`server::config::git_sync`, [`io::git`]) all cause a reload in the same way (`server::config::reload`):
-//! the files are read beside what serves, and come in force as a whole or not at all.
-//! `server::config::removal_guard` compares the services and clusters that they offer with those of before:
-//! what takes much away is told, or waits for an operator's word.
-//!
-//! In a fleet, `server::fleet` writes this server's verdicts and operators' changes for the other nameservers
-//! ([`io::fleet`]), and hears theirs: `PublisherEvent::QuorumChanged` has their votes, and [`health::quorum`]
-//! makes one verdict of all.
-//!
-//! An UPDATE goes from the cold lane to [`server::dynamic_update`]: [`authority::update`] judges it, the
-//! journal in the state directory keeps its writes, `PublisherEvent::DynamicUpdate` applies them, and
-//! `server::fleet` pushes them to the other nameservers before the client gets its answer.
-//!
-//! Reloads, overrides by command (`PublisherEvent::Override`), and what probes learn beside their outcome
-//! (`PublisherEvent::ProbeDetail`) are events for the Publisher, too. So a server's life can be replayed as a
-//! list of events with times. A reload and an override also change the [`health::scheduler::ProbeList`] of
-//! targets for the state machines.
-//!
-//! # Rooms, bottom first
-//!
-//! The folders of `src` are rooms. A room may import those that this list has before it, and no others.
-//! `tests/core/layering.rs` checks that, and which modules of one room may import which.
-//!
-//! - [`base`]: tools that know nothing of DNS. [`base::metrics`]: counters and histograms, and their text for
-//!   Prometheus. [`base::parallel`]: runs divisible work on two threads. [`base::processes`]: a command with
-//!   all processes that it starts. [`base::io_error`]: connection errors in an operator's words.
-//!   [`base::private_dir`]: directories that only the server's user may open. [`base::markdown`]: text that
-//!   stays text in Markdown. [`base::tls_client`]: which servers probes and notifications trust, and client
-//!   certificates. [`base::uri`]: percent-encoding of paths.
-//! - [`dns`]: the protocol. [`dns::wire`]: names, queries, EDNS, TSIG, headers of responses; octets in,
-//!   octets out. [`dns::zone`]: all names of all zones, and their answers as wire templates. [`dns::dnssec`]:
-//!   keys, their rollover, and the signatures of answers. [`dns::dynamic`]: the RRsets that machines wrote,
-//!   and their replication.
-//! - [`topology`]: [`topology::geo`], the place of an address (databases, geofeeds, the built-in tables), and
-//!   the prefix map; [`topology::cluster`]: clusters, nodes, their addresses.
-//! - [`health`]: checks; a state machine for each probed target; what the publisher knows of targets; the
-//!   one-TTL promise.
-//! - [`steering`]: policies compiled to maps (address -> ranked list and tile), slots, the nodes of a slot,
-//!   the choice; which clients move so that no cluster is overloaded ([`steering::balance`]).
-//! - [`authority`]: from compiled files and verdicts to answers.
-//!   - [`authority::plan`]: the compiled files; `placed` there looks up a client's ranked list, slot, and the
-//!     ECS scope of its answer. [`authority::snapshot`]: a Plan with the health of one instant.
-//!     [`authority::publisher`]: the one writer of Snapshots. [`authority::dynamic`]: the written records of
-//!     each dynamic zone, in maps that Snapshots share, so that a change copies little.
-//!     [`authority::snapshot::view`]: a service from the files or a dynamic name, for answers and for all
-//!     that evaluates them.
-//!   - [`authority::impact`]: the effect of a failure in numbers, from two Snapshots of one Plan; which
-//!     cluster serves which places of the world. [`authority::rerank`]: the current order of ranked lists,
-//!     after penalties for quality and the balance of load.
-//!   - [`authority::answer`]: packet -> Reply. [`authority::answer::counters`] declares the counters of a
-//!     thread, [`authority::answer::metrics`] adds them up for Prometheus. Rare questions have modules of
-//!     their own: options and signatures, bindings (HTTPS, SVCB, SRV), DNAME, other classes, transfers.
-//!   - [`authority::export`]: editions of zones for secondaries. [`authority::update`]: the effect of an
-//!     UPDATE (RFC 2136), which may change dynamic zones and ACME challenge records.
-//!     [`authority::content_steering`]: the clusters of a service in a client's order, for players that
-//!     change over while they play.
-//! - [`observability`]: what operators learn. [`observability::explain`]: the reasons for a choice.
-//!   [`observability::why_txt`]: those reasons as TXT records, for dig. [`observability::alert`]: what is
-//!   wrong with what viewers notice ([`observability::alert::summary`]), when an alert fires, and its text.
-//!   [`observability::status`]: the types of `/status`. [`observability::expectation`]: what operators expect
-//!   of their files, tested in worlds with nodes down. [`observability::history`]: what happened, as entries
-//!   of a log and as a report.
-//! - [`config`]: what operators write: text in, types or Issues out. The only room that knows TOML.
-//!   [`config::import`]: converts another server's configuration into such texts. [`config::init`]: writes
-//!   the first ones, for `steerdns init`.
-//! - [`io`]: sockets, disks and other programs. No module of this room imports another but [`io::clock`], the
-//!   wall clock, so each can be read alone.
-//!   - [`io::net`] answers queries. [`io::probe`] probes nodes. [`io::dns_notify`] sends NOTIFY to
-//!     secondaries. [`io::dnstap`] sends copies of messages. [`io::fleet`] connects the nameservers of the
-//!     same zones.
-//!   - [`io::admin`] serves operators: the page, the API, the control socket. [`io::notifier`] sends alerts.
-//!     [`io::logs`] writes the log.
-//!   - [`io::load`] reads the operators' files, and keeps compiled maps and places. [`io::state`] reads and
-//!     writes the state directory: verdicts, overrides, written records, keys, the history. [`io::git`] runs
-//!     that program.
-//! - [`server`]: starts and connects everything. [`server::stats`]: counts and measurements of a running
-//!   server. [`server::backup`]: a server's files and state in one archive, and their restore; a copy of the
-//!   last good files, for a start that finds files with errors.
-//! - [`cli`]: the commands.
-//!
-//! # Common additions
-//!
-//! - A kind of check: its settings in `health/check`, their text in `files/clusters/checks` and
-//!   `config/schema/checks`, its probe in `io/probe`.
-//! - A kind of receiver for alerts: `files/server/alerts` and `config/schema/alerts`, its text in
-//!   `insight/alert/message`. `io/courier` sends it, and judges the response in `refusal`.
-//! - A counter of queries: a row of the table in `serving/answer/tally`.
-//!
-//! # Words
-//!
-//! *Zone*: a delegated subdomain. *Service*: an owner name whose A/AAAA are steered. *Policy*: which
-//! clusters, in which order, for which clients. *Cluster*: one place with nodes. *Node*: one machine.
-//! *Client*: the network that an answer is for: the query's client subnet, else the resolver's address.
-//! *Place*: an address's known location and AS. *Tile*: a network all of whose clients get the same *ranked
-//! list*. *Slot*: one of 64 equal shares of a policy's clients. *Share*: the part of the clients that gets
-//! certain clusters first. *Pool*: a cluster's addresses of one family under one check. *Check*: how a node
-//! is probed. *Outcome*: the result of one probe. *Verdict* (up, suspect, down, unknown): the conclusion from
-//! several. *Way*: the network path to a node, as probes measure it. *Override*: an operator's `drain`,
-//! `down` or `up`, which outranks verdicts. *Fleet*: the nameservers of the same zones. *Vantage*: a
-//! nameserver as a place from which nodes are probed. *Writer*: a cluster, or all ordinary keys, as the owner
-//! of records in a dynamic zone.
-//!
-//! DNSSEC *signs* answers ([`dns::dnssec`]); signatures between two machines (RFC 8945) are always called
-//! *TSIG*. *Records* are resource records; counts and measurements are *stats*.
-//!
-//! A verdict has a type for each stage:
-//!
-//! | stage | type |
+//! | directory | contents |
 //! | --- | --- |
-//! | the result of one probe; with its times; with its target | [`health::verdict::ProbeResult`], [`health::verdict::TimedProbeResult`], [`health::scheduler::TargetResult`] |
-//! | the state machine that concludes from them | [`health::state_machine::VerdictTracker`] |
-//! | its conclusion; with its age and cause | [`health::verdict::Verdict`], [`health::verdict::DatedVerdict`] |
-//! | what the publisher knows of the target | [`health::target_status::TargetVerdict`] |
-//! | the same for one check of a pool, after hold-down and the fleet's votes | [`health::state_table::MemberVerdict`] |
-//! | what a Snapshot tells of the target | [`authority::snapshot::TargetState`] |
+//! | `core/base` | utilities: metrics, TLS client settings, child processes |
+//! | `core/dns` | the protocol: wire format, zone lookup, DNSSEC, replicated dynamic records |
+//! | `core/topology` | clusters, nodes and GeoIP data |
+//! | `core/health` | health check settings, probe scheduling, up/down state machines, quorum, overrides |
+//! | `core/steering` | routing policies: ranks the clusters for a client by distance, latency and load |
+//! | `core/authority` | `Plan`, `Snapshot` and `Publisher`; query answering, zone transfers, UPDATE, impact analysis |
+//! | `core/observability` | alerts, status, `explain`, expectations, history and incident reports |
+//! | `config` | parses and validates TOML and zone files; imports from other nameservers |
+//! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |
+//! | `io` | all other I/O: probes, file loading, the state directory, the admin API and dashboard, notifications, fleet gossip, Git, logs |
+//! | `server` | starts the threads and tasks, and connects them |
+//! | [`cli`] | the commands |
 //!
-//! # Deliberately absent
+//! `core` and `config` use no sockets and no clock: time, bytes and randomness are arguments. Their tests run
+//! in virtual time.
 //!
-//! - Nothing received from the network can panic, allocate without bound, or loop without bound.
-//! - No global, no lock on the path of a query; no struct that owns the subsystems and is imported by them.
-//! - No TOML outside [`config`], no clock, socket or disk below [`io`].
-//! - No name whose existence depends on the client (RFC 7871 §7.4), and no scope that depends on health. The
-//!   one answer that health can empty is that of an address family which is down while the other works.
-//! - No answer with addresses of others: a service that may lead to a CDN is a CNAME for every client and
-//!   type ([`authority::plan::services`]).
+//! # A query
+//!
+//! ```text
+//! net/udp                          receives a batch of datagrams, and loads the snapshot once
+//!   core/authority/answer/respond  writes each response over its query
+//!     core/dns/wire/query          parses the query
+//!     core/dns/zone/lookup         finds the name: a precompiled response, or a steered service
+//!     core/authority/plan          client subnet or resolver address -> ranked clusters and ECS scope
+//!     core/authority/snapshot      picks the first usable cluster, and its healthy addresses
+//! net/udp                          sends the batch
+//! ```
+//!
+//! The other transports call the same `respond`. Queries that must wait or are expensive (UPDATE, `_why`,
+//! answers that are not signed yet) are deferred to `server/listeners/slow_path`.
+//!
+//! # A node failure
+//!
+//! ```text
+//! io/probe/runner            runs the probes that core/health/scheduler requests
+//! core/health/state_machine  consecutive failures mark the target as down
+//! core/health/quorum         in a fleet, combines the votes of all nameservers
+//! core/authority/publisher   publishes a snapshot without the node; the next batch of queries uses it
+//! server/publishing          logs and persists the change
+//! server/alerts              evaluates the new snapshot; io/notifier delivers the alerts
+//! ```
+//!
+//! # Other changes
+//!
+//! - **Reload** (SIGHUP, a command, a changed file or a new Git commit): `server/config` compiles a new plan
+//!   while the old one serves, and applies it completely or not at all.
+//! - **Operator request**: `io/admin` authenticates and parses it, and `server/admin` executes it and writes the
+//!   audit log. `server/fleet` replicates it to the other nameservers.
+//! - **Dynamic update** (RFC 2136): `server/dynamic_update` journals and replicates it before it responds.
+//! - **Latency and load**: `server/traffic/balancer` reranks the clusters once a second.
+//!
+//! # Invariants
+//!
+//! - No input from the network causes a panic, an unbounded allocation or an unbounded loop.
+//! - Whether a name exists never depends on the client (RFC 7871 §7.4), and the ECS scope never depends on
+//!   health. Health empties an answer only if one address family is down while the other works.
+//! - Responses never contain a third party's addresses: a service that may use a CDN is a CNAME for every
+//!   client and record type.
+//!
+//! `docs/concepts.md` defines the terms that operators use, such as service, policy, cluster and fleet.
 
 pub mod cli;
