@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may")]
 #![allow(clippy::disallowed_methods, reason = "virtual time begins somewhere, and files of tests are read")]
 
-#[path = "../../examples/probe_simulation/simulation.rs"]
+#[path = "../../benches/probe_simulation/simulation.rs"]
 mod probing;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,7 +1,7 @@
 //! Countries (ISO 3166-1, and XK): continent, and a point in degrees: the centroid of the largest polygon, or
 //! about where most people live.
 //!
-//! Made by `examples/country_points.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit.
+//! Made by `geoip/tools/examples/country_points.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit.
 
 use super::location::Continent::{
     self, Africa, Antarctica, Asia, Europe, NorthAmerica, Oceania, SouthAmerica,

@@ -1,6 +1,6 @@
 //! The world as a grid of cells, and whose land each of them is.
 //!
-//! Made by `examples/world_grid.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit.
+//! Made by `geoip/tools/examples/world_grid.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit.
 
 /// From north to south, each from west to east: so many cells of a country, or of `--`, the sea.
 #[rustfmt::skip]

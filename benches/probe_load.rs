@@ -1,8 +1,8 @@
 //! Measures the CPU cost and the punctuality of probes, with many local targets that all fail at the end.
 //!
-//! `cargo run --release --example probe_load -- 5000 [tcp|http] [interval in ms]
-//! [pinned]`. With `pinned`, `taskset` puts the prober on one core and the process of the probed servers on
-//! another.
+//! `cargo bench --bench probe_load -- 5000 [tcp|http] [interval in ms] [pinned]`
+//!
+//! With `pinned`, `taskset` puts the prober on one core and the process of the probed servers on another.
 
 #![allow(
     clippy::unwrap_used,
@@ -41,7 +41,7 @@ struct ProbeWorkload {
 }
 
 fn main() {
-    let args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
     let has_flag = |flag: &str| args.iter().any(|arg| arg == flag);
     let build_runtime = |count| {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();

@@ -1,7 +1,7 @@
 //! Produces the simulated figures in docs/performance.md: failure detection time and false positive rate of
 //! health checks.
 //!
-//! Run `cargo run --release --example probe_simulation`. With `-- years 10`, it only simulates ten years of
+//! Run `cargo bench --bench probe_simulation`. With `-- years 10`, it only simulates ten years of
 //! restarts, flaps and cable cuts.
 
 #![allow(clippy::unwrap_used)]
@@ -16,7 +16,7 @@ use simulation::{
 };
 
 fn main() {
-    let args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
     if let [mode, years] = &args[..]
         && mode == "years"
     {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7 countries-list@3        (and unpack them)
-//! cargo run --example country_points -- world-atlas/countries-50m.json i18n-iso-countries/codes.json \
+//! cargo run -p steerdns-geoip --example country_points -- world-atlas/countries-50m.json i18n-iso-countries/codes.json \
 //!     countries-list/countries.min.json > src/core/topology/geo/country_data.rs
 //! ```
 //!
@@ -110,7 +110,7 @@ fn main() {
     );
     println!("//!");
     println!(
-        "//! Made by `examples/country_points.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit."
+        "//! Made by `geoip/tools/examples/country_points.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit."
     );
     println!(
         "\nuse super::location::Continent::{{self, Africa, Antarctica, Asia, Europe, NorthAmerica, Oceania, SouthAmerica}};"

@@ -2,8 +2,7 @@
 //! of loopback targets. A client on another core sends queries at a steady rate, in time slices that
 //! alternate between probing every 2 s and no probing (an interval of 1 h).
 //!
-//! `cargo build --release && cargo run --release --example answers_beside_probes -- [targets] [pairs of
-//! slices]`
+//! `cargo bench --bench answers_beside_probes -- [targets] [pairs of slices]`
 
 #![allow(
     clippy::unwrap_used,
@@ -34,7 +33,7 @@ const QUERY: &[u8] = b"\0\0\0\0\0\x01\0\0\0\0\0\x01\x04play\x04live\x07example\x
     \0\0\x29\x04\xd0\0\0\0\0\0\x0b\0\x08\0\x07\0\x01\x18\0\xc6\x33\x64";
 
 fn main() {
-    let mut numbers = std::env::args().skip(1).map(|arg| arg.parse().unwrap());
+    let mut numbers = std::env::args().skip(1).filter(|arg| arg != "--bench").map(|arg| arg.parse().unwrap());
     let (targets, pairs) = (numbers.next().unwrap_or(5000), numbers.next().unwrap_or(8));
     pin_to_core(std::process::id(), 0);
     let listener = TcpListener::bind("0.0.0.0:0").unwrap();
@@ -137,7 +136,7 @@ fn print_latencies(label: &str, latencies: &[Duration], cpu: Option<f64>) -> f64
 
 /// Starts `steerdns serve` with the configuration in `directory`. Returns the process and its DNS address.
 fn start_server(directory: &Path) -> (Child, SocketAddr) {
-    let program = std::env::current_exe().unwrap().parent().unwrap().with_file_name("steerdns");
+    let program = env!("CARGO_BIN_EXE_steerdns");
     let mut command = Command::new(program);
     command.arg("serve").arg("--config").arg(directory.join("steerdns.toml"));
     let mut server = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();

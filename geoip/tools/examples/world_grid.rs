@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! npm pack world-atlas@2 i18n-iso-countries@7        (and unpack them)
-//! cargo run --example world_grid -- world-atlas/countries-50m.json i18n-iso-countries/codes.json > src/core/topology/geo/land_data.rs
+//! cargo run -p steerdns-geoip --example world_grid -- world-atlas/countries-50m.json i18n-iso-countries/codes.json > src/core/topology/geo/land_data.rs
 //! ```
 //!
 //! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
@@ -31,7 +31,7 @@ fn main() {
     println!("//! The world as a grid of cells, and whose land each of them is.");
     println!("//!");
     println!(
-        "//! Made by `examples/world_grid.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit."
+        "//! Made by `geoip/tools/examples/world_grid.rs` from world-atlas 2 (ISC; Natural Earth, public domain); do not edit."
     );
     println!(
         "\n/// From north to south, each from west to east: so many cells of a country, or of `--`, the sea."
