@@ -1,6 +1,6 @@
-//! Tests the exact text of configuration diagnostics, using the cases in `data/mistakes/*.txt`.
+//! Tests the exact text of configuration diagnostics, using the cases in `data/diagnostics/*.txt`.
 //!
-//! Each case is a change to the valid configuration in `data/mistakes/world`, followed by the expected
+//! Each case is a change to the valid configuration in `data/diagnostics/base`, followed by the expected
 //! messages:
 //!
 //! ```text
@@ -31,7 +31,7 @@ type ConfigTexts = BTreeMap<PathBuf, String>;
 
 /// Reads the valid configuration that all cases start from.
 fn valid_config() -> ConfigTexts {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/mistakes/world");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/diagnostics/base");
     let names = ["clusters.toml", "live.example.com.toml", "live.example.com.zone"];
     let paths = names.map(|name| format!("zones/{name}"));
     let paths = paths.iter().map(String::as_str).chain(["steerdns.toml"]);
@@ -153,7 +153,7 @@ fn apply_case(case: &DiagnosticCase) -> ConfigTexts {
 
 /// Returns the path and contents of each case file.
 fn read_case_files() -> Vec<(String, String)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/mistakes");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/diagnostics");
     let files = std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path());
     let texts = files.filter(|path| path.extension().is_some_and(|ext| ext == "txt"));
     texts.map(|path| (path.display().to_string(), std::fs::read_to_string(&path).unwrap())).collect()

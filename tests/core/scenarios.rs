@@ -24,7 +24,7 @@ fn every_scenario_passes() {
     for path in paths {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path).unwrap();
-        match run_scenario(&text, &scenario_dir().join("worlds")) {
+        match run_scenario(&text, &scenario_dir().join("fixtures")) {
             Err(error) => report += &format!("{name} {error}\n"),
             Ok(result) => {
                 query_count += result.query_count;
@@ -45,7 +45,7 @@ fn every_scenario_passes() {
 #[test]
 fn mismatch_is_reported_with_the_full_response() {
     let scenario = "with small\nload zones/\n# No\nask mail.live.example.com A ecs 20.1.0.0/16\n    NOERROR aa scope 1\n    mail.live.example.com. 3600 A 192.0.2.25\n";
-    let result = run_scenario(scenario, &scenario_dir().join("worlds")).unwrap();
+    let result = run_scenario(scenario, &scenario_dir().join("fixtures")).unwrap();
     let report = result.mismatches[0].to_string();
     let expected = "line 4: ask mail.live.example.com A ecs 20.1.0.0/16\n  expected\n      NOERROR aa scope 1\n      mail.live.example.com. 3600 A 192.0.2.25\n  answered\n      NOERROR aa scope 0\n      mail.live.example.com. 3600 A 192.0.2.25\n";
     assert_eq!(report, expected);
@@ -58,7 +58,7 @@ fn extra_missing_or_duplicate_record_is_a_mismatch() {
         let text = format!(
             "with small\nload zones/\nask play.live.example.com A ecs 20.2.1.0/24\n    NOERROR aa scope 16\n{lines}"
         );
-        run_scenario(&text, &scenario_dir().join("worlds")).unwrap().mismatches.is_empty()
+        run_scenario(&text, &scenario_dir().join("fixtures")).unwrap().mismatches.is_empty()
     };
     let a = |last: u8| format!("    play.live.example.com. 20 A 198.51.100.{last}\n");
     assert!(passes(&(a(21) + &a(22))) && passes(&(a(22) + &a(21))));
@@ -71,7 +71,7 @@ fn extra_missing_or_duplicate_record_is_a_mismatch() {
 
 #[test]
 fn invalid_command_is_reported_with_its_line_number() {
-    let error_for = |text: &str| run_scenario(text, &scenario_dir().join("worlds")).unwrap_err();
+    let error_for = |text: &str| run_scenario(text, &scenario_dir().join("fixtures")).unwrap_err();
     assert_eq!(error_for("\nbreak fra\n"), "line 2: `break fra`: no such thing can be said here");
     assert_eq!(
         error_for("with small\nload zones/\ndown fra/fra-9\n"),

@@ -1,5 +1,5 @@
 //! Tests the dashboard in a real browser: Debian's chromium, driven by Playwright
-//! (tests/peers/page_browser.js), with accessibility checks by axe-core.
+//! (tests/peers/dashboard_browser.js), with accessibility checks by axe-core.
 #![cfg(unix)]
 
 use std::path::Path;
@@ -20,7 +20,7 @@ fn dashboard_shows_problems_and_their_causes_in_a_browser() {
         return;
     };
     std::fs::create_dir_all(SCREENSHOT_DIR).unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/page_browser.js");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/dashboard_browser.js");
     let mut node = Command::new("node");
     node.arg(script).arg(env!("CARGO_BIN_EXE_steerdns")).arg(CHROMIUM).arg(SCREENSHOT_DIR);
     let output = node.env("NODE_PATH", modules.join("node_modules")).env_remove("RUST_LOG").output().unwrap();

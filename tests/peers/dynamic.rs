@@ -44,7 +44,7 @@ fn fleet_loses_no_acknowledged_update_under_faults() {
         let namespaces = namespaces
             .each_ref()
             .map(|netns| format!("{} {}", netns.addresses()[0], netns.nsenter_prefix().join(" ")));
-        run_scenario("bad_day.py", &namespaces.each_ref().map(String::as_str), &[]);
+        run_scenario("chaos.py", &namespaces.each_ref().map(String::as_str), &[]);
     });
 }
 

@@ -2,7 +2,7 @@
 // DIR is empty. Prints for each player how long after the death its first segment came from elsewhere, and how long playing stood still.
 "use strict";
 const assert = require("node:assert/strict");
-const { at, begin, browse, cluster, players, serve, stream, until } = require("./players_stage.js");
+const { at, begin, browse, cluster, players, serve, stream, until } = require("./players_fixture.js");
 
 // What the browser did last, for a failure.
 const done = [];

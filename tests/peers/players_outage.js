@@ -3,7 +3,7 @@
 "use strict";
 const assert = require("node:assert/strict");
 const http = require("node:http");
-const { ZONE, at, begin, browse, cluster, players, serve, stream, until } = require("./players_stage.js");
+const { ZONE, at, begin, browse, cluster, players, serve, stream, until } = require("./players_fixture.js");
 
 // The manifests that each player got, and requests that the proxy refused.
 const got = players.map(() => []);

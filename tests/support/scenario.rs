@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! # A comment.
-//! with small                        uses the configuration in tests/scenarios/worlds/small.txt
+//! with small                        uses the configuration in tests/scenarios/fixtures/small.txt
 //! file zones/clusters.toml          defines a file from the indented lines below
 //! append zones/clusters.toml        appends the indented lines to a file
 //! load zones/                       starts the server with all nodes up; undefined files come from the repository

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from stage import (
+from fixture import (
     GERMANY,
     SECRET,
     SINGAPORE,

@@ -4,7 +4,7 @@ Each round transfers the zone, and then sends creations, updates and deletions, 
 """
 from dataclasses import dataclass
 
-from stage import (
+from fixture import (
     GERMANY,
     SINGAPORE,
     ZONE,

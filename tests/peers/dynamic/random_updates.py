@@ -12,7 +12,7 @@ import dns.rrset
 import dns.update
 from dns.rdataclass import ANY, IN, NONE, RdataClass
 from dns.rdatatype import RdataType
-from stage import ZONE, same, side_by_side, update
+from fixture import ZONE, same, side_by_side, update
 
 # Few names and records, so that updates meet what earlier ones left.
 NAMES = ["@", "a", "A", "b", "x.a", "y.x.a", "*", "*.b", "_sip._tcp"]

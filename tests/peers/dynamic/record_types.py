@@ -13,7 +13,7 @@ import dns.rcode
 import dns.rdata
 import dns.rdatatype
 from dns.rdataclass import IN
-from stage import PATIENCE_S, SECRET, ZONE, Bind, Steerdns, run, same, scratch, until, update, watched
+from fixture import PATIENCE_S, SECRET, ZONE, Bind, Steerdns, run, same, scratch, until, update, watched
 
 NAME = "016103636f6d00"
 # RDATA by type: in presentation format, or as hexadecimal digits after `0x` where dnspython lacks the type.

@@ -4,7 +4,7 @@ from concurrent.futures import ProcessPoolExecutor
 
 import dns.flags
 import dns.rcode
-from stage import (
+from fixture import (
     ZONE,
     Bind,
     Ingress,

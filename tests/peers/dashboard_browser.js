@@ -1,4 +1,4 @@
-// The operator's page in a real browser, over a demo that is killed and revived: `node page_browser.js PROGRAM CHROMIUM PICTURES`.
+// The operator's page in a real browser, over a demo that is killed and revived: `node dashboard_browser.js PROGRAM CHROMIUM PICTURES`.
 "use strict";
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from stage import (
+from fixture import (
     GERMANY,
     SINGAPORE,
     UNANSWERED,
