@@ -132,7 +132,7 @@ fn enable_reuse_port(socket: &Socket) -> io::Result<()> {
 
 /// Does nothing, because only Unix has `SO_REUSEPORT`.
 #[cfg(not(unix))]
-fn share_port(_: &Socket) -> io::Result<()> {
+fn enable_reuse_port(_: &Socket) -> io::Result<()> {
     Ok(())
 }
 

@@ -42,7 +42,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["admin", "dns_notify", "dnstap", "fleet", "git", "load", "logs", "notifier", "probe", "state"],
         ],
     ),
-    ("server", &[&["admin::explain_request", "backup", "stats"], &[""]]),
+    ("server", &[&["backup", "stats"], &[""]]),
 ];
 
 /// Dependencies that only some modules of a crate may use, by their path below `src`. The manifests decide

@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// All log targets. Each message names its own with `target: "…"`, because the default is the module path.
 const TARGETS: &[&str] = &[
-    "QUERIES", // the constant of that name
+    "QUERY_LOG_TARGET", // the constant of that name
     "steerdns::cli::serve",
     "steerdns::cli::systemd",
     "steerdns::courier",

@@ -14,6 +14,8 @@ use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::server_process::TEST_TIMEOUT;
 
 const MANIFEST_DIR: &str = env!("CARGO_MANIFEST_DIR");
+const INTERNAL_CRATES: [&str; 5] =
+    ["steerdns-config", "steerdns-core", "steerdns-io", "steerdns-net", "steerdns-server"];
 
 /// Runs cargo in `directory`, and panics with its output if it fails.
 fn run_cargo(directory: &Path, args: &[&str]) {
@@ -78,12 +80,22 @@ fn installs_from_a_directory() {
 
 #[test]
 fn installs_from_the_packaged_crate() {
-    // Package the working tree, including uncommitted edits.
+    // Packages the working tree, including uncommitted edits.
     run_cargo(Path::new(MANIFEST_DIR), &["package", "--locked", "--allow-dirty", "--no-verify", "--quiet"]);
     let version = env!("CARGO_PKG_VERSION");
     let unpacked = TempDir::new().unwrap();
-    let archive = format!("{MANIFEST_DIR}/target/package/steerdns-{version}.crate");
-    let status = Command::new("tar").args(["xzf", &archive, "-C"]).arg(unpacked.path()).status();
-    assert!(status.unwrap().success());
-    assert_installs(&["--path", unpacked.path().join(format!("steerdns-{version}")).to_str().unwrap()]);
+    let unpack = |package: &str| {
+        let archive = format!("{MANIFEST_DIR}/target/package/{package}-{version}.crate");
+        let status = Command::new("tar").args(["xzf", &archive, "-C"]).arg(unpacked.path()).status();
+        assert!(status.unwrap().success());
+        unpacked.path().join(format!("{package}-{version}"))
+    };
+    let program = unpack("steerdns");
+    // The internal crates come from their archives instead of the registry.
+    let patches = INTERNAL_CRATES.map(|name| format!("{name} = {{ path = {:?} }}\n", unpack(name))).concat();
+    let manifest = fs::read_to_string(program.join("Cargo.toml")).unwrap();
+    fs::write(program.join("Cargo.toml"), format!("{manifest}\n[patch.crates-io]\n{patches}")).unwrap();
+    fs::copy(format!("{MANIFEST_DIR}/Cargo.lock"), program.join("Cargo.lock")).unwrap();
+    run_cargo(&program, &["update", "--workspace", "--offline", "--quiet"]);
+    assert_installs(&["--path", program.to_str().unwrap()]);
 }
