@@ -17,7 +17,7 @@ const HEADER_LEN: usize = 12;
 
 thread_local! {
     /// The location and message of this thread's last handler panic.
-    static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    static LAST_PANIC: RefCell<Option<CapturedPanic>> = const { RefCell::new(None) };
     static IN_HANDLER: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -29,7 +29,7 @@ pub fn install_panic_hook() {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if IN_HANDLER.get() {
-                LAST_PANIC.set(Some(describe_panic(info)));
+                LAST_PANIC.set(Some(CapturedPanic::new(info)));
             } else {
                 previous_hook(info);
             }
@@ -57,21 +57,30 @@ impl Drop for HandlerPanicGuard {
     }
 }
 
-/// Formats a panic as `location: message`.
-fn describe_panic(info: &PanicHookInfo<'_>) -> String {
-    let location = info.location().map(ToString::to_string).unwrap_or_default();
-    let payload = info.payload();
-    let text = payload
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let message = text.unwrap_or("without a message");
-    format!("{location}: {message}")
+/// A panic in the query handler.
+struct CapturedPanic {
+    /// The source location, or `None` if the hook did not see the panic.
+    location: Option<String>,
+    /// The text for the log: `location: message`.
+    description: String,
+}
+
+impl CapturedPanic {
+    fn new(info: &PanicHookInfo<'_>) -> CapturedPanic {
+        let location = info.location().map(ToString::to_string).unwrap_or_default();
+        let payload = info.payload();
+        let text = payload
+            .downcast_ref::<&str>()
+            .copied()
+            .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+        let message = text.unwrap_or("without a message");
+        CapturedPanic { description: format!("{location}: {message}"), location: Some(location) }
+    }
 }
 
 /// The source locations of the handler panics logged so far, across all worker threads.
 #[derive(Debug, Default)]
-pub struct HandlerPanicLog(Mutex<HashSet<String>>);
+pub struct HandlerPanicLog(Mutex<HashSet<Option<String>>>);
 
 /// The maximum number of locations that are logged. Further panics are only counted.
 const MAX_LOGGED_LOCATIONS: usize = 100;
@@ -81,12 +90,14 @@ impl HandlerPanicLog {
     /// logged before. `buf` is the partly overwritten packet buffer.
     #[cold]
     pub(crate) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
-        let description = LAST_PANIC.take().unwrap_or_else(|| "at a place that was not noted".into());
+        let CapturedPanic { location, description } = LAST_PANIC.take().unwrap_or_else(|| CapturedPanic {
+            location: None,
+            description: "at a place that was not noted".into(),
+        });
         let mut logged = lock_ignore_poison(&self.0);
         // Deduplicate by location only. A message may contain values from the packet, and a flood of variants
         // would hide other bugs.
-        let location = description.split(": ").next().unwrap_or_default();
-        if logged.len() < MAX_LOGGED_LOCATIONS && logged.insert(location.to_owned()) {
+        if logged.len() < MAX_LOGGED_LOCATIONS && logged.insert(location) {
             let packet = packet.reconstruct_hex(buf);
             tracing::error!(
                 target: "steerdns::net::panics",

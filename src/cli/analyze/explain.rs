@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::simulation::DEFAULT_PEAK_UTILIZATION;
 use crate::cli::monitor::status::OutputFormat;
-use crate::cli::support::control_client::{ControlClient, ControlConnectError};
+use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::render;
@@ -81,15 +81,16 @@ impl ExplainArgs {
     fn build_explanation(&self, request: &ExplainRequest) -> Result<String, String> {
         if self.down.is_empty() && !self.offline {
             match self.server.get(&format!("/explain?{}", request.to_query_string())) {
-                Ok(reply) => return reply,
+                Ok(reply) => return Ok(reply),
+                Err(ControlError::Rejected(message)) => return Err(message),
                 // A server may be running that this user cannot access. Its answer could differ from one
                 // based on the configuration.
-                Err(ControlConnectError { message, is_permission_denied: true }) => {
+                Err(ControlError::PermissionDenied(message)) => {
                     return Err(format!(
                         "{message}; --offline explains by the files, as if all nodes were up"
                     ));
                 }
-                Err(ControlConnectError { message, .. }) => {
+                Err(ControlError::Unreachable(message)) => {
                     eprintln!("steerdns: {message}; this is by the files, as if all nodes were up:")
                 }
             }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 
 use crate::cli::monitor::status::OutputFormat;
-use crate::cli::support::control_client::{ControlClient, extract_outcome};
+use crate::cli::support::control_client::{ControlClient, ControlError, extract_outcome};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_io::admin::requests::to_query_string;
 
@@ -29,15 +29,10 @@ impl ChangeArgs {
         self.who.clone().unwrap_or_else(login_name)
     }
 
-    /// Sends a POST request, and returns the reply. The outer error means that the server was unreachable,
-    /// and the inner one that it rejected the change.
-    pub(crate) fn post(
-        &self,
-        path: &str,
-        request: &impl Serialize,
-    ) -> Result<Result<String, String>, String> {
+    /// Sends a POST request, and returns the reply.
+    pub(crate) fn post(&self, path: &str, request: &impl Serialize) -> Result<String, ControlError> {
         let body = serde_json::to_string(request).unwrap_or_default();
-        self.server.send_request("POST", path, body).map_err(String::from)
+        self.server.send_request("POST", path, body)
     }
 
     /// Sends a POST request, and prints its outcome.
@@ -48,14 +43,14 @@ impl ChangeArgs {
     /// Sends a DELETE request with `request` as its query string, and prints its outcome.
     pub(crate) fn delete_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
         let uri = format!("{path}?{}", to_query_string(request));
-        self.print_reply(self.server.send_request("DELETE", &uri, String::new()).map_err(String::from))
+        self.print_reply(self.server.send_request("DELETE", &uri, String::new()))
     }
 
     /// Prints the outcome of a change, or reports why it failed.
-    pub(crate) fn print_reply(&self, reply: Result<Result<String, String>, String>) -> ExitCode {
+    pub(crate) fn print_reply(&self, reply: Result<String, ControlError>) -> ExitCode {
         match reply {
-            Ok(Ok(reply)) => self.print_outcome(&reply),
-            Ok(Err(message)) | Err(message) => report_failure(message),
+            Ok(reply) => self.print_outcome(&reply),
+            Err(error) => report_failure(error),
         }
     }
 

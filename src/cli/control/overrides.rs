@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::change_args::ChangeArgs;
-use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::table::format_age;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
@@ -56,7 +56,9 @@ impl SetOverrideArgs {
             yes: self.yes,
         };
         let mut outcome = self.change.post("/overrides", &request);
-        if let Ok(Err(message)) = &outcome
+        // The released admin API reports this case as a plain 409, like other conflicts, so only the text
+        // identifies it.
+        if let Err(ControlError::Rejected(message)) = &outcome
             && message.trim_end().ends_with(CONFIRMATION_HINT)
             && prompt_for_confirmation(message)
         {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::change_args::login_name;
 use crate::cli::monitor::status::OutputFormat;
-use crate::cli::support::control_client::{ControlClient, ControlConnectError, extract_outcome, parse_reply};
+use crate::cli::support::control_client::{ControlClient, ControlError, extract_outcome, parse_reply};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_core::authority::dynamic::DynamicZones;
@@ -76,7 +76,7 @@ impl RecordsArgs {
         let audit_params = [("who", &*who), ("why", self.why.as_deref().unwrap_or_default())];
         let path =
             format!("/records?{}&{}", to_query_string(&self.record_query()), encode_query(audit_params));
-        let reply = self.server.send_request("DELETE", &path, String::new())??;
+        let reply = self.server.send_request("DELETE", &path, String::new())?;
         Ok(if self.format == OutputFormat::Json {
             reply.trim_end().to_owned()
         } else {
@@ -88,9 +88,9 @@ impl RecordsArgs {
     /// running.
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
         match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
-            Ok(reply) => parse_reply(&reply?),
-            Err(ControlConnectError { message, is_permission_denied: true }) => Err(message),
-            Err(ControlConnectError { message, .. }) => {
+            Ok(reply) => parse_reply(&reply),
+            Err(ControlError::Rejected(message) | ControlError::PermissionDenied(message)) => Err(message),
+            Err(ControlError::Unreachable(message)) => {
                 let (server, plan) =
                     load::load_without_geo_data(self.server.config_path()?).ok_or(message)?;
                 let stored = state::read_journal(&server.state);

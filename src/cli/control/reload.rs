@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
 use crate::cli::report_failure;
+use crate::cli::support::control_client::ControlError;
 use steerdns_io::admin::requests::ReloadRequest;
 
 /// Reloads the files of the running server. If they have errors, it prints them, the last good files stay in force, and the exit status is
@@ -34,12 +35,12 @@ impl ReloadArgs {
             why: self.why,
         };
         match self.change.post("/reload", &request) {
-            Ok(Ok(reply)) => self.change.print_outcome(&reply),
-            Ok(Err(diagnostics)) => {
+            Ok(reply) => self.change.print_outcome(&reply),
+            Err(ControlError::Rejected(diagnostics)) => {
                 eprint!("{diagnostics}");
                 report_failure("the reload is refused; the last good files stay in force")
             }
-            Err(message) => report_failure(message),
+            Err(error) => report_failure(error),
         }
     }
 }

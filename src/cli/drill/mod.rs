@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use self::real::{DRILL_CANCELED, LiveDrillArgs};
+use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
 use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
 use super::monitor::status_text::answer_counts;
@@ -128,6 +128,22 @@ pub(super) const ROUNDING_TOLERANCE: f64 = 1e-9;
 /// The exit status for a usage error.
 pub(super) const EXIT_USAGE: u8 = 2;
 
+/// Why a drill produced no result.
+pub(crate) enum DrillError {
+    /// The command line is invalid.
+    Usage(String),
+    /// The operator canceled the drill before it started.
+    Canceled,
+    /// The drill could not be run, or was aborted.
+    Failed(String),
+}
+
+impl From<String> for DrillError {
+    fn from(message: String) -> DrillError {
+        DrillError::Failed(message)
+    }
+}
+
 impl DrillArgs {
     /// Runs a simulated or live drill, and returns the exit status for its outcome, or 2 for a usage error.
     pub(super) fn run(self) -> ExitCode {
@@ -135,46 +151,45 @@ impl DrillArgs {
             report_failure(message);
             ExitCode::from(EXIT_USAGE)
         };
+        let failure = |message: String| {
+            report_failure(&message);
+            DrillRunOutcome { faults: vec![message], ..DrillRunOutcome::default() }
+        };
         let period = match self.recorded.prepare(self.real.is_requested()) {
             Ok(period) => period,
             Err(message) => return usage(message),
         };
         let outcome = match self.real.is_requested() {
-            true => self.real.run(&self.server, &self.kill, self.format).map_err(|message| (1, message)),
+            true => self.real.run(&self.server, &self.kill, self.format),
             false => self.simulate(),
         };
         let outcome = match outcome {
             Ok(outcome) => outcome,
-            Err((EXIT_USAGE, message)) => return usage(message),
-            Err((_, message)) => {
-                report_failure(&message);
-                DrillRunOutcome {
-                    is_canceled: message == DRILL_CANCELED,
-                    faults: vec![message],
-                    ..DrillRunOutcome::default()
-                }
+            Err(DrillError::Usage(message)) => return usage(message),
+            Err(DrillError::Canceled) => {
+                DrillRunOutcome { is_canceled: true, ..failure("no drill was started".into()) }
             }
+            Err(DrillError::Failed(message)) => failure(message),
         };
         self.recorded.finish(&self.server, period, outcome)
     }
 
-    /// Simulates the drill from the configuration and prints the result. An error has the exit status and a
-    /// message.
-    fn simulate(&self) -> Result<DrillRunOutcome, (u8, String)> {
-        let config = self.server.config_path().map_err(|message| (1, message))?;
+    /// Simulates the drill from the configuration and prints the result.
+    fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
+        let config = self.server.config_path()?;
         let loaded = ConfigLoader::new(config).load();
         let loaded = loaded.map_err(|diagnostics| {
-            (1, render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
+            DrillError::Failed(render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
         })?;
         let demand = if self.live {
-            DemandModel::AnswerCounts(fetch_answer_counts(&self.server).map_err(|message| (1, message))?)
+            DemandModel::AnswerCounts(fetch_answer_counts(&self.server)?)
         } else {
             DemandModel::AddressSpace
         };
         let plan = Arc::new(loaded.plan);
-        let resolve_all = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, (u8, String)> {
+        let resolve_all = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, DrillError> {
             let results = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
-            results.collect::<Result<_, _>>().map_err(|error| (EXIT_USAGE, error.to_string()))
+            results.collect::<Result<_, _>>().map_err(|error| DrillError::Usage(error.to_string()))
         };
         let (kill, down) = (resolve_all(&self.kill)?, resolve_all(&self.down)?);
         let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
@@ -182,7 +197,7 @@ impl DrillArgs {
         let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
         let impacts = self.compute_impacts(&kill, &simulation.failure_simulator(&stage), &plan);
         if let Some(kind) = self.worst.filter(|_| impacts.is_empty()) {
-            return Err((1, no_failure_reason(kind, &plan.inventory)));
+            return Err(DrillError::Failed(no_failure_reason(kind, &plan.inventory)));
         }
         self.print_impacts(&impacts);
         let reasons: BTreeSet<String> =

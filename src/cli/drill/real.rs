@@ -9,10 +9,10 @@ use std::time::Instant;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::ImpactFormat;
 use super::dns_client::{DrillClient, DrillQuery};
-use super::report::{DrillQueryStats, INTERRUPTED, LiveDrillReport, RECOVERY_TIMEOUT};
+use super::report::{DrillQueryStats, LiveDrillReport, RECOVERY_TIMEOUT};
 use super::scheduled::DrillRunOutcome;
+use super::{DrillError, ImpactFormat};
 use crate::cli::control::change_args::login_name;
 use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
@@ -21,9 +21,6 @@ use steerdns_core::steering::slots::SLOTS;
 use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
 use steerdns_io::admin::responses::{DrillDescription, DrillState, DrillStatus, DrillTestQuery};
 use steerdns_server::traffic::drill_requests::DRILL_POLL_INTERVAL;
-
-/// The error for a drill that the operator canceled before it started.
-pub(crate) const DRILL_CANCELED: &str = "no drill was started";
 
 /// A drill on the running server.
 #[derive(Debug, clap::Args)]
@@ -63,7 +60,7 @@ impl LiveDrillArgs {
         server: &ControlClient,
         kill: &[NodeSelector],
         format: ImpactFormat,
-    ) -> Result<DrillRunOutcome, String> {
+    ) -> Result<DrillRunOutcome, DrillError> {
         let socket = server.socket_path()?;
         let kill = kill.iter().map(ToString::to_string).collect();
         let request = DrillRequest {
@@ -79,9 +76,8 @@ impl LiveDrillArgs {
             ImpactFormat::Json => serde_json::to_string_pretty(&report).unwrap_or_default() + "\n",
             ImpactFormat::Text | ImpactFormat::Markdown => report.to_text(),
         });
-        let is_canceled = report.faults.iter().any(|fault| fault == INTERRUPTED);
         Ok(DrillRunOutcome {
-            is_canceled,
+            is_canceled: report.is_interrupted,
             section: Some(report.to_section()),
             json: json!(report),
             faults: report.faults,
@@ -90,23 +86,27 @@ impl LiveDrillArgs {
 
     /// Does a dry run, asks for confirmation, starts the drill, and polls until the nodes recover or a signal
     /// arrives.
-    async fn execute_drill(&self, socket: &Path, request: DrillRequest) -> Result<LiveDrillReport, String> {
+    async fn execute_drill(
+        &self,
+        socket: &Path,
+        request: DrillRequest,
+    ) -> Result<LiveDrillReport, DrillError> {
         let socket = DrillControl(socket.to_owned());
         let preview = socket.start_drill(&request).await?;
         if !self.yes && !confirm_drill(&preview, &self.length)? {
-            return Err(DRILL_CANCELED.into());
+            return Err(DrillError::Canceled);
         }
         // Catch signals only from here on, because Ctrl-C at the prompt must terminate the program.
         let mut signals = StopSignals::new()?;
         let mut monitor = DrillMonitor::new(&preview)?;
         tokio::select! {
             () = monitor.find_affected_answers() => {}
-            () = signals.recv() => return Err(DRILL_CANCELED.into()),
+            () = signals.recv() => return Err(DrillError::Canceled),
         }
         let who = request.who.clone();
         let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
         monitor.started_at = Instant::now();
-        let id = description.id.ok_or("the server's reply has no `id`")?;
+        let id = description.id.ok_or_else(|| DrillError::Failed("the server's reply has no `id`".into()))?;
         let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who }));
         let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -303,6 +303,7 @@ impl DrillMonitor {
             not_in_answers: description.not_in_rotation.clone(),
             passed: false,
             faults: Vec::new(),
+            is_interrupted: false,
             ttl_s: ttl_secs,
             suspect_s: latest_time(status.targets.iter().map(|times| times.suspect_secs)),
             down_s: latest_time(status.targets.iter().map(|times| times.down_secs)),

@@ -9,8 +9,6 @@ use steerdns_core::observability::history::document::{ReportRow, ReportSection};
 
 /// How long to wait for the nodes to recover after the drill ends.
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The fault reported when a signal stops the drill.
-pub(crate) const INTERRUPTED: &str = "the drill was interrupted";
 
 /// The measurements of a drill. All times are in seconds since it started.
 #[derive(Debug, Serialize)]
@@ -24,6 +22,9 @@ pub(crate) struct LiveDrillReport {
     pub(crate) passed: bool,
     /// The reasons why the drill failed.
     pub(crate) faults: Vec<String>,
+    /// Whether a signal stopped the drill.
+    #[serde(skip)]
+    pub(crate) is_interrupted: bool,
     /// The lowest TTL of the services that use the nodes.
     pub(crate) ttl_s: Option<u64>,
     /// When the last target became suspect.
@@ -94,7 +95,8 @@ impl LiveDrillReport {
             faults.push("no DNS answer ever held one of these addresses, so nothing was measured".into());
         }
         if interrupted {
-            faults.push(INTERRUPTED.into());
+            self.is_interrupted = true;
+            faults.push("the drill was interrupted".into());
         } else if self.recovery_s.is_none() {
             faults.push(format!("not every node came back within {} s", RECOVERY_TIMEOUT.as_secs()));
         }

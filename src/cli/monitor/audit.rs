@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::status::OutputFormat;
 use super::status_text::json_str;
-use crate::cli::support::control_client::{ControlClient, ControlConnectError};
+use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
@@ -48,9 +48,9 @@ impl AuditArgs {
     /// Fetches the entries from the running server, or reads the audit log directly if no server is running.
     fn fetch_entries(&self) -> Result<Vec<Value>, String> {
         match self.server.get(&format!("/audit?last={}", self.last)) {
-            Ok(reply) => serde_json::from_str(&reply?).map_err(|_| "the server's answer is no JSON".into()),
-            Err(ControlConnectError { message, is_permission_denied: true }) => Err(message),
-            Err(_) => {
+            Ok(reply) => serde_json::from_str(&reply).map_err(|_| "the server's answer is no JSON".into()),
+            Err(ControlError::Rejected(message) | ControlError::PermissionDenied(message)) => Err(message),
+            Err(ControlError::Unreachable(_)) => {
                 let server = load::read_server_config(self.server.config_path()?).map_err(|diagnostics| {
                     render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
                 })?;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::cli::support::control_client::{ControlClient, ControlConnectError};
+use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
 use steerdns_core::observability::status::{self, NodeStateCounts};
@@ -36,8 +36,8 @@ impl StatusArgs {
     pub(crate) fn run(self) -> ExitCode {
         let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
         let reply = match self.server.get("/status") {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(message)) | Err(ControlConnectError { message, .. }) => return report_failure(message),
+            Ok(reply) => reply,
+            Err(error) => return report_failure(error),
         };
         match self.format.unwrap_or(if self.fleet { OutputFormat::Text } else { default_format }) {
             OutputFormat::Json => print_stdout(format_args!("{reply}\n")),

@@ -1,6 +1,7 @@
 //! Finds the running server, and sends requests to its control socket.
 
 use std::cell::OnceCell;
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use serde_json::Value;
 use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path, demo::dirs};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, has_errors};
-use steerdns_io::admin::control;
+use steerdns_io::admin::control::{self, CallError};
 use steerdns_io::admin::responses::ChangeOutcome;
 use steerdns_io::load;
 
@@ -75,22 +76,22 @@ impl ControlClient {
         Ok(control::socket_path(&server.state))
     }
 
-    /// Sends a GET request, and returns the reply. The outer error means that the server was unreachable, and
-    /// the inner one that it rejected the request.
-    pub(crate) fn get(&self, path: &str) -> Result<Result<String, String>, ControlConnectError> {
+    /// Sends a GET request, and returns the reply.
+    pub(crate) fn get(&self, path: &str) -> Result<String, ControlError> {
         self.send_request("GET", path, String::new())
     }
 
-    /// Sends a request with a body. See [`ControlClient::get`] for the result.
+    /// Sends a request with a body, and returns the reply.
     pub(crate) fn send_request(
         &self,
         method: &str,
         path: &str,
         body: String,
-    ) -> Result<Result<String, String>, ControlConnectError> {
-        let socket = self.socket_path()?;
-        crate::cli::block_on(control::call_server(&socket, method, path, body))?
-            .map_err(|error| connect_error(&socket, &error))
+    ) -> Result<String, ControlError> {
+        let socket = self.socket_path().map_err(ControlError::Unreachable)?;
+        crate::cli::block_on(control::call_server(&socket, method, path, body))
+            .map_err(ControlError::Unreachable)?
+            .map_err(|error| ControlError::from_call(&socket, error))
     }
 
     /// Sends a GET request, and parses the reply as untyped JSON.
@@ -101,7 +102,7 @@ impl ControlClient {
     /// Sends a GET request, and parses the reply as one of the [`status`](steerdns_core::observability::status)
     /// types.
     pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        parse_reply(&self.get(path)??)
+        parse_reply(&self.get(path)?)
     }
 }
 
@@ -150,22 +151,37 @@ pub(crate) fn extract_outcome(reply: &str) -> String {
     serde_json::from_str::<ChangeOutcome>(reply).unwrap_or_default().outcome
 }
 
-/// The server could not be reached.
-pub(crate) struct ControlConnectError {
-    pub(crate) message: String,
-    /// Whether this user lacks permission to open the socket, in which case a server may be running.
-    pub(crate) is_permission_denied: bool,
+/// Why a request to the running server failed. Each variant holds the message for the operator.
+pub(crate) enum ControlError {
+    /// No server was found, or the connection broke.
+    Unreachable(String),
+    /// This user may not open the socket, so a server may be running.
+    PermissionDenied(String),
+    /// The server rejected the request.
+    Rejected(String),
 }
 
-impl From<String> for ControlConnectError {
-    fn from(message: String) -> ControlConnectError {
-        ControlConnectError { message, is_permission_denied: false }
+impl ControlError {
+    fn from_call(socket: &Path, error: CallError) -> ControlError {
+        match error {
+            CallError::Io(error) => connect_error(socket, &error),
+            CallError::Rejected(message) => ControlError::Rejected(message),
+        }
     }
 }
 
-impl From<ControlConnectError> for String {
-    fn from(error: ControlConnectError) -> String {
-        error.message
+impl fmt::Display for ControlError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ControlError::Unreachable(message)
+        | ControlError::PermissionDenied(message)
+        | ControlError::Rejected(message)) = self;
+        f.write_str(message)
+    }
+}
+
+impl From<ControlError> for String {
+    fn from(error: ControlError) -> String {
+        error.to_string()
     }
 }
 
@@ -178,8 +194,8 @@ pub(crate) async fn request_json<T: DeserializeOwned>(
 ) -> Result<T, String> {
     let reply = control::call_server(socket, method, path, body)
         .await
-        .map_err(|error| connect_error(socket, &error))?;
-    parse_reply(&reply?)
+        .map_err(|error| ControlError::from_call(socket, error))?;
+    parse_reply(&reply)
 }
 
 /// Parses a JSON reply from the server.
@@ -189,7 +205,7 @@ pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String>
 
 /// Builds the error for a control socket that could not be reached. If a demo is running, the message says
 /// how to reach it.
-pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlConnectError {
+pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
     let (display_path, is_permission_denied) =
         (socket.display(), error.kind() == io::ErrorKind::PermissionDenied);
     let message = match (is_permission_denied, dirs::running_demo_configs().first()) {
@@ -208,5 +224,9 @@ pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlConnectE
             )
         }
     };
-    ControlConnectError { message, is_permission_denied }
+    if is_permission_denied {
+        ControlError::PermissionDenied(message)
+    } else {
+        ControlError::Unreachable(message)
+    }
 }

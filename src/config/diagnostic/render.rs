@@ -39,14 +39,7 @@ pub fn render_diagnostics(diagnostics: &[Diagnostic], format: DiagnosticFormat) 
     let mut locator = SpanLocator::default();
     let mut out = String::new();
     let sorted = sort_and_dedup(diagnostics);
-    // Notes in the first files must not crowd out an error in the last one.
-    let mut notes_left = RENDERED_MAX
-        .saturating_sub(sorted.iter().filter(|diagnostic| diagnostic.severity > Severity::Note).count());
-    let is_within_limit = |diagnostic: &&&Diagnostic| {
-        diagnostic.severity > Severity::Note
-            || notes_left.checked_sub(1).map(|left| notes_left = left).is_some()
-    };
-    for diagnostic in sorted.iter().filter(is_within_limit).take(RENDERED_MAX) {
+    for diagnostic in within_render_limit(&sorted) {
         match format {
             DiagnosticFormat::Full => render_full(diagnostic, &mut locator, &Renderer::plain(), &mut out),
             DiagnosticFormat::Colored => render_full(diagnostic, &mut locator, &Renderer::styled(), &mut out),
@@ -58,6 +51,25 @@ pub fn render_diagnostics(diagnostics: &[Diagnostic], format: DiagnosticFormat) 
         writeln!(out, "and {} more", sorted.len() - RENDERED_MAX).expect("a String takes all");
     }
     out
+}
+
+/// Returns the errors that [`render_diagnostics`] would show, in the same order.
+pub fn rendered_errors(diagnostics: &[Diagnostic]) -> Vec<&Diagnostic> {
+    let mut shown = within_render_limit(&sort_and_dedup(diagnostics));
+    shown.retain(|diagnostic| diagnostic.severity == Severity::Error);
+    shown
+}
+
+/// Selects at most [`RENDERED_MAX`] of the `sorted` diagnostics.
+fn within_render_limit<'d>(sorted: &[&'d Diagnostic]) -> Vec<&'d Diagnostic> {
+    // Notes in the first files must not crowd out an error in the last one.
+    let mut notes_left = RENDERED_MAX
+        .saturating_sub(sorted.iter().filter(|diagnostic| diagnostic.severity > Severity::Note).count());
+    let is_within_limit = |diagnostic: &&Diagnostic| {
+        diagnostic.severity > Severity::Note
+            || notes_left.checked_sub(1).map(|left| notes_left = left).is_some()
+    };
+    sorted.iter().copied().filter(is_within_limit).take(RENDERED_MAX).collect()
 }
 
 /// Returns a record's type mnemonic and RDATA in zone file format.

@@ -112,21 +112,30 @@ impl Connected<IncomingStream<'_, UnixListener>> for AdminPeer {
     }
 }
 
-/// Sends a request to the server at the socket `path` and returns the response body. The inner error is the
-/// server's error message.
+/// Why a request over the control socket failed.
+#[derive(Debug)]
+pub enum CallError {
+    /// The server cannot be reached, or the connection broke.
+    Io(io::Error),
+    /// The server rejected the request with this message.
+    Rejected(String),
+}
+
+impl From<io::Error> for CallError {
+    fn from(error: io::Error) -> CallError {
+        CallError::Io(error)
+    }
+}
+
+/// Sends a request to the server at the socket `path` and returns the response body.
 ///
 /// # Errors
-/// Fails if the server cannot be reached.
-pub async fn call_server(
-    path: &Path,
-    method: &str,
-    uri: &str,
-    body: String,
-) -> io::Result<Result<String, String>> {
+/// Fails if the server cannot be reached or rejects the request.
+pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> Result<String, CallError> {
     let response = send_request(path, method, uri, "application/json", body).await?;
     match response.status().is_success() {
-        true => read_body_text(response).await.map(Ok),
-        false => read_error_message(response).await.map(Err),
+        true => Ok(read_body_text(response).await?),
+        false => Err(CallError::Rejected(read_error_message(response).await?)),
     }
 }
 

@@ -131,7 +131,7 @@ impl AuditLog {
         let result = requests.try_call_blocking(|reply| {
             PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, reply)
         })?;
-        let result = result.map_err(|error| error.message);
+        let result = result.map(|report| report.message).map_err(|failure| failure.error.message);
         self.record_blocking("reload", &AuditActor::system(cause), &Value::Null, &result);
         Some(())
     }

@@ -23,16 +23,15 @@ use crate::admin::audit_log::AuditLog;
 use crate::alerts::unix_now;
 use crate::process::privileges;
 use crate::publishing::requests::{
-    ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadJob, ReplySender,
+    ExpectationMode, OperatorConfirmation, PublisherRequest, PublisherSender, ReloadError, ReloadJob,
+    ReplySender,
 };
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
-use crate::transfers::zone_export::STALE_SERIAL_SUFFIX;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::observability::alert::git_sync::{
     FetchFailure, GitSyncState, RejectedCommit, short_commit_id,
 };
-use steerdns_core::observability::alert::large_removal::ROLLBACK_HINT;
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::error::{AdminError, AdminErrorKind};
 use steerdns_io::admin::events::EventKind;
@@ -408,15 +407,11 @@ impl GitSync {
         let message = format!("commit {} is in force", short_commit_id(id));
         tracing::info!(target: "steerdns::server::following", commit = %id, "{message}");
         self.emit_event(EventKind::Commit, id, &message);
-        let lines_containing = |needle: &str| -> String {
-            reload_report
-                .lines()
-                .filter(|line| line.contains(needle))
-                .map(|line| format!("\n{line}"))
-                .collect()
-        };
-        self.removal_notice = lines_containing(ROLLBACK_HINT);
-        Ok(lines_containing(STALE_SERIAL_SUFFIX) + &self.removal_notice)
+        self.removal_notice =
+            reload_report.removal_warning.map(|warning| format!("\n{warning}")).unwrap_or_default();
+        let stale_serials: String =
+            reload_report.stale_serial_warnings.iter().map(|warning| format!("\n{warning}")).collect();
+        Ok(stale_serials + &self.removal_notice)
     }
 
     /// Records the active commit as good, and deletes working copies that are no longer needed for rollbacks.
@@ -488,17 +483,13 @@ pub(crate) fn check_ancestry(
     Err(CommitError { kind: AdminErrorKind::Conflict, message, other_errors: 0, is_config_error: false })
 }
 
-/// Extracts the first error from formatted diagnostics, with its path relative to the working copy `tree`,
-/// and counts the other errors.
-fn summarize_rejection(rejection: &AdminError, tree: &Path) -> CommitError {
-    let diagnostics = &rejection.message;
+/// Reduces a failed reload to its first error, with paths relative to the working copy `tree`.
+fn summarize_rejection(rejection: &ReloadError, tree: &Path) -> CommitError {
     let prefix = format!("{}/", tree.display());
-    let mut errors = diagnostics.lines().filter(|line| line.contains("error: "));
-    let first = errors.next().or(diagnostics.lines().next()).unwrap_or_default();
     CommitError {
-        kind: rejection.kind,
-        message: first.replace(&prefix, ""),
-        other_errors: errors.count(),
+        kind: rejection.error.kind,
+        message: rejection.first_error.replace(&prefix, ""),
+        other_errors: rejection.other_errors,
         is_config_error: true,
     }
 }

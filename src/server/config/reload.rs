@@ -32,7 +32,8 @@ use crate::dnssec::key_manager::KeyManager;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::process::threads::spawn_background;
 use crate::publishing::requests::{
-    ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadJob, ReplySender,
+    ExpectationMode, OperatorConfirmation, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender,
+    ReloadReport,
 };
 use crate::start::ConfigLoadFn;
 use crate::state_writer::StateWriter;
@@ -94,8 +95,8 @@ pub(crate) enum ReloadStage {
     /// A background thread is loading the configuration.
     Loading,
     /// The configuration is valid. It becomes active with the next snapshot, or once new clusters have been
-    /// probed. The operator then receives this text as the reply.
-    Activating(ReplySender, String),
+    /// probed. The operator then receives this report as the reply.
+    Activating(ReloadReplySender, ReloadReport),
 }
 
 impl ConfigReloader {
@@ -122,7 +123,7 @@ impl ConfigReloader {
                     let message =
                         format!("the files are not reloaded: no thread can be started to read them: {error}");
                     tracing::error!(target: "steerdns::server::reloading", "{message}");
-                    let _ = reload.reply.send(Err(AdminError::internal(message)));
+                    let _ = reload.reply.send(Err(AdminError::internal(message).into()));
                 }
             }
         }
@@ -150,6 +151,7 @@ impl ConfigReloader {
             && reload.expectation_mode == ExpectationMode::Enforce;
         move || {
             let Ok(reload) = request_rx.recv() else { return };
+            let mut stale_serials = Vec::new();
             let load = || {
                 let mut removal_check = RemovalCheck::default();
                 let mut load_result = match reload.confirmation {
@@ -190,7 +192,8 @@ impl ConfigReloader {
                         severity: Severity::Warning,
                         ..Diagnostic::global_error(message)
                     };
-                    loaded.diagnostics.extend(serial_warnings.into_iter().map(warning));
+                    stale_serials = serial_warnings.into_iter().map(warning).collect();
+                    loaded.diagnostics.extend_from_slice(&stale_serials);
                 }
                 (load_result, removal_check)
             };
@@ -204,6 +207,7 @@ impl ConfigReloader {
             requests.send_blocking(PublisherRequest::LoadFinished(
                 Box::new(load_result),
                 Box::new(removal_check),
+                stale_serials,
                 reload,
             ));
             // Return the memory of a rejected configuration to the OS. For a valid one, `post_load` does this
@@ -220,6 +224,7 @@ impl ConfigReloader {
         &mut self,
         load_result: TrackedLoad,
         removal_check: RemovalCheck,
+        stale_serials: &[Diagnostic],
         reload: ReloadJob,
         publisher: &mut Publisher,
     ) -> bool {
@@ -242,7 +247,9 @@ impl ConfigReloader {
             git_sync.send(GitSyncCommand::Poll);
         }
         match loaded {
-            Ok(loaded) => self.activate_config(loaded, file_versions, removal_check, reload, publisher),
+            Ok(loaded) => {
+                self.activate_config(loaded, file_versions, removal_check, stale_serials, reload, publisher)
+            }
             Err(diagnostics) => {
                 let mut inputs = AlertInputs::clone(&self.alert_inputs.borrow());
                 if let Some(removals) = removal_check.pending_removals {
@@ -253,7 +260,7 @@ impl ConfigReloader {
                 }
                 self.alert_inputs.send_replace(Arc::new(inputs));
                 let message = report_rejected(&diagnostics, &self.context.stats);
-                let _ = reload.reply.send(Err(AdminError::conflict(message)));
+                let _ = reload.reply.send(Err(rejection_error(message, &diagnostics)));
                 self.stage = ReloadStage::Idle;
                 self.start_next();
             }
@@ -268,6 +275,7 @@ impl ConfigReloader {
         mut loaded: LoadedConfig,
         file_versions: FileStamps,
         removal_check: RemovalCheck,
+        stale_serials: &[Diagnostic],
         reload: ReloadJob,
         publisher: &mut Publisher,
     ) {
@@ -314,7 +322,17 @@ impl ConfigReloader {
         };
         let message =
             report_reload(&loaded, publisher.plan(), &removals, &self.startup_config, &self.context.stats);
-        self.stage = ReloadStage::Activating(reply, message);
+        let stale_serials = render::render_diagnostics(stale_serials, render::DiagnosticFormat::Short);
+        let report = ReloadReport {
+            message,
+            stale_serial_warnings: stale_serials
+                .lines()
+                .take(render::RENDERED_MAX)
+                .map(str::to_owned)
+                .collect(),
+            removal_warning: removed.as_ref().map(LargeRemoval::format_warning),
+        };
+        self.stage = ReloadStage::Activating(reply, report);
         let pending_removals = (confirmation == OperatorConfirmation::LastGood)
             .then(|| removals_after_restore(&self.alert_inputs.borrow()));
         self.alert_inputs.send_replace(Arc::new(AlertInputs {
@@ -340,9 +358,9 @@ impl ConfigReloader {
 
     /// Replies that the new configuration is active, and starts the next reload.
     pub(crate) fn finish_reload(&mut self) {
-        if let ReloadStage::Activating(reply, message) = std::mem::replace(&mut self.stage, ReloadStage::Idle)
+        if let ReloadStage::Activating(reply, report) = std::mem::replace(&mut self.stage, ReloadStage::Idle)
         {
-            let _ = reply.send(Ok(message));
+            let _ = reply.send(Ok(report));
         }
         self.start_next();
     }
@@ -458,6 +476,16 @@ fn report_reload(
 fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
     let zones = plan.served_zones.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
     zones.map(|zone| zone.origin.to_string()).collect()
+}
+
+/// Builds the reply for a rejected configuration from its `diagnostics` and their rendering in `message`.
+fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
+    let error = AdminError::conflict(message);
+    let errors = render::rendered_errors(diagnostics);
+    let Some((first, others)) = errors.split_first() else { return error.into() };
+    let first = render::render_diagnostics(std::slice::from_ref(*first), render::DiagnosticFormat::Short);
+    let first_error = first.lines().next().unwrap_or_default().to_owned();
+    ReloadError { error, first_error, other_errors: others.len() }
 }
 
 /// Logs why a reload was rejected. Returns the reply for the operator.

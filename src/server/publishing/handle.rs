@@ -49,12 +49,13 @@ impl ServerHandle {
             Some(_) if confirmation == OperatorConfirmation::LastGood => {
                 Err(AdminError::conflict(LAST_GOOD_UNAVAILABLE))
             }
-            _ => {
-                self.context
-                    .requests
-                    .call(|reply| PublisherRequest::reload_from_disk(confirmation, reply))
-                    .await
-            }
+            _ => self
+                .context
+                .requests
+                .call(|reply| PublisherRequest::reload_from_disk(confirmation, reply))
+                .await
+                .map(|report| report.message)
+                .map_err(|failure| failure.error),
         };
         // If zones come from a repository, an operator who reloads expects its newest commit.
         if let (Ok(message), Some(git_sync)) = (&result, &self.context.git_sync) {

@@ -203,10 +203,11 @@ impl PublishingTask {
         let now = Instant::now();
         match request {
             PublisherRequest::Reload(reload) => self.reloader.enqueue(reload),
-            PublisherRequest::LoadFinished(load_result, removal_check, reload) => {
+            PublisherRequest::LoadFinished(load_result, removal_check, stale_serials, reload) => {
                 deferred.targets_changed = self.reloader.handle_load_result(
                     *load_result,
                     *removal_check,
+                    &stale_serials,
                     reload,
                     &mut self.publisher,
                 );

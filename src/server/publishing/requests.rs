@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::removal_guard::RemovalCheck;
 use crate::traffic::overrides::OverrideEffect;
+use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
@@ -35,14 +36,18 @@ pub(crate) fn shutting_down() -> AdminError {
 }
 
 /// The reply channel of a request. It carries the result, or the reason for the rejection.
-pub(crate) type ReplySender<T = String> = oneshot::Sender<Result<T, AdminError>>;
+pub(crate) type ReplySender<T = String, E = AdminError> = oneshot::Sender<Result<T, E>>;
+
+/// The reply channel of a reload.
+pub(crate) type ReloadReplySender = ReplySender<ReloadReport, ReloadError>;
 
 /// A request to the publishing task.
 pub(crate) enum PublisherRequest {
     /// Reload the configuration. The reply is sent once it is active or rejected.
     Reload(ReloadJob),
-    /// A reload has finished loading the configuration and checking it for removals.
-    LoadFinished(Box<TrackedLoad>, Box<RemovalCheck>, ReloadJob),
+    /// A reload has finished loading the configuration and checking it for removals. The diagnostics
+    /// warn about zones that changed without a serial increase.
+    LoadFinished(Box<TrackedLoad>, Box<RemovalCheck>, Vec<Diagnostic>, ReloadJob),
     /// Set or clear an override. The reply is sent once it is active and persisted. The confirmation applies
     /// to an override that removes the last node of a service.
     Override(OverrideChange, OperatorConfirmation, ReplySender<OverrideEffect>),
@@ -84,7 +89,36 @@ pub(crate) struct ReloadJob {
     pub(crate) expectation_mode: ExpectationMode,
     /// The operator's decision about destructive changes.
     pub(crate) confirmation: OperatorConfirmation,
-    pub(crate) reply: ReplySender,
+    pub(crate) reply: ReloadReplySender,
+}
+
+/// The result of a successful reload.
+#[derive(Debug)]
+pub(crate) struct ReloadReport {
+    /// The full reply for the operator, which includes the warnings below.
+    pub(crate) message: String,
+    /// One line for each zone that changed without a serial increase.
+    pub(crate) stale_serial_warnings: Vec<String>,
+    /// What the reload removed, if it was destructive.
+    pub(crate) removal_warning: Option<String>,
+}
+
+/// Why a reload failed.
+#[derive(Debug)]
+pub(crate) struct ReloadError {
+    /// The full reply for the operator.
+    pub(crate) error: AdminError,
+    /// The first error, on one line.
+    pub(crate) first_error: String,
+    /// The number of further errors in the reply.
+    pub(crate) other_errors: usize,
+}
+
+impl From<AdminError> for ReloadError {
+    fn from(error: AdminError) -> ReloadError {
+        let first_error = error.message.lines().next().unwrap_or_default().to_owned();
+        ReloadError { error, first_error, other_errors: 0 }
+    }
 }
 
 /// An operator's decision about a destructive change.
@@ -113,7 +147,7 @@ impl PublisherRequest {
     /// Creates a request to reload the active configuration files from disk.
     pub(crate) fn reload_from_disk(
         confirmation: OperatorConfirmation,
-        reply: ReplySender,
+        reply: ReloadReplySender,
     ) -> PublisherRequest {
         PublisherRequest::Reload(ReloadJob {
             working_copy: None,
@@ -146,30 +180,30 @@ impl PublisherSender {
     }
 
     /// Sends a request and waits for its reply. Returns `None` if the server is shutting down.
-    pub(crate) async fn try_call<T>(
+    pub(crate) async fn try_call<T, E>(
         &self,
-        request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
-    ) -> Option<Result<T, AdminError>> {
+        request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
+    ) -> Option<Result<T, E>> {
         let (reply, reply_rx) = oneshot::channel();
         self.0.send(request(reply)).await.ok()?;
         reply_rx.await.ok()
     }
 
     /// Blocking version of [`PublisherSender::try_call`].
-    pub(crate) fn try_call_blocking<T>(
+    pub(crate) fn try_call_blocking<T, E>(
         &self,
-        request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
-    ) -> Option<Result<T, AdminError>> {
+        request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
+    ) -> Option<Result<T, E>> {
         let (reply, reply_rx) = oneshot::channel();
         self.0.blocking_send(request(reply)).ok()?;
         reply_rx.blocking_recv().ok()
     }
 
     /// Like [`PublisherSender::try_call`], but reports shutdown as an error.
-    pub(crate) async fn call<T>(
+    pub(crate) async fn call<T, E: From<AdminError>>(
         &self,
-        request: impl FnOnce(ReplySender<T>) -> PublisherRequest,
-    ) -> Result<T, AdminError> {
-        self.try_call(request).await.unwrap_or_else(|| Err(shutting_down()))
+        request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
+    ) -> Result<T, E> {
+        self.try_call(request).await.unwrap_or_else(|| Err(shutting_down().into()))
     }
 }

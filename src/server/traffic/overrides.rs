@@ -41,7 +41,8 @@ const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);
 const MAX_LISTED_TARGETS: usize = 5;
 
 /// Suffix of the error for an override that would leave a service without nodes, when
-/// `[reload] losses = "hold"` is set.
+/// `[reload] losses = "hold"` is set. The CLI matches on it, so it is part of the control protocol and must
+/// not be reworded.
 pub const CONFIRMATION_HINT: &str = "`--yes` says that you mean it";
 
 /// The effect of an override on clients. The publishing task only builds the snapshots without and with the

@@ -49,9 +49,6 @@ const RESIGN_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often [`run_zone_export`] checks whether signatures are due. [`RESIGN_INTERVAL`] is measured by the
 /// wall clock, which can be stepped.
 const RESIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Suffix of every warning about a zone that changed without a serial increase. The `git_sync` module matches
-/// on it.
-pub(crate) const STALE_SERIAL_SUFFIX: &str = "its secondaries do not see it";
 
 /// Returns the current Unix time in seconds.
 pub(crate) fn unix_secs() -> u64 {
@@ -161,7 +158,7 @@ pub(crate) fn build_zone_versions(
             None => continue,
         };
         let warning =
-            format!("`{zone}` changed, and its serial is {serial}, {detail}: {STALE_SERIAL_SUFFIX}");
+            format!("`{zone}` changed, and its serial is {serial}, {detail}: its secondaries do not see it");
         tracing::warn!(target: "steerdns::server::exporting", %zone, serial, "{warning}");
         warnings.push(warning);
     }

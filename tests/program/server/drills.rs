@@ -224,7 +224,7 @@ fn a_drill_can_be_read_and_stopped_only_by_its_own_id() {
     let socket = control::socket_path(&fixture.path("state"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let request_json = |method: &str, path: &str, body: String| {
-        let response = runtime.block_on(control::call_server(&socket, method, path, body)).unwrap();
+        let response = runtime.block_on(control::call_server(&socket, method, path, body));
         response.map(|response| serde_json::from_str::<Value>(&response).unwrap())
     };
     let start_drill = || {
@@ -247,7 +247,8 @@ fn a_drill_can_be_read_and_stopped_only_by_its_own_id() {
     assert_eq!(get_drill(first).unwrap()["state"], "over");
     let second = start_drill();
     for response in [get_drill(first), stop_drill(first)] {
-        assert_eq!(response.unwrap_err(), "this drill is over");
+        let Err(control::CallError::Rejected(message)) = response else { panic!("{response:?}") };
+        assert_eq!(message, "this drill is over");
     }
     assert_eq!(get_drill(second).unwrap()["state"], "running");
     assert_eq!(stop_drill(second).unwrap()["why"], "an operator ended it");

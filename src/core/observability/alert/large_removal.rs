@@ -35,9 +35,8 @@ impl LargeRemoval {
     }
 }
 
-/// Describes what the command from [`LargeRemoval::rollback_command`] does. Every message about an applied
-/// destructive change contains this phrase.
-pub const ROLLBACK_HINT: &str = "brings back what served before";
+/// Describes what the command from [`LargeRemoval::rollback_command`] does.
+const ROLLBACK_HINT: &str = "brings back what served before";
 
 /// The command that confirms that removals are intended.
 pub const CONFIRM_COMMAND: &str = "steerdns reload --accept-losses";
