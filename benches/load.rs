@@ -120,7 +120,7 @@ fn measure_load(case: &str, directory: Option<&Path>) {
         Some(directory) => load_with_cache(&directory.join("steerdns.toml")),
         None if case == CASE_REGION_TABLE => {
             let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("steerdns.toml");
-            let without_expectations = |linked: &mut ValidatedConfig| linked.expectations.clear();
+            let without_expectations = |validated: &mut ValidatedConfig| validated.expectations.clear();
             ConfigLoader { adjust: &without_expectations, ..ConfigLoader::new(&example) }
                 .load()
                 .expect("the example is valid")

@@ -148,13 +148,13 @@ struct ConfigArgs {
         help = "The steerdns.toml to use; paths in a file are relative to that file.\n\
                 By default the one in this directory, else the one in /etc/steerdns"
     )]
-    named: Option<PathBuf>,
+    explicit_path: Option<PathBuf>,
 }
 
 impl ConfigArgs {
     /// Returns the path given with --config, or the default.
     fn path(&self) -> PathBuf {
-        self.named.clone().unwrap_or_else(default_config_path)
+        self.explicit_path.clone().unwrap_or_else(default_config_path)
     }
 }
 

@@ -161,9 +161,9 @@ fn read_case_files() -> Vec<(String, String)> {
 
 #[test]
 fn valid_config_has_no_diagnostics() {
-    let (linked, diagnostics) = load_config(&valid_config());
+    let (validated, diagnostics) = load_config(&valid_config());
     assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Short), "");
-    assert_eq!(linked.unwrap().parts.services().count(), 2);
+    assert_eq!(validated.unwrap().parts.services().count(), 2);
 }
 
 #[test]
@@ -172,14 +172,14 @@ fn every_case_produces_exactly_its_expected_messages() {
     for (path, text) in read_case_files() {
         for case in parse_cases(&text) {
             count += 1;
-            let (linked, diagnostics) = load_config(&apply_case(&case));
+            let (validated, diagnostics) = load_config(&apply_case(&case));
             let output = render_diagnostics(&diagnostics, DiagnosticFormat::Short);
             let expected: String = case.expected.iter().map(|line| format!("{line}\n")).collect();
             if output != expected {
                 let output: String = output.lines().map(|line| format!("says {line}\n")).collect();
                 mismatches.push_str(&format!("{path}\n== {}\n{output}\n", case.title));
             }
-            assert_eq!(linked.is_none(), has_errors(&diagnostics), "{}", case.title);
+            assert_eq!(validated.is_none(), has_errors(&diagnostics), "{}", case.title);
         }
     }
     assert!(mismatches.is_empty(), "\n{mismatches}");
@@ -191,13 +191,13 @@ fn every_case_produces_exactly_its_expected_messages() {
 #[test]
 fn error_in_a_cluster_with_a_warning_is_downgraded_to_a_warning() {
     let text = "== IPv6 only at sin\nin zones/clusters.toml\n- fra-1 = [\"192.0.2.21\", \"2001:db8:2::21\"]\n+ fra-1 = [\"127.0.0.1\"]\n";
-    let (linked, diagnostics) = load_config(&apply_case(&parse_cases(text)[0]));
+    let (validated, diagnostics) = load_config(&apply_case(&parse_cases(text)[0]));
     assert!(
         render_diagnostics(&diagnostics, DiagnosticFormat::Short).contains(
             "warning: an error once these nodes have public addresses: `fra-2` has no IPv6 address"
         )
     );
-    assert!(linked.is_some());
+    assert!(validated.is_some());
 }
 
 #[test]
@@ -257,13 +257,13 @@ fn non_utf8_file_gets_an_encoding_error() {
         false => config.get(path).map(|text| text.clone().into_bytes()).ok_or(io::ErrorKind::NotFound.into()),
     };
     let names = |_: &Path| Ok(vec!["clusters.toml".into(), "live.example.com.zone".into()]);
-    let (linked, diagnostics) = read_config(
+    let (validated, diagnostics) = read_config(
         Path::new("steerdns.toml"),
         WorkingCopy::Active(&|_| None),
         FileSystem { read_file: &file, list_dir: &names },
         &parse_zone_stub,
     );
-    assert!(linked.is_none());
+    assert!(validated.is_none());
     assert_eq!(
         render_diagnostics(&diagnostics, DiagnosticFormat::Short),
         "zones/clusters.toml:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n"
@@ -284,13 +284,13 @@ fn unreadable_file_causes_no_follow_on_errors() {
             Ok(["clusters.toml", "live.example.com.toml", "live.example.com.zone"].map(Into::into).to_vec())
         };
         let file_system = FileSystem { read_file: &file, list_dir: &names };
-        let (linked, diagnostics) = read_config(
+        let (validated, diagnostics) = read_config(
             Path::new("steerdns.toml"),
             WorkingCopy::Active(&|_| None),
             file_system,
             &parse_zone_stub,
         );
-        assert!(linked.is_none());
+        assert!(validated.is_none());
         assert_eq!(
             render_diagnostics(&diagnostics, DiagnosticFormat::Short),
             format!("zones/{unreadable}:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n")
@@ -317,15 +317,15 @@ fn load_example_config() -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
 
 #[test]
 fn example_config_has_no_diagnostics() {
-    let (linked, diagnostics) = load_example_config();
+    let (validated, diagnostics) = load_example_config();
     assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Full), "");
-    let linked = linked.unwrap().parts;
-    let keys: Vec<&str> = linked.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
+    let validated = validated.unwrap().parts;
+    let keys: Vec<&str> = validated.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
     assert_eq!(keys, ["sin", "jkt", "bkk", "sgn", "iad", "pdx", "yyz", "fra", "lhr", "cdg", "gru", "eze"]);
-    let owners: Vec<String> = linked.services().map(|service| service.owner.to_string()).collect();
+    let owners: Vec<String> = validated.services().map(|service| service.owner.to_string()).collect();
     assert_eq!(owners, ["ingest.live.example.com.", "play.live.example.com."]);
-    assert_eq!(linked.policies.len(), 1);
-    assert!(linked.inventory.clusters.iter().all(|cluster| (2..=4).contains(&cluster.nodes.len())));
+    assert_eq!(validated.policies.len(), 1);
+    assert!(validated.inventory.clusters.iter().all(|cluster| (2..=4).contains(&cluster.nodes.len())));
 }
 
 /// Generates the valid configuration with part of one file replaced.
@@ -350,8 +350,8 @@ proptest! {
     // formatted.
     #[test]
     fn random_typo_never_causes_a_panic(config in arb_mutated_config()) {
-        let (linked, diagnostics) = load_config(&config);
-        prop_assert_eq!(linked.is_none(), diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error));
+        let (validated, diagnostics) = load_config(&config);
+        prop_assert_eq!(validated.is_none(), diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error));
         for format in [DiagnosticFormat::Full, DiagnosticFormat::Colored, DiagnosticFormat::Short, DiagnosticFormat::Json] {
             render_diagnostics(&diagnostics, format);
         }

@@ -95,7 +95,7 @@ impl RecordedServer {
             .map(|outage| HistoryEvent::Outage(outage.into()))
             .chain(moves)
             .chain([HistoryEvent::Alive]);
-        self.entries.extend(events.map(|event| HistoryEntry { ms: now.unix_ms, what: event }));
+        self.entries.extend(events.map(|event| HistoryEntry { ms: now.unix_ms, event }));
     }
 
     /// Advances time by `seconds`, and records a snapshot every second.
@@ -309,7 +309,7 @@ fn ten_thousand_failed_nodes_fit_in_a_tenth_of_the_history_and_a_short_report() 
 fn server_log(name: &str, entries: &[(u64, Value)]) -> ServerLog {
     let entries = entries.iter().map(|(offset_secs, event)| HistoryEntry {
         ms: START_MS + offset_secs * 1000,
-        what: serde_json::from_value(event.clone()).unwrap(),
+        event: serde_json::from_value(event.clone()).unwrap(),
     });
     ServerLog { name: name.into(), entries: entries.collect() }
 }
@@ -427,13 +427,13 @@ fn text_from_nodes_and_operators_is_escaped() {
 }
 
 fn entry_line(ms: u64, message: &str) -> Vec<u8> {
-    HistoryEntry { ms, what: HistoryEvent::Event { event_kind: "drill".into(), what: message.into() } }
+    HistoryEntry { ms, event: HistoryEvent::Event { event_kind: "drill".into(), what: message.into() } }
         .to_json_line()
 }
 
 /// Appends `lines` to the history in `directory`, as if `days` days from now.
 fn append_lines(directory: &Path, mut lines: Vec<u8>, days: u64) {
-    let header = HistoryEntry { ms: 0, what: HistoryEvent::Server { name: "ns1".into() } }.to_json_line();
+    let header = HistoryEntry { ms: 0, event: HistoryEvent::Server { name: "ns1".into() } }.to_json_line();
     let now = UNIX_EPOCH.elapsed().unwrap() + secs(days * 86_400);
     append_history(directory, &header, &mut lines, now).unwrap();
     assert!(lines.is_empty());
@@ -484,7 +484,7 @@ fn line_torn_at_any_byte_does_not_damage_other_lines() {
         let timestamps: Vec<_> = log
             .entries
             .iter()
-            .filter(|entry| entry.what != HistoryEvent::Damaged)
+            .filter(|entry| entry.event != HistoryEvent::Damaged)
             .map(|entry| entry.ms)
             .collect();
         assert_eq!(timestamps, [START_MS, START_MS + 2], "{len}");

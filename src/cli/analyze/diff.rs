@@ -98,7 +98,7 @@ impl DiffArgs {
             None => ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system())?,
         };
         let counts = if self.live {
-            Some(fetch_answer_counts(&ControlClient::new(self.config.named.clone()))?)
+            Some(fetch_answer_counts(&ControlClient::new(self.config.explicit_path.clone()))?)
         } else {
             None
         };
@@ -283,8 +283,8 @@ impl ConfigVersion {
     /// are read from the working copy `tree`.
     fn load(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<ConfigVersion, String> {
         let (zones, queries) = (Cell::default(), Cell::default());
-        let adjust = |linked: &mut ValidatedConfig| {
-            let all = linked.expectations.iter().map(|raw| &raw.expectation);
+        let adjust = |validated: &mut ValidatedConfig| {
+            let all = validated.expectations.iter().map(|raw| &raw.expectation);
             // An expectation with a different answer to the same query replaces the old one.
             let query_key = |expectation: &Expectation| {
                 format!(
@@ -299,7 +299,7 @@ impl ConfigVersion {
                 )
             };
             queries.set(all.map(|expectation| (query_key(expectation), expectation.name.clone())).collect());
-            let all = linked.parts.zones.iter();
+            let all = validated.parts.zones.iter();
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
         };
         let loaded = ConfigLoader {

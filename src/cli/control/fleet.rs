@@ -24,7 +24,7 @@ const DEFAULT_FLEET_PORT: u16 = 7946;
 #[derive(Debug, clap::Args)]
 pub(crate) struct FleetArgs {
     #[command(subcommand)]
-    deed: FleetSubcommand,
+    subcommand: FleetSubcommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -72,7 +72,7 @@ enum FleetSubcommand {
 impl FleetArgs {
     /// Creates or joins a fleet, or adds or removes a member. A removal is sent to the running server.
     pub(crate) fn run(self) -> ExitCode {
-        let output = match self.deed {
+        let output = match self.subcommand {
             FleetSubcommand::Init { name, config } => init_fleet(name, &config),
             FleetSubcommand::Add { name, config } => add_member(&name, &config),
             FleetSubcommand::Join { line, replace, config } => join_fleet(line, replace, &config),

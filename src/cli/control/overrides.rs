@@ -183,8 +183,8 @@ fn export_as_toml(overrides: &[Value]) -> String {
             out += &format!("# `{verdict} {target}` begins at {start_time}: a file cannot say that\n");
             continue;
         }
-        let nodes_of = |key: &str| entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let new_nodes: Vec<(&str, &str)> = nodes_of("nodes")
+        let node_list = |key: &str| entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let new_nodes: Vec<(&str, &str)> = node_list("nodes")
             .filter(|node| seen.insert(*node))
             .filter_map(|node| node.split_once('/'))
             .collect();
@@ -201,7 +201,7 @@ fn export_as_toml(overrides: &[Value]) -> String {
         if is_cluster_wide {
             out += &format!("# in [cluster.{cluster}]:\n{line}");
         }
-        let configured: HashSet<&str> = nodes_of("in_files").collect();
+        let configured: HashSet<&str> = node_list("in_files").collect();
         for (cluster, node) in new_nodes {
             if !is_cluster_wide || configured.contains(&*format!("{cluster}/{node}")) {
                 out += &format!(

@@ -96,15 +96,15 @@ impl DemoArgs {
         let loader_nodes = Arc::clone(&nodes);
         let loader: ConfigLoadFn = Arc::new(move |_| {
             let attached = Cell::new(Ok(()));
-            let adjust = |linked: &mut ValidatedConfig| {
-                attached.set(loader_nodes.redirect_probes(&mut linked.parts.inventory));
+            let adjust = |validated: &mut ValidatedConfig| {
+                attached.set(loader_nodes.redirect_probes(&mut validated.parts.inventory));
                 if !self.listen.is_empty() {
-                    linked.server.listen.clone_from(&self.listen);
+                    validated.server.listen.clone_from(&self.listen);
                 } else if !has_ipv6 {
-                    linked.server.listen.retain(SocketAddr::is_ipv4);
+                    validated.server.listen.retain(SocketAddr::is_ipv4);
                 }
                 if let Some(listen) = self.admin {
-                    linked.server.admin = Some(AdminConfig { listen, allowed_hosts: Vec::new() });
+                    validated.server.admin = Some(AdminConfig { listen, allowed_hosts: Vec::new() });
                 }
             };
             let mut reading = ConfigLoader {

@@ -64,7 +64,7 @@ pub(super) struct DrillArgs {
     #[command(flatten)]
     real: LiveDrillArgs,
     #[command(flatten)]
-    recorded: ScheduledDrillArgs,
+    scheduled: ScheduledDrillArgs,
     #[command(flatten)]
     server: ControlClient,
 }
@@ -155,7 +155,7 @@ impl DrillArgs {
             report_failure(&message);
             DrillRunOutcome { faults: vec![message], ..DrillRunOutcome::default() }
         };
-        let period = match self.recorded.prepare(self.real.is_requested()) {
+        let period = match self.scheduled.prepare(self.real.is_requested()) {
             Ok(period) => period,
             Err(message) => return usage(message),
         };
@@ -171,7 +171,7 @@ impl DrillArgs {
             }
             Err(DrillError::Failed(message)) => failure(message),
         };
-        self.recorded.finish(&self.server, period, outcome)
+        self.scheduled.finish(&self.server, period, outcome)
     }
 
     /// Simulates the drill from the configuration and prints the result.

@@ -153,13 +153,13 @@ impl HistoryCollection {
         // The audit log is on disk before a command returns, so it may have changes that the history lost.
         let audit = state::read_audit_entries(&server.state, usize::MAX);
         let audit = audit.map_err(|error| format!("the audit log cannot be read: {error}"))?;
-        let recorded = log.entries.iter().filter(|entry| matches!(entry.what, HistoryEvent::Change(_)));
+        let recorded = log.entries.iter().filter(|entry| matches!(entry.event, HistoryEvent::Change(_)));
         let recorded: HashSet<Vec<u8>> = recorded.map(HistoryEntry::to_json_line).collect();
         let changes = audit.iter().filter_map(|change| {
             let time_ms = duration_to_millis(parse_rfc3339(change["at"].as_str()?)?);
             Some(HistoryEntry {
                 ms: time_ms,
-                what: HistoryEvent::Change(AuditSummary::from_audit_entry(change)?.into()),
+                event: HistoryEvent::Change(AuditSummary::from_audit_entry(change)?.into()),
             })
         });
         log.entries.extend(
@@ -252,7 +252,7 @@ impl HistoryCollection {
 fn mark_running(log: &mut ServerLog) {
     let last = log.entries.last().map_or(0, |last| last.ms);
     log.entries
-        .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), what: HistoryEvent::Alive });
+        .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), event: HistoryEvent::Alive });
 }
 
 /// Fetches the history of the fleet member `server` through the local server's control socket.

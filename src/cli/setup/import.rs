@@ -24,8 +24,8 @@ const MAX_LISTED_FILES: usize = 5;
 #[derive(Debug, clap::Args)]
 pub(crate) struct ImportArgs {
     /// The nameserver or tool that it is from
-    #[arg(value_enum)]
-    peer: ImportSourceArg,
+    #[arg(value_enum, id = "peer", value_name = "PEER")]
+    source: ImportSourceArg,
     /// gdnsd: its config; knot: knot.conf; pdns: pdns.conf, named.conf, the geoip backend's YAML or a zone; bind: named.conf or
     /// a zone; nsd: nsd.conf; route53: what `aws route53 list-resource-record-sets` and `list-health-checks`, or `cli53 export` write;
     /// terraform: what `terraform show -json` writes of a state or a plan; octodns: zones, or the configuration; dnscontrol: what
@@ -100,7 +100,7 @@ impl ImportArgs {
         let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
         let options = ImportOptions { current_dir, default_check_port: self.port, root, view, zones };
         let ImportOutput { files, diagnostics: remarks } =
-            match import_config(self.peer.into(), &self.files, disk, &options) {
+            match import_config(self.source.into(), &self.files, disk, &options) {
                 Ok(imported) => imported,
                 Err(diagnostics) => {
                     print_stdout(self.format_diagnostics(&diagnostics));

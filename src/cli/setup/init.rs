@@ -38,7 +38,7 @@ pub(crate) struct InitArgs {
     clusters: Vec<String>,
     /// The place of a cluster whose name does not tell it: a city, an airport code, or LATITUDE,LONGITUDE; may be repeated
     #[arg(long = "place", value_name = "NAME=PLACE")]
-    places: Vec<String>,
+    locations: Vec<String>,
     /// A steered name in the zone, and how its nodes are checked; may be repeated. CHECK is `KIND[:PORT][/PATH]`, with the kinds tcp, tls, http,
     /// https, hls, flv, rtmp, rtmps and srt, or just a port (80 and 8080: http, 443 and 8443: https, 1935: rtmp, others: tcp). Without a
     /// PATH, any response and any certificate pass [default: play=http:80]
@@ -117,7 +117,7 @@ impl InitArgs {
     /// Parses the --cluster and --place flags, merging clusters with the same name.
     fn parse_clusters(&self) -> Result<Vec<InitCluster>, String> {
         let mut locations = Vec::new();
-        for flag in &self.places {
+        for flag in &self.locations {
             let flag_error = |message| format!("--place {}: {message}", format_value(flag));
             let (name, location) =
                 flag.split_once('=').ok_or_else(|| flag_error("write NAME=PLACE".into()))?;

@@ -28,7 +28,7 @@ use steerdns_server::dnssec::key_manager::generate_zone_keys;
 #[derive(Debug, clap::Args)]
 pub(crate) struct KeyArgs {
     #[command(subcommand)]
-    deed: KeySubcommand,
+    subcommand: KeySubcommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -36,17 +36,17 @@ enum KeySubcommand {
     /// Lists the keys, and what each does now
     List {
         #[command(flatten)]
-        of: KeyZoneArgs,
+        zone: KeyZoneArgs,
     },
     /// Prints what the parent zone must have, in every form that registrars ask for
     Ds {
         #[command(flatten)]
-        of: KeyZoneArgs,
+        zone: KeyZoneArgs,
     },
     /// Makes the keys of a zone, as its `[dnssec]` says. A server does so itself where a signed zone has none
     Generate {
         #[command(flatten)]
-        of: KeyZoneArgs,
+        zone: KeyZoneArgs,
     },
     /// Takes over the keys of zones from BIND (`K….key` and `K….private`), Knot (PEM) or another server: all of a zone at once
     Import {
@@ -65,7 +65,7 @@ enum KeySubcommand {
         #[arg(long)]
         data: bool,
         #[command(flatten)]
-        of: KeyZoneArgs,
+        zone: KeyZoneArgs,
     },
 }
 
@@ -92,16 +92,18 @@ struct ManagedZone {
 impl KeyArgs {
     /// Lists, generates, imports or rolls over DNSSEC keys, or prints the records for the parent zone.
     pub(crate) fn run(self) -> ExitCode {
-        let output = match self.deed {
-            KeySubcommand::List { of: args } => args.signed_zones().and_then(|zones| list_keys(&zones)),
-            KeySubcommand::Ds { of: args } => {
+        let output = match self.subcommand {
+            KeySubcommand::List { zone: args } => args.signed_zones().and_then(|zones| list_keys(&zones)),
+            KeySubcommand::Ds { zone: args } => {
                 args.single_zone().and_then(|zone| format_parent_records(&zone))
             }
-            KeySubcommand::Generate { of: args } => args.single_zone().and_then(|zone| generate_keys(&zone)),
+            KeySubcommand::Generate { zone: args } => {
+                args.single_zone().and_then(|zone| generate_keys(&zone))
+            }
             KeySubcommand::Import { files, dnskey, config } => {
                 import_keys(&files, dnskey.as_deref(), &config)
             }
-            KeySubcommand::Roll { data, of: args } => {
+            KeySubcommand::Roll { data, zone: args } => {
                 args.single_zone().and_then(|zone| start_rollover(&zone, data))
             }
         };

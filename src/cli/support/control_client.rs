@@ -25,7 +25,7 @@ pub(crate) struct ControlClient {
         help = "The steerdns.toml of the server.\n\
                 By default the one in this directory, else the one in /etc/steerdns or that of the running demo"
     )]
-    named: Option<PathBuf>,
+    explicit_path: Option<PathBuf>,
     /// The path that was given or found.
     #[arg(skip)]
     config: OnceCell<PathBuf>,
@@ -34,7 +34,7 @@ pub(crate) struct ControlClient {
 impl ControlClient {
     /// Creates a client for the server of the steerdns.toml at `config`, or of the default one.
     pub(crate) fn new(config: Option<PathBuf>) -> ControlClient {
-        ControlClient { named: config, config: OnceCell::new() }
+        ControlClient { explicit_path: config, config: OnceCell::new() }
     }
 
     /// Returns the path of the server's steerdns.toml.
@@ -45,8 +45,8 @@ impl ControlClient {
         if let Some(cached) = self.config.get() {
             return Ok(cached);
         }
-        let config = match &self.named {
-            Some(named) => named.clone(),
+        let config = match &self.explicit_path {
+            Some(explicit_path) => explicit_path.clone(),
             None => discover_config()?,
         };
         Ok(self.config.get_or_init(|| config))
@@ -56,7 +56,7 @@ impl ControlClient {
     /// because the server is still running its last good configuration.
     pub(crate) fn socket_path(&self) -> Result<PathBuf, String> {
         let config = self.config_path()?;
-        if self.named.is_none() && !config.exists() {
+        if self.explicit_path.is_none() && !config.exists() {
             return Err(format!(
                 "no server runs here: neither this directory nor {PACKAGED_CONFIG_DIR} has a steerdns.toml, and no demo runs. \
                  Start one with `steerdns demo`, or name the file of yours with --config"

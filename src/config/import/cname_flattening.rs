@@ -35,15 +35,15 @@ enum FlattenError {
 /// Replaces host name targets with their addresses from `zones`. Skips names that have no addresses anywhere,
 /// with a warning.
 pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
-    let has_targets = |service: &ImportedService| service.sites.iter().any(has_target);
-    if !zones.iter().flat_map(|zone| &zone.services).any(has_targets) {
+    let uses_hostnames = |service: &ImportedService| service.sites.iter().any(has_hostname_node);
+    if !zones.iter().flat_map(|zone| &zone.services).any(uses_hostnames) {
         return;
     }
     let index = FlatteningIndex::from_zones(zones);
     for zone in zones {
         let origin = zone.origin.clone();
         zone.retain_services(|service| {
-            if has_targets(service) {
+            if uses_hostnames(service) {
                 index.flatten_service(service, &origin, diagnostics);
             }
             service.sites.iter().any(|site| !site.nodes.is_empty())
@@ -52,7 +52,7 @@ pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<
 }
 
 /// Returns whether any node of `site` has a host name instead of addresses.
-fn has_target(site: &ImportedSite) -> bool {
+fn has_hostname_node(site: &ImportedSite) -> bool {
     site.target().is_some()
 }
 
@@ -95,7 +95,7 @@ impl FlatteningIndex {
         }
         let steered = zones.iter().flat_map(|zone| &zone.services).map(|service| {
             let nodes = match &service.sites[..] {
-                [site] if !has_target(site) => Some(site.nodes.clone()),
+                [site] if !has_hostname_node(site) => Some(site.nodes.clone()),
                 _ => None,
             };
             (service.owner.clone(), nodes)

@@ -235,7 +235,7 @@ impl<'a> ClusterRanker<'a> {
         };
         let neighbors = points.iter().map(nearest_to).collect();
         let positions: HashMap<ClusterId, usize> =
-            candidates.iter().enumerate().map(|(positions, &id)| (id, positions)).collect();
+            candidates.iter().enumerate().map(|(position, &id)| (id, position)).collect();
         ClusterRanker {
             policy,
             candidates,
@@ -534,13 +534,13 @@ fn listed_groups(rule: &PolicyRule, positions: &HashMap<ClusterId, usize>) -> Ve
     let mut groups: Vec<(Option<usize>, Vec<usize>)> = Vec::with_capacity(listed.len());
     let mut seen = HashSet::with_capacity(listed.len());
     for (index, id) in listed.iter().enumerate() {
-        let Some(&positions) = positions.get(id).filter(|positions| seen.insert(**positions)) else {
+        let Some(&position) = positions.get(id).filter(|position| seen.insert(**position)) else {
             continue;
         };
         let run = rule.distance_groups.iter().position(|run| run.contains(&index));
         match groups.last_mut().filter(|(last, _)| run.is_some() && *last == run) {
-            Some((_, group)) => group.push(positions),
-            None => groups.push((run, vec![positions])),
+            Some((_, group)) => group.push(position),
+            None => groups.push((run, vec![position])),
         }
     }
     groups.into_iter().map(|(_, group)| group).collect()

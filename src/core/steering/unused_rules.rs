@@ -101,8 +101,8 @@ impl UnusedRules {
             };
             Some((rule, reason))
         };
-        let decode_entry = (0..count).map(|_| decode_entry()).collect::<Option<_>>()?;
-        Some(UnusedRules { explained: decode_entry, unexplained_count: reader.read_u32()? })
+        let explained = (0..count).map(|_| decode_entry()).collect::<Option<_>>()?;
+        Some(UnusedRules { explained, unexplained_count: reader.read_u32()? })
     }
 }
 

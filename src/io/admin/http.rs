@@ -33,18 +33,19 @@ pub async fn serve(
     backend: SharedBackend,
     stop: oneshot::Receiver<()>,
 ) -> io::Result<()> {
-    serve_limited(LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME), backend, stop).await
+    serve_until_stopped(LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME), backend, stop)
+        .await
 }
 
 /// Serves the admin API until `stop` resolves, then lets open connections finish until the drain deadline.
-async fn serve_limited(
-    limited: LimitedListener,
+async fn serve_until_stopped(
+    limited_listener: LimitedListener,
     backend: SharedBackend,
     stop: oneshot::Receiver<()>,
 ) -> io::Result<()> {
     let (stop, drain_deadline) = with_drain_deadline(async { _ = stop.await });
     let service = build_router(backend).into_make_service_with_connect_info::<AdminPeer>();
-    let served = axum::serve(limited, service).with_graceful_shutdown(stop);
+    let served = axum::serve(limited_listener, service).with_graceful_shutdown(stop);
     tokio::select! {
         served = served.into_future() => served,
         () = drain_deadline => Ok(()),
@@ -213,8 +214,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
-        let limited = LimitedListener::new(listener, connections, lifetime);
-        TestListener { address, stop, task: tokio::spawn(serve_limited(limited, test_backend(), stopped)) }
+        let limited_listener = LimitedListener::new(listener, connections, lifetime);
+        TestListener {
+            address,
+            stop,
+            task: tokio::spawn(serve_until_stopped(limited_listener, test_backend(), stopped)),
+        }
     }
 
     async fn fetch(admin: &TestListener, request: &str) -> String {
@@ -355,8 +360,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (_stop, stopped) = oneshot::channel();
-        let limited = LimitedListener::new(listener, MAX_CONNECTIONS, Duration::from_millis(500));
-        tokio::spawn(serve_limited(limited, backend.clone(), stopped));
+        let limited_listener = LimitedListener::new(listener, MAX_CONNECTIONS, Duration::from_millis(500));
+        tokio::spawn(serve_until_stopped(limited_listener, backend.clone(), stopped));
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"GET /events HTTP/1.1\r\nHost: admin\r\nLast-Event-ID: 5\r\n\r\n").await.unwrap();
         let mut received = String::new();

@@ -40,9 +40,9 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
         let (Some(rule_spans), true) = (spans.rules.get(policy), reported.insert(policy)) else { continue };
         let unmatched = &plan.maps[usize::from(route.map)].policy_map.unused_rules;
         let policy = &plan.policies[policy];
-        let span_of_rule = |rule: u32| rule_spans.get(rule as usize).cloned();
+        let find_rule_span = |rule: u32| rule_spans.get(rule as usize).cloned();
         for &(rule, reason) in &unmatched.explained {
-            let Some(rule_span) = span_of_rule(rule) else { continue };
+            let Some(rule_span) = find_rule_span(rule) else { continue };
             let warning = |message: &str| Diagnostic::warning(rule_span.clone(), message);
             diagnostics.push(match reason {
                 // Rules after a catch-all rule were already reported during linking.
@@ -50,7 +50,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                 UnusedRuleReason::Shadowed(earlier) => {
                     let diagnostic = warning("this rule never matches: earlier rules match all of its clients")
                         .with_hint("the first match wins: move it above them");
-                    match span_of_rule(earlier) {
+                    match find_rule_span(earlier) {
                         Some(span) => diagnostic.with_related(span, "this one matches some of them"),
                         None => diagnostic,
                     }
@@ -77,7 +77,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
             .explained
             .last()
             .filter(|_| unmatched.unexplained_count > 0)
-            .and_then(|(rule, _)| span_of_rule(*rule));
+            .and_then(|(rule, _)| find_rule_span(*rule));
         diagnostics.extend(last.map(|last| {
             let others = format_count(unmatched.unexplained_count as usize, "more rule");
             Diagnostic::warning(

@@ -194,14 +194,14 @@ impl<'a> ConfigLoader<'a> {
     pub fn load(self) -> Result<LoadedConfig, Vec<Diagnostic>> {
         let ConfigLoader { file_system, map_cache: cache, .. } = self;
         let started_at = Instant::now();
-        let ((linked, mut diagnostics), emptiness) =
+        let ((validated, mut diagnostics), emptiness) =
             FileEmptiness::record_reads(file_system, |recording_fs| {
                 ConfigLoader { file_system: recording_fs, ..self }.read_and_link_with(file_system)
             });
         let linked_at = Instant::now();
-        let mut linked = linked.ok_or_else(|| std::mem::take(&mut diagnostics))?;
-        (self.adjust)(&mut linked);
-        let ValidatedConfig { server, mut parts, expectations, alerts, spans, .. } = linked;
+        let mut validated = validated.ok_or_else(|| std::mem::take(&mut diagnostics))?;
+        (self.adjust)(&mut validated);
+        let ValidatedConfig { server, mut parts, expectations, alerts, spans, .. } = validated;
         let needs_locations = expectations.iter().any(|raw| raw.expectation.needs_geolocation());
         let mut geo_data = GeoData::new(&server.geoip);
         let cached_geofeeds = cache.map_or(vec![], |cache| cache.geofeeds());
@@ -398,19 +398,20 @@ impl ConfigLoader<'_> {
     /// # Errors
     /// Returns the errors in all other files.
     pub fn load_topology(self) -> Result<LoadedTopology, Vec<Diagnostic>> {
-        let (mut linked, mut diagnostics) = self.read_and_link();
+        let (mut validated, mut diagnostics) = self.read_and_link();
         let errors = diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
         let broken: Option<Vec<PathBuf>> =
             errors.map(|diagnostic| Some(PathBuf::from(&**diagnostic.external_file.as_ref()?))).collect();
-        if let (None, Some(broken)) = (&linked, broken) {
+        if let (None, Some(broken)) = (&validated, broken) {
             let read_file = |path: &Path| match broken.iter().any(|broken| broken == path) {
                 true => Ok(rtt::format_rtt_table(&[], &[], None).into_bytes()),
                 false => (self.file_system.read_file)(path),
             };
             let file_system = FileSystem { read_file: &read_file, list_dir: self.file_system.list_dir };
-            (linked, diagnostics) = ConfigLoader { file_system, ..self }.read_and_link();
+            (validated, diagnostics) = ConfigLoader { file_system, ..self }.read_and_link();
         }
-        let ValidatedConfig { server, parts, .. } = linked.ok_or_else(|| std::mem::take(&mut diagnostics))?;
+        let ValidatedConfig { server, parts, .. } =
+            validated.ok_or_else(|| std::mem::take(&mut diagnostics))?;
         let mut geo_data = GeoData::new(&server.geoip);
         geo_data.read_geofeeds(&server.geoip, self.file_system, &[], &mut diagnostics);
         geo_data.read_databases(&server.geoip, self.file_system, &mut diagnostics);
@@ -436,9 +437,9 @@ impl ConfigLoader<'_> {
             Ok(bytes)
         };
         let file_system = FileSystem { read_file: &read_file, list_dir: self.file_system.list_dir };
-        let (linked, mut diagnostics) =
+        let (validated, mut diagnostics) =
             ConfigLoader { file_system, ..self }.read_and_link_with(self.file_system);
-        let server = linked.ok_or_else(|| std::mem::take(&mut diagnostics))?.server;
+        let server = validated.ok_or_else(|| std::mem::take(&mut diagnostics))?.server;
         GeoData::default().read_geofeeds(&server.geoip, file_system, &[], &mut diagnostics);
         // Only git reads this file. If it cannot, it rejects every commit and reports the problem then.
         let signers = server.git.as_ref().and_then(|git| git.value.allowed_signers.as_deref());
@@ -522,9 +523,9 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
 /// Loads the configuration without GeoIP databases and geofeeds, with one ranked list for all clients of a
 /// policy. That is enough to answer names that are not steered. Returns `None` if a file has an error.
 pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
-    let (linked, diagnostics) = ConfigLoader::new(config_path).read_and_link();
-    let linked = linked.filter(|_| !has_errors(&diagnostics))?;
-    let (ValidatedConfig { server, parts, .. }, everywhere) = (linked, PrefixMap::new_zeroed());
+    let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
+    let validated = validated.filter(|_| !has_errors(&diagnostics))?;
+    let (ValidatedConfig { server, parts, .. }, everywhere) = (validated, PrefixMap::new_zeroed());
     let wanted = collect_map_specs(&parts);
     let one_list = |_, spec: PolicyMapInput<'_>| {
         Some(PolicyMap::single_cluster(ClusterId(0), spec.policy.spread, &everywhere))

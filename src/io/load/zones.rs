@@ -47,7 +47,7 @@ impl ConfigLoader<'_> {
         };
         let tree =
             self.working_copy.map_or(WorkingCopy::Active(self.find_active_copy), WorkingCopy::Directory);
-        let (linked, mut diagnostics) = read_config_with_parsers(
+        let (validated, mut diagnostics) = read_config_with_parsers(
             self.config_path,
             tree,
             self.file_system,
@@ -55,13 +55,13 @@ impl ConfigLoader<'_> {
             &parse_clusters,
             &read_zone,
         );
-        if let Some(linked) = &linked {
-            let owners = SynthesizedNames::new(linked);
+        if let Some(validated) = &validated {
+            let owners = SynthesizedNames::new(validated);
             for file in zones.borrow().iter() {
                 lint_dangling_targets(file, &|name| owners.covers_name(name), &mut diagnostics);
             }
         }
-        (linked, diagnostics)
+        (validated, diagnostics)
     }
 }
 
@@ -74,14 +74,18 @@ struct SynthesizedNames<'l> {
 }
 
 impl<'l> SynthesizedNames<'l> {
-    fn new(linked: &'l ValidatedConfig) -> SynthesizedNames<'l> {
-        let challenges = linked.parts.zones.iter().flat_map(|zone| &zone.challenges);
-        let generated = challenges.map(|challenge| &challenge.owner).chain(&linked.exposed_names);
+    fn new(validated: &'l ValidatedConfig) -> SynthesizedNames<'l> {
+        let challenges = validated.parts.zones.iter().flat_map(|zone| &zone.challenges);
+        let generated = challenges.map(|challenge| &challenge.owner).chain(&validated.exposed_names);
         let owners: HashSet<&Name> =
-            linked.parts.services().map(|service| &service.owner).chain(generated).collect();
+            validated.parts.services().map(|service| &service.owner).chain(generated).collect();
         let wildcards = owners.iter().filter(|owner| owner.is_wildcard());
-        let dynamic =
-            linked.parts.zones.iter().filter(|zone| zone.dynamic.is_some()).map(|zone| zone.origin.clone());
+        let dynamic = validated
+            .parts
+            .zones
+            .iter()
+            .filter(|zone| zone.dynamic.is_some())
+            .map(|zone| zone.origin.clone());
         SynthesizedNames {
             subtree_roots: wildcards.filter_map(|owner| owner.parent()).chain(dynamic).collect(),
             owners,

@@ -37,7 +37,7 @@ pub struct StoredAlerts {
 struct AlertsFile<State, Notification> {
     steerdns_alerts: u32,
     #[serde(flatten)]
-    kept: State,
+    state: State,
     #[serde(default = "Vec::new")]
     notifications: Vec<Notification>,
     /// Indices into `notifications`, by receiver.
@@ -63,7 +63,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
         .collect();
     let StoredAlerts { reported, incidents, .. } = stored;
     let stored = json!({ "told": reported, "waiting": {}, "incidents": incidents });
-    let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, kept: stored, notifications, undelivered };
+    let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, state: stored, notifications, undelivered };
     let text = serde_json::to_string(&file)? + "\n";
     if text.len() > MAX_FILE_BYTES {
         return Err(io::Error::other(too_large_message()));
@@ -78,7 +78,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
 pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
     type ParsedFile = AlertsFile<StoredAlerts, Arc<Notification>>;
     read_json(directory, FILE, "firing alerts are reported again", |file: ParsedFile| {
-        let AlertsFile { steerdns_alerts, kept: mut stored, notifications, undelivered } = file;
+        let AlertsFile { steerdns_alerts, state: mut stored, notifications, undelivered } = file;
         check_version("alerts", steerdns_alerts)?;
         for (receiver, indices) in undelivered {
             let queue = indices.iter().filter_map(|index| notifications.get(*index).cloned());

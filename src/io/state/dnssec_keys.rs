@@ -57,8 +57,9 @@ fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
 
 /// Returns the modification time in seconds and nanoseconds, because only Unix has a ctime.
 #[cfg(not(unix))]
-fn change_time(about: &fs::Metadata) -> (i64, i64) {
-    let since = about.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
+    let since =
+        metadata.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     (since.as_secs().cast_signed(), i64::from(since.subsec_nanos()))
 }
 

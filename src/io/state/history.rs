@@ -154,7 +154,7 @@ pub fn read_history_page(
             ms = header.as_ref().map_or(ms, |header| header.ms);
             if period.needs_entry(header.as_ref().map_or("damaged", |header| header.kind), ms) {
                 let damaged_entry = || {
-                    String::from_utf8_lossy(&HistoryEntry { ms, what: HistoryEvent::Damaged }.to_json_line())
+                    String::from_utf8_lossy(&HistoryEntry { ms, event: HistoryEvent::Damaged }.to_json_line())
                         .into_owned()
                 };
                 let text = text.filter(|_| header.is_some()).map_or_else(damaged_entry, str::to_owned);

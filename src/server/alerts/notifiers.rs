@@ -16,7 +16,7 @@ use steerdns_io::notifier::{self, DeliveryQueue, NotifyDestination};
 
 /// The notifiers of all configured receivers.
 pub(crate) struct NotifierSet {
-    current: Arc<ActiveAlerts>,
+    active_alerts: Arc<ActiveAlerts>,
     history_writer: Arc<HistoryWriter>,
     notifiers: BTreeMap<Arc<str>, RunningNotifier>,
     firing: watch::Sender<Arc<Vec<Alert>>>,
@@ -29,9 +29,9 @@ struct RunningNotifier {
 }
 
 impl NotifierSet {
-    pub(crate) fn new(current: Arc<ActiveAlerts>, history_writer: Arc<HistoryWriter>) -> NotifierSet {
+    pub(crate) fn new(active_alerts: Arc<ActiveAlerts>, history_writer: Arc<HistoryWriter>) -> NotifierSet {
         NotifierSet {
-            current,
+            active_alerts,
             history_writer,
             notifiers: BTreeMap::new(),
             firing: watch::channel(Arc::default()).0,
@@ -61,7 +61,7 @@ impl NotifierSet {
                 }
                 None => Arc::default(),
             };
-            let counters = self.current.receiver_counters(&notifier.receiver.name);
+            let counters = self.active_alerts.receiver_counters(&notifier.receiver.name);
             let delivery_log = deliveries::delivery_callback(&self.history_writer, &notifier);
             let task = match &notifier.receiver.delivery {
                 DeliveryMethod::Alertmanager(hook) => {
@@ -138,7 +138,7 @@ impl NotifierSet {
         let notifier = &running.notifier;
         for dropped in running.queue.push(notification) {
             let name = notifier.name();
-            self.current.receiver_counters(&notifier.receiver.name)[NotificationCount::Dropped]
+            self.active_alerts.receiver_counters(&notifier.receiver.name)[NotificationCount::Dropped]
                 .increment_shared();
             deliveries::record_dropped(&self.history_writer, &name, &dropped);
             tracing::error!(target: "steerdns::server::post", receiver = %name, summary = %dropped.summary, "the mailbox of {name} is full: a notification is lost");

@@ -22,7 +22,7 @@ impl UpdateService {
         request: &ChallengeRequest,
         audit: AuditContext,
     ) -> Result<String, AdminError> {
-        let found = find_challenge(&self.shared.snapshot_cell.load(), &request.name);
+        let found = find_challenge(&self.context.snapshot_cell.load(), &request.name);
         let (name, lifetime) =
             found.ok_or_else(|| AdminError::not_found("no `[challenge]` of a zone's file names this"))?;
         let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());

@@ -61,13 +61,13 @@ const REPLICATION_FAILED: UpdateResponse = UpdateResponse {
 /// Handles record changes that clients and operators request from this server.
 #[derive(Clone, Debug)]
 pub(crate) struct UpdateService {
-    shared: ServerContext,
+    context: ServerContext,
     fleet: FleetHandle,
 }
 
 impl UpdateService {
-    pub(crate) fn new(shared: &ServerContext, fleet: FleetHandle) -> UpdateService {
-        UpdateService { shared: shared.clone(), fleet }
+    pub(crate) fn new(context: &ServerContext, fleet: FleetHandle) -> UpdateService {
+        UpdateService { context: context.clone(), fleet }
     }
 
     /// Processes an UPDATE message signed with `key`, and returns the response code.
@@ -80,7 +80,7 @@ impl UpdateService {
         let actor =
             AuditActor { name: format!("key {key}"), origin: client_ip.to_string(), token_name: None };
         let parsed = UpdateMessage::parse(&message);
-        let attempt = UpdateAttempt::new(&self.shared.snapshot_cell.load().plan, parsed.as_ref(), &key);
+        let attempt = UpdateAttempt::new(&self.context.snapshot_cell.load().plan, parsed.as_ref(), &key);
         let dynamic_zone = |snapshot: &Snapshot, update: &UpdateMessage| {
             snapshot
                 .plan
@@ -91,9 +91,9 @@ impl UpdateService {
         };
         let is_dynamic = parsed
             .as_ref()
-            .is_some_and(|update| dynamic_zone(&self.shared.snapshot_cell.load(), update).is_some());
+            .is_some_and(|update| dynamic_zone(&self.context.snapshot_cell.load(), update).is_some());
         if is_dynamic {
-            initial_sync::wait_for_sync(&self.shared).await;
+            initial_sync::wait_for_sync(&self.context).await;
         }
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
             if let Some((update, zone)) =
@@ -116,7 +116,7 @@ impl UpdateService {
         let result = self
             .apply_change(if is_dynamic { "update" } else { "challenge" }, actor, Value::Null, derive_edits)
             .await;
-        audit::record_update_result(&self.shared.stats, attempt, result.as_ref().err());
+        audit::record_update_result(&self.context.stats, attempt, result.as_ref().err());
         match result {
             Ok(_) => UpdateResponse { rcode: rcode::NOERROR, error: None },
             Err(rejection) => rejection.response,
@@ -134,7 +134,7 @@ impl UpdateService {
         + Send
         + 'static,
     ) -> Result<CommittedChange, UpdateRejection> {
-        let (ServerContext { committer, .. }, fleet, now) = (&self.shared, self.fleet.get(), unix_now());
+        let (ServerContext { committer, .. }, fleet, now) = (&self.context, self.fleet.get(), unix_now());
         let author = Arc::new(ChangeAuthor {
             clock: fleet.map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| {
                 fleet.next_command_clock()

@@ -118,9 +118,9 @@ fn writer_name(writer: &RrsetWriter) -> &str {
 impl UpdateService {
     /// Returns the dynamic records that match `query`.
     pub(crate) fn list_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
-        let (filter, snapshot) = (RecordFilter::parse(query)?, self.shared.snapshot_cell.load());
+        let (filter, snapshot) = (RecordFilter::parse(query)?, self.context.snapshot_cell.load());
         let writes: Vec<Arc<RrsetWrite>> =
-            lock_ignore_poison(&self.shared.committer.journal).rrsets().cloned().collect();
+            lock_ignore_poison(&self.context.committer.journal).rrsets().cloned().collect();
         Ok(filter.matching_records(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
@@ -131,9 +131,9 @@ impl UpdateService {
         audit: AuditContext,
     ) -> Result<String, AdminError> {
         let filter = RecordFilter::parse(query)?;
-        super::initial_sync::wait_for_sync(&self.shared).await;
+        super::initial_sync::wait_for_sync(&self.context).await;
         let name = filter.name.clone().ok_or_else(|| AdminError::invalid("say which name"))?;
-        let journal = Arc::clone(&self.shared.committer.journal);
+        let journal = Arc::clone(&self.context.committer.journal);
         let find_writes = move |filter: &RecordFilter| -> Vec<Arc<RrsetWrite>> {
             lock_ignore_poison(&journal)
                 .rrsets()

@@ -68,7 +68,7 @@ impl FleetFaults {
     }
 
     /// Returns the details of the `NotJoined` fault, or `None` if that fault is not active.
-    fn not_joined(&self) -> Option<FleetFaultDetail> {
+    fn join_fault(&self) -> Option<FleetFaultDetail> {
         lock_ignore_poison(&self.0).get(&FleetFault::NotJoined).cloned()
     }
 }
@@ -105,13 +105,13 @@ impl FleetHandle {
 
     /// Returns why this server has not joined its fleet, or `None` if there is no such fault.
     pub(crate) fn join_error(&self) -> Option<String> {
-        self.faults.not_joined().map(|detail| detail.reason)
+        self.faults.join_fault().map(|detail| detail.reason)
     }
 
     /// Returns the fleet's part of `/status`, which is null without `[fleet]`.
     pub(crate) fn status_json(&self) -> Value {
         let mut json = self.get().map_or(Value::Null, |fleet| fleet.status_json());
-        if let Some(FleetFaultDetail { server, since, reason }) = self.faults.not_joined() {
+        if let Some(FleetFaultDetail { server, since, reason }) = self.faults.join_fault() {
             if json.is_null() {
                 json = json!({ "server": &*server, "differ": [], "servers": [] });
             }

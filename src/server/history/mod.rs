@@ -87,8 +87,8 @@ impl HistoryWriter {
         history.record(HistoryEvent::Start);
         let weak = Arc::downgrade(&history);
         stats.events().set_tap(move |kind, message, details| {
-            if let Some((history, happening)) = weak.upgrade().zip(event_to_entry(kind, message, details)) {
-                history.record(happening);
+            if let Some((history, event)) = weak.upgrade().zip(event_to_entry(kind, message, details)) {
+                history.record(event);
             }
         });
         history
@@ -112,8 +112,8 @@ impl HistoryWriter {
     }
 
     /// Adds an entry with the current time.
-    fn record(&self, happening: HistoryEvent) {
-        self.record_all([happening]);
+    fn record(&self, event: HistoryEvent) {
+        self.record_all([event]);
     }
 
     /// Adds an audit log entry, with its original timestamp.
@@ -122,7 +122,7 @@ impl HistoryWriter {
         if let Some((time, change)) = time.zip(AuditSummary::from_audit_entry(change)) {
             self.enqueue(&HistoryEntry {
                 ms: duration_to_millis(time),
-                what: HistoryEvent::Change(change.into()),
+                event: HistoryEvent::Change(change.into()),
             });
             self.flush();
         }
@@ -140,9 +140,7 @@ impl HistoryWriter {
     fn record_all(&self, happenings: impl IntoIterator<Item = HistoryEvent>) {
         let count = happenings
             .into_iter()
-            .map(|happening| {
-                self.enqueue(&HistoryEntry { ms: duration_to_millis(unix_now()), what: happening })
-            })
+            .map(|event| self.enqueue(&HistoryEntry { ms: duration_to_millis(unix_now()), event }))
             .count();
         if count > 0 {
             self.flush();
@@ -188,7 +186,7 @@ impl HistoryFiles {
             let now = unix_now();
             let header = HistoryEntry {
                 ms: duration_to_millis(now),
-                what: HistoryEvent::Server { name: self.server_name.clone() },
+                event: HistoryEvent::Server { name: self.server_name.clone() },
             };
             state::append_history(&self.directory, &header.to_json_line(), &mut buffer, now)?;
         }
@@ -202,7 +200,7 @@ impl HistoryQueue {
             self.lines.extend(
                 HistoryEntry {
                     ms: duration_to_millis(unix_now()),
-                    what: HistoryEvent::Dropped { since_ms, count },
+                    event: HistoryEvent::Dropped { since_ms, count },
                 }
                 .to_json_line(),
             );
@@ -261,7 +259,10 @@ mod tests {
             steerdns_core::observability::history::period::ReportPeriod { since_ms: 0, until_ms: u64::MAX };
         let lines = state::read_history_page(directory.path(), all_time, 0, usize::MAX).unwrap().lines;
         let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
-        assert!(matches!(entries[15..], [HistoryEntry { what: HistoryEvent::Dropped { count: 6, .. }, .. }]));
+        assert!(matches!(
+            entries[15..],
+            [HistoryEntry { event: HistoryEvent::Dropped { count: 6, .. }, .. }]
+        ));
         assert_eq!(history.counters().gaps, 1, "so that all that goes on is written again");
     }
 }

@@ -239,8 +239,11 @@ impl UnknownValueFiller<'_> {
     /// `path` is its attribute path prefix.
     fn fill_block(&mut self, values: &mut Json, unknown: &Json, expressions: &Json, path: &str) {
         let Some(values) = values.as_object_mut() else { return };
-        for (key, unknown) in
-            unknown.as_object().into_iter().flatten().filter(|(_, marker)| has_unknown(marker))
+        for (key, unknown) in unknown
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(_, marker)| has_value_known_after_apply(marker))
         {
             let (expression, path) = (&expressions[key], format!("{path}{key}"));
             let value = values.entry(key).or_insert(Json::Null);
@@ -320,10 +323,10 @@ impl UnknownValueFiller<'_> {
 
 /// Returns whether this part of a plan's `after_unknown` marks any value, at any depth, as known only after
 /// `apply`.
-fn has_unknown(unknown: &Json) -> bool {
+fn has_value_known_after_apply(unknown: &Json) -> bool {
     match unknown {
-        Json::Array(elements) => elements.iter().any(has_unknown),
-        Json::Object(entries) => entries.values().any(has_unknown),
+        Json::Array(elements) => elements.iter().any(has_value_known_after_apply),
+        Json::Object(entries) => entries.values().any(has_value_known_after_apply),
         other => *other == true,
     }
 }

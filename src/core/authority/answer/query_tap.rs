@@ -15,6 +15,7 @@ use std::time::Instant;
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use super::worker::{ResponseInfo, Transport};
+use crate::steering::slots::splitmix64;
 
 /// Maximum number of exchanges in a thread's queue: 20 ms at 400,000 queries per second.
 const QUEUE_EXCHANGES_MAX: usize = 8192;
@@ -253,9 +254,7 @@ impl QueryTap {
         }
         // Steele, Lea, Flood: SplitMix64.
         self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.rng_state ^ self.rng_state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let nonzero = ((mixed ^ mixed >> 31) >> 11) as f64 + 1.0;
+        let nonzero = (splitmix64(self.rng_state) >> 11) as f64 + 1.0;
         let uniform = nonzero / (1u64 << 53) as f64;
         (uniform.ln() / (1.0 - rate).ln()) as u64
     }

@@ -36,7 +36,7 @@ impl Plan {
     }
 
     /// Returns the configured name of `check`, if there is a check.
-    fn check_key(&self, check: Option<CheckId>) -> Option<&str> {
+    fn check_name(&self, check: Option<CheckId>) -> Option<&str> {
         check.map(|id| &*self.checks[usize::from(id.0)].key)
     }
 
@@ -45,7 +45,7 @@ impl Plan {
         json!({
             "service": service.owner.to_string(),
             "policy": &*self.policies[usize::from(service.policy.0)].key,
-            "check": self.check_key(service.check),
+            "check": self.check_name(service.check),
             "ttl_s": service.ttl_secs,
             "answers": service.max_addresses,
             "all_down": match service.all_down {
@@ -95,7 +95,7 @@ impl Plan {
         let sub_checks = match &check.kind {
             CheckKind::Composite(several) => Some(json!({
                 "least": several.min_up,
-                "checks": several.components.iter().map(|id| self.check_key(Some(*id))).collect::<Vec<_>>(),
+                "checks": several.components.iter().map(|id| self.check_name(Some(*id))).collect::<Vec<_>>(),
             })),
             _ => None,
         };
@@ -119,7 +119,7 @@ impl Plan {
             "place": cluster.location.map(|location| [location.lat(), location.lon()]),
             "target": cluster.target.as_ref().map(ToString::to_string),
             "capacity": cluster.capacity,
-            "check": self.check_key(cluster.check),
+            "check": self.check_name(cluster.check),
             "min_nodes": cluster.min_nodes,
             "ramp_s": Duration::as_secs_f64(&cluster.slow_start),
             "failback": cluster.failback.keyword(),

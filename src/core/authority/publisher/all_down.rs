@@ -102,9 +102,9 @@ impl Publisher {
     /// Returns, for each address family, whether this server is isolated, so that its health checks are not
     /// meaningful. In a fleet, the other members' votes settle a mere suspicion.
     pub(super) fn isolated_families(&self) -> [bool; 2] {
-        let is_alone = self.fleet.quorum.peers.is_empty();
+        let has_no_peers = self.fleet.quorum.peers.is_empty();
         self.isolation.map(|isolation| {
-            isolation == IsolationLevel::Confirmed || isolation == IsolationLevel::Suspected && is_alone
+            isolation == IsolationLevel::Confirmed || isolation == IsolationLevel::Suspected && has_no_peers
         })
     }
 

@@ -145,8 +145,8 @@ impl Publisher {
             let observations = votes()
                 .map(|(region, vote)| (region, vote.status))
                 .chain([(self.fleet.voter_regions.local, observation)]);
-            let is_alone = ballots.is_empty() || is_drilled(&self.health.status(id).tracker);
-            let result = if is_alone { None } else { tally_votes(observations) };
+            let is_decided_locally = ballots.is_empty() || is_drilled(&self.health.status(id).tracker);
+            let result = if is_decided_locally { None } else { tally_votes(observations) };
             let mostly_fails = votes().map(|(_, vote)| vote).chain([own]).any(TargetVote::is_mostly_failing);
             let result = result
                 .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });

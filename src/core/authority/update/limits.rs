@@ -137,8 +137,8 @@ pub(super) fn check_writes(
     let usage = |zone: &DynamicZone| zone.usage().get(writer).copied().unwrap_or_default();
     let parents = |zone: &DynamicZone| zone.parents().count(writer);
     let parents_max = config.records_max / RECORDS_PER_PARENT + PARENTS_EXTRA;
-    let share_of_names = NAMES_MAX / (config.clusters.len() + usize::from(!config.keys.is_empty())).max(1);
-    let is_over_share = usage(&after).records + parents(&after) > share_of_names;
+    let name_quota = NAMES_MAX / (config.clusters.len() + usize::from(!config.keys.is_empty())).max(1);
+    let is_over_share = usage(&after).records + parents(&after) > name_quota;
     let has_too_many_addresses = |family: IpFamily| {
         let pool_size = |zone: &DynamicZone, key: &str| zone.index().largest_pool_size(config, key, family);
         writer.cluster().is_some_and(|key| exceeds(FAMILY_ADDRESSES_MAX, &|zone| pool_size(zone, key)))

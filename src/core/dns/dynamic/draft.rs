@@ -67,7 +67,7 @@ impl JournalDraft {
     pub fn stage_edits(
         &mut self,
         journal: &RecordJournal,
-        replica: &mut DotIssuer,
+        dot_issuer: &mut DotIssuer,
         edits: Vec<RrSetEdit>,
         rules: MergeRules,
     ) -> JournalDelta {
@@ -81,7 +81,7 @@ impl JournalDraft {
             author =
                 Arc::new(ChangeAuthor { clock: replaced.saturating_add(1), ..ChangeAuthor::clone(&author) });
         }
-        let mut builder = DeltaBuilder::new(replica, &author);
+        let mut builder = DeltaBuilder::new(dot_issuer, &author);
         for mut edit in edits {
             edit.result.author = Arc::clone(&author);
             let set = self.pending_rrset_mut(journal, &edit.result.key);
@@ -99,11 +99,11 @@ impl JournalDraft {
     pub fn stage_legacy_writes(
         &mut self,
         journal: &RecordJournal,
-        replica: &mut DotIssuer,
+        dot_issuer: &mut DotIssuer,
         writes: Vec<RrsetWrite>,
     ) -> JournalDelta {
         let mut builder = DeltaBuilder::new(
-            replica,
+            dot_issuer,
             &writes.last().map(|write| Arc::clone(&write.author)).unwrap_or_default(),
         );
         for write in writes {
@@ -151,8 +151,8 @@ pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u6
 }
 
 /// Builds the delta that deletes the entries with these dots.
-pub fn build_deletion_delta(replica: &mut DotIssuer, dots: Vec<Dot>) -> JournalDelta {
-    DeltaBuilder { deleted: dots, ..DeltaBuilder::new(replica, &Arc::default()) }.finish()
+pub fn build_deletion_delta(dot_issuer: &mut DotIssuer, dots: Vec<Dot>) -> JournalDelta {
+    DeltaBuilder { deleted: dots, ..DeltaBuilder::new(dot_issuer, &Arc::default()) }.finish()
 }
 
 /// The entries that a change adds to one RRset, and the dots that it deletes from it.
@@ -232,16 +232,16 @@ fn diff_records(
 
 /// Collects the changes to individual RRsets into a delta.
 struct DeltaBuilder<'r> {
-    replica: &'r mut DotIssuer,
+    dot_issuer: &'r mut DotIssuer,
     delta: JournalDelta,
     deleted: Vec<Dot>,
 }
 
 impl<'r> DeltaBuilder<'r> {
-    /// Starts an empty delta by `author`, whose dots `replica` will issue.
-    fn new(replica: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
+    /// Starts an empty delta by `author`, whose dots `dot_issuer` will issue.
+    fn new(dot_issuer: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
         DeltaBuilder {
-            replica,
+            dot_issuer,
             delta: JournalDelta { author: Arc::clone(author), ..JournalDelta::default() },
             deleted: Vec::new(),
         }
@@ -251,7 +251,7 @@ impl<'r> DeltaBuilder<'r> {
     fn apply_changes(&mut self, set: &mut ReplicatedRrset, change: EntryChanges) {
         let mut added = DotFun::default();
         for entry in change.added {
-            let dot = self.replica.issue_dot();
+            let dot = self.dot_issuer.issue_dot();
             added.set(dot, entry.clone());
             self.delta.added.push((dot, entry));
         }
@@ -262,7 +262,7 @@ impl<'r> DeltaBuilder<'r> {
     /// Returns the delta. If it deletes anything, one new dot is issued and deleted to mark the deletion.
     fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
-            self.deleted.push(self.replica.issue_dot());
+            self.deleted.push(self.dot_issuer.issue_dot());
         }
         self.deleted.sort_unstable();
         JournalDelta { deleted: self.deleted.into_iter().collect(), ..self.delta }

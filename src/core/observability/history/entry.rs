@@ -24,7 +24,7 @@ pub struct HistoryEntry {
     pub ms: u64,
     /// The content of the entry.
     #[serde(flatten)]
-    pub what: HistoryEvent,
+    pub event: HistoryEvent,
 }
 
 impl HistoryEntry {

@@ -329,7 +329,7 @@ fn merge_entries<T: Serialize>(
     let entries = logs.iter().flat_map(|log| log.entries.iter().map(move |entry| (entry, &log.name)));
     let entries = entries.filter(|(entry, _)| period.contains(entry.ms));
     let mut selected: Vec<_> =
-        entries.filter_map(|(entry, server)| Some((entry.ms, server, select(&entry.what)?))).collect();
+        entries.filter_map(|(entry, server)| Some((entry.ms, server, select(&entry.event)?))).collect();
     selected.sort_by_key(|(ms, ..)| *ms);
     let (mut merged, mut latest): (Vec<MergedEntry<T>>, BTreeMap<String, usize>) = Default::default();
     for (ms, server, content) in selected {

@@ -34,12 +34,12 @@ impl ServerLog {
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
             let entry = serde_json::from_slice(line).unwrap_or_else(|_| {
                 let last = logs.last().and_then(|log| log.entries.last());
-                HistoryEntry { ms: last.map_or(0, |last| last.ms), what: HistoryEvent::Damaged }
+                HistoryEntry { ms: last.map_or(0, |last| last.ms), event: HistoryEvent::Damaged }
             });
-            match (entry.what, logs.last_mut()) {
+            match (entry.event, logs.last_mut()) {
                 (HistoryEvent::Server { name }, Some(log)) if log.name == name => {}
                 (HistoryEvent::Server { name }, _) => logs.push(ServerLog { name, entries: Vec::new() }),
-                (what, Some(log)) => log.entries.push(HistoryEntry { ms: entry.ms, what }),
+                (event, Some(log)) => log.entries.push(HistoryEntry { ms: entry.ms, event }),
                 (_, None) => {}
             }
         }
@@ -56,7 +56,7 @@ impl ServerLog {
     /// Serializes the log in the format that [`ServerLog::parse_all`] parses.
     pub fn to_json_lines(&self) -> Vec<u8> {
         let ms = self.entries.first().map_or(0, |first| first.ms);
-        let header = HistoryEntry { ms, what: HistoryEvent::Server { name: self.name.clone() } };
+        let header = HistoryEntry { ms, event: HistoryEvent::Server { name: self.name.clone() } };
         [&header].into_iter().chain(&self.entries).flat_map(HistoryEntry::to_json_line).collect()
     }
 }
@@ -118,7 +118,7 @@ impl<'l> ServerTimeline<'l> {
             // These do not prove that the server was running: a change may come from the audit log, and
             // countries may be computed after shutdown.
             if matches!(
-                entry.what,
+                entry.event,
                 HistoryEvent::Damaged | HistoryEvent::Countries(_) | HistoryEvent::Change(_)
             ) {
                 timeline.apply_entry(entry);
@@ -152,7 +152,7 @@ impl<'l> ServerTimeline<'l> {
             let why = "the history begins later: the server did not run, or older entries are deleted";
             return self.record_gap(self.period.since_ms.min(entry.ms), entry.ms, why.into());
         };
-        match entry.what {
+        match entry.event {
             HistoryEvent::Dropped { since_ms, count } => {
                 self.truncate_ongoing(since_ms);
                 self.record_gap(
@@ -182,7 +182,7 @@ impl<'l> ServerTimeline<'l> {
 
     /// Updates the outages, traffic shifts and gaps from one entry.
     fn apply_entry(&mut self, entry: &'l HistoryEntry) {
-        match &entry.what {
+        match &entry.event {
             HistoryEvent::Start | HistoryEvent::Checkpoint => {
                 self.truncate_ongoing(self.last_entry.map_or(entry.ms, |last| last.ms))
             }
@@ -259,7 +259,7 @@ impl<'l> ServerTimeline<'l> {
 
 /// Returns why a server wrote nothing after `last`, the final entry of a run.
 fn shutdown_reason(last: &HistoryEntry) -> &'static str {
-    match last.what {
+    match last.event {
         HistoryEvent::Stop => "the server was stopped",
         _ => "the server ended without notice: it was killed, crashed, or lost power",
     }

@@ -76,8 +76,8 @@ fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<Ge
 }
 
 /// Writes a bit mask of the location's known fields, then those fields.
-fn encode_location(location_id: &GeoLocation, writer: &mut BinaryWriter) {
-    let GeoLocation { continent, country, subdivision, point, asn } = location_id;
+fn encode_location(location: &GeoLocation, writer: &mut BinaryWriter) {
+    let GeoLocation { continent, country, subdivision, point, asn } = location;
     let field = |is_known: bool, field: u8| if is_known { field } else { 0 };
     writer.write_u8(
         field(continent.is_some(), CONTINENT)

@@ -199,7 +199,7 @@ impl<'s> DiffAssigner<'s> {
     }
 
     /// Returns the configured name of the assigned cluster, or `None` if the assignment has no cluster.
-    fn cluster_key(&self, assignment: KeyedAssignment) -> Option<String> {
+    fn assigned_cluster_name(&self, assignment: KeyedAssignment) -> Option<String> {
         assignment.cluster().map(|index| self.keys[usize::from(index)].to_string())
     }
 
@@ -232,7 +232,9 @@ impl<'s> DiffAssigner<'s> {
     fn cluster_shares(&self, map: &RoutingMap, assignments: &[KeyedAssignment]) -> BTreeMap<String, f64> {
         let mut shares = BTreeMap::new();
         for (list, assignment) in assignments.iter().enumerate() {
-            if let (ClientAssignment::Healthy(_), Some(key)) = (assignment, self.cluster_key(*assignment)) {
+            if let (ClientAssignment::Healthy(_), Some(key)) =
+                (assignment, self.assigned_cluster_name(*assignment))
+            {
                 let [v4, v6] = &map.policy_map.list_weights;
                 *shares.entry(key).or_default() +=
                     ClientShare { v4: v4[list], v6: v6[list] }.combined_share([true, true]);
@@ -428,8 +430,8 @@ fn summarize_flows(
             });
             let top = |name: &dyn Fn(u32) -> Option<String>| top_origins(&flow, has_clients, name);
             ConfigMove {
-                from: assigner.cluster_key(from),
-                to: assigner.cluster_key(to),
+                from: assigner.assigned_cluster_name(from),
+                to: assigner.assigned_cluster_name(to),
                 gets: to.outcome_label(),
                 part: to_report_share(flow.share),
                 added_ms: WeightedPercentiles::from_samples(&mut deltas.collect::<Vec<_>>()),
