@@ -1,8 +1,8 @@
 //! Benchmarks one load-balancing step, in ms. The default is 10,000 ranked lists of 100 clusters: `cargo
 //! bench --bench balance [lists] [clusters]`.
-#![allow(clippy::disallowed_methods, reason = "a bench takes the time")]
-#![allow(clippy::unwrap_used, reason = "a bench may")]
-#![allow(unreachable_pub, dead_code, reason = "tests use more of it")]
+#![allow(clippy::disallowed_methods, reason = "the benchmark reads the clock")]
+#![allow(clippy::unwrap_used, reason = "allowed in benchmarks")]
+#![allow(unreachable_pub, dead_code, reason = "the tests use the remaining fixtures")]
 
 #[path = "../tests/core/balance/fixtures.rs"]
 mod fixtures;

@@ -12,8 +12,8 @@
 //! Each round drives the echo server, the engine and a second echo server (in reverse order every other
 //! round) from a closed loop on another core, and reads the CPU clocks of their threads. The ratio between
 //! the two echo servers shows the measurement noise.
-#![allow(unsafe_code, reason = "the floor is made of the system calls themselves")]
-#![allow(clippy::disallowed_methods, reason = "a bench has clocks and sockets of its own")]
+#![allow(unsafe_code, reason = "the baseline measures raw system calls")]
+#![allow(clippy::disallowed_methods, reason = "the benchmark uses clocks and sockets")]
 
 #[cfg(target_os = "linux")]
 mod support;

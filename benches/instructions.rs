@@ -10,7 +10,7 @@
 //!
 //! Runs itself under callgrind once per kind, counts only inside [`answer`], and divides by the number of
 //! responses. The latest profile of each kind stays in target/callgrind, for use with `callgrind_annotate`.
-#![allow(clippy::disallowed_methods, reason = "a bench has a disk of its own")]
+#![allow(clippy::disallowed_methods, reason = "the benchmark uses the disk")]
 
 mod support;
 

@@ -4,7 +4,7 @@
 //!
 //! Each round of each case runs in its own process, so that one load cannot affect the next.
 
-#![allow(clippy::disallowed_methods, reason = "a bench reads what the kernel says of it")]
+#![allow(clippy::disallowed_methods, reason = "the benchmark reads its process statistics from the kernel")]
 
 mod support;
 

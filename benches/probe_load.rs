@@ -7,7 +7,7 @@
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "a measurement owns the clock and sockets"
+    reason = "the measurement uses the real clock and sockets"
 )]
 
 use std::collections::HashMap;

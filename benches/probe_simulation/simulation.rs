@@ -5,8 +5,8 @@
 //! RTT), doubling each time. Packets are lost either independently, with the same probability in each
 //! direction, or according to a recorded trace.
 
-#![allow(dead_code, reason = "the example and the tests each use their part")]
-#![allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#![allow(dead_code, reason = "the benchmark and the tests each use a subset")]
+#![allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

@@ -12,8 +12,8 @@
 //! Each configuration is written to a directory and loaded in its own process. Uses the built-in country
 //! table, because a City database costs the same for all of them (see `cargo bench --bench load`). Linux
 //! only.
-#![allow(clippy::disallowed_methods, reason = "a bench has a clock and a disk of its own")]
-#![allow(unsafe_code, reason = "memory is given back to the system before it is counted, as the server does")]
+#![allow(clippy::disallowed_methods, reason = "the benchmark uses the clock and the disk")]
+#![allow(unsafe_code, reason = "returns free memory to the OS before measuring, as the server does")]
 
 mod configs;
 mod plot;

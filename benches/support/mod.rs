@@ -1,6 +1,6 @@
 //! Shared benchmark code: the example configuration with all nodes up, and queries for it.
-#![allow(dead_code, unreachable_pub, reason = "each bench uses its own part")]
-#![allow(clippy::disallowed_methods, reason = "a bench has a clock and a disk of its own")]
+#![allow(dead_code, unreachable_pub, reason = "each benchmark uses a subset")]
+#![allow(clippy::disallowed_methods, reason = "the benchmark uses the clock and the disk")]
 
 use std::fmt::Write;
 use std::io;

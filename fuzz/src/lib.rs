@@ -8,7 +8,7 @@
 //! database     a GeoIP database
 //! frame        an Ethernet frame from XDP: parsing stays in bounds, and the response headers are correct
 //! ```
-#![allow(clippy::disallowed_methods, reason = "it has a clock and sockets of its own")]
+#![allow(clippy::disallowed_methods, reason = "uses the clock and sockets")]
 
 mod frames;
 

@@ -57,7 +57,7 @@ pub struct CachedClock {
 /// best.
 const WALL_CLOCK_MAX_AGE: Duration = Duration::from_millis(250);
 
-#[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
+#[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
 impl CachedClock {
     /// Creates a clock initialized with the current time.
     pub fn start() -> CachedClock {
@@ -77,7 +77,7 @@ impl CachedClock {
 
 /// Reads the system clock. Returns 0 if it is set before 1970.
 #[cold]
-#[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
+#[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
 fn read_unix_secs() -> u64 {
     // If the clock is set before 1970, all cookies and signatures are invalid.
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
@@ -116,7 +116,7 @@ impl HandlerContext {
     ///
     /// This is for transports that process one message at a time. `net::udp` has a faster loop for batches
     /// that are not tapped.
-    #[expect(clippy::too_many_arguments, reason = "those of `respond`, and where to count")]
+    #[expect(clippy::too_many_arguments, reason = "takes the arguments of `respond`, plus the counters")]
     pub(crate) fn handle_query(
         &self,
         snapshot: &Snapshot,
@@ -172,7 +172,10 @@ impl HandlerContext {
         };
         if let Some(tap) = worker.tap.as_mut().filter(|_| is_tapped) {
             let response = if let QueryAction::Respond(len) = action { &buf[..len] } else { &[] };
-            #[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "transports read the clock and pass the time to the core"
+            )]
             tap.submit(endpoints, now.instant, Instant::now(), outcome, response);
         }
         action

@@ -1,5 +1,5 @@
 //! Server startup: creates the sockets, threads and tasks in order.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::VecDeque;
 use std::fmt;

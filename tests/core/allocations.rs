@@ -1,5 +1,5 @@
 //! Uses a counting allocator to verify that answering a query does not allocate.
-#![allow(unsafe_code, reason = "an allocator that counts is an allocator")]
+#![allow(unsafe_code, reason = "a counting allocator must implement the unsafe `GlobalAlloc` trait")]
 
 #[path = "../../benches/support/mod.rs"]
 mod bench_support;

@@ -1,6 +1,6 @@
 //! Tests load balancing against the exact optimum, with property tests, and over simulated days.
 //! `STEERDNS_LONG=1` runs more topologies and more days.
-#![allow(unreachable_pub, dead_code, reason = "a bench and other tests use the same parts")]
+#![allow(unreachable_pub, dead_code, reason = "shared with a benchmark and other tests")]
 
 mod fixtures;
 mod optimum;

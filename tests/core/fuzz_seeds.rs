@@ -1,8 +1,8 @@
 //! Runs the fuzzers' seeds and findings as plain tests.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::disallowed_methods, reason = "a test may")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::disallowed_methods, reason = "allowed in tests")]
 
 #[path = "../../fuzz/src/lib.rs"]
-#[allow(unreachable_pub, reason = "it is a library of its own, too")]
+#[allow(unreachable_pub, reason = "the file is also built as a library")]
 mod fuzz;
 
 use std::fs;

@@ -1,5 +1,5 @@
 //! Tests the UDP and TCP transports with real sockets on ephemeral ports and a stub query handler.
-#![allow(unsafe_code, reason = "an allocator that counts is an allocator")]
+#![allow(unsafe_code, reason = "a counting allocator must implement the unsafe `GlobalAlloc` trait")]
 
 mod tcp;
 mod udp;

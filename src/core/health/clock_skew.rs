@@ -113,7 +113,7 @@ impl ClockSkewDetector {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 

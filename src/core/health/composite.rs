@@ -30,7 +30,7 @@ pub fn combine_verdicts(min_up: u8, verdicts: impl IntoIterator<Item = Verdict>)
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use std::time::{Duration, Instant};
 

@@ -47,7 +47,7 @@ impl DrilledNodes {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 

@@ -241,5 +241,5 @@ impl TargetMeasurements {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

@@ -388,7 +388,7 @@ pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<Quor
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use std::time::Instant;
 

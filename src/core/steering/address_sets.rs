@@ -43,7 +43,7 @@ impl<'s> AddressSet<'s> {
 
     /// Returns the total length of the addresses in bytes.
     #[inline]
-    #[expect(clippy::len_without_is_empty, reason = "a length in octets, not a collection")]
+    #[expect(clippy::len_without_is_empty, reason = "a length in bytes, not a collection")]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }

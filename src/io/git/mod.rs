@@ -2,10 +2,7 @@
 //!
 //! Git is restricted: it runs no hooks, never prompts on a terminal, and is killed with all its child
 //! processes on timeout. A [`GitProcess`](command::GitProcess) has no timeout, and is killed when dropped.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "starting programs, and looking at the clock for them, is this shell's work"
-)]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: spawns processes and times them")]
 
 pub mod command;
 pub mod mirror;

@@ -1,6 +1,6 @@
 //! Runs `exec` checks, which follow the Nagios plugin conventions: the exit status is the result, and the
 //! first output line is the reason.
-#![allow(clippy::disallowed_methods, reason = "starting programs is this shell's work")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: spawns processes")]
 
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::pin::pin;

@@ -1,5 +1,5 @@
 //! HLS probes: checks that the playlist exists and advances.
-#![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
 //! HTTP probes: sends one request and validates the response.
-#![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 

@@ -1,5 +1,5 @@
 //! TLS configuration and handshakes for probes.
-#![allow(clippy::disallowed_methods, reason = "a shell knows the time")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::io;
 use std::net::IpAddr;

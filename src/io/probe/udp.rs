@@ -1,5 +1,5 @@
 //! Sends UDP requests to a single target and receives its responses.
-#![allow(clippy::disallowed_methods, reason = "sockets are this shell's work")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: uses sockets")]
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,6 +1,6 @@
 //! Reads and writes the state directory, which holds everything that survives a restart. Each file is written
 //! completely or not at all.
-#![allow(clippy::disallowed_methods, reason = "this shell writes the disk")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: writes files")]
 
 mod acme_legacy;
 mod alerts;

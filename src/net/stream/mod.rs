@@ -235,7 +235,7 @@ async fn accept_connections(
 }
 
 pub(crate) fn monotonic_now() -> Instant {
-    #[expect(clippy::disallowed_methods, reason = "a transport is where time comes from")]
+    #[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
     Instant::now()
 }
 

@@ -115,7 +115,10 @@ pub(crate) trait DatagramBatch {
 /// Answers the first `received` datagrams of `batch`, at most [`BATCH_SIZE`]. Slow path responses are sent
 /// later through `socket`.
 #[inline(always)]
-#[expect(clippy::too_many_arguments, reason = "one batch's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-batch state is destructured once and passed as separate borrows"
+)]
 pub(crate) fn answer_batch(
     batch: &mut impl DatagramBatch,
     received: usize,
@@ -135,7 +138,10 @@ pub(crate) fn answer_batch(
 
 /// Answers the first `received` datagrams on the fast path, without the query tap. After a panic, responds to
 /// that query with SERVFAIL and continues with the next.
-#[expect(clippy::too_many_arguments, reason = "one batch's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-batch state is destructured once and passed as separate borrows"
+)]
 fn answer_batch_untapped(
     batch: &mut impl DatagramBatch,
     received: usize,

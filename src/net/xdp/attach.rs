@@ -1,6 +1,6 @@
 //! Attaches the XDP filter and one socket per queue to an interface, and keeps the filter in sync with the
 //! machine's addresses.
-#![allow(clippy::disallowed_methods, reason = "a shell: it waits for the kernel")]
+#![allow(clippy::disallowed_methods, reason = "I/O layer: waits for the kernel")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
 //! Starts the admin listener and the control socket. `backend` connects their routes to the server.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub mod audit_log;
 pub(crate) mod backend;

@@ -2,7 +2,7 @@
 //!
 //! The thread polls, because OS notifications (inotify) miss changes made by another machine on a network
 //! file system, as well as replaced symlinks within a path.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;

@@ -38,7 +38,7 @@ pub(crate) fn raise_open_file_limit(config: &ServerConfig) {
 
 /// Writes the `process_*` metrics, omitting any value that the OS does not provide.
 #[cfg(target_os = "linux")]
-#[allow(clippy::disallowed_methods, reason = "a shell: /proc is read here")]
+#[allow(clippy::disallowed_methods, reason = "I/O layer: reads /proc")]
 pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;

@@ -54,7 +54,7 @@ pub(crate) fn log_security_warnings(config: &server::ServerConfig) {
 
 /// Returns whether the process has capabilities beyond binding ports and opening raw sockets, which are all
 /// that a hardened container grants.
-#[allow(clippy::disallowed_methods, reason = "the kernel tells it in a file")]
+#[allow(clippy::disallowed_methods, reason = "reads the capabilities from /proc")]
 fn has_broad_capabilities() -> bool {
     const BIND_SERVICE_AND_RAW: u64 = 1 << 10 | 1 << 13;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -119,7 +119,7 @@ pub(crate) fn resolve_git_user(configured: &server::RunAsUser) -> Option<command
 }
 
 /// Returns the files that the process can no longer read. They would cause a reload to fail.
-#[allow(clippy::disallowed_methods, reason = "it looks whether load could")]
+#[allow(clippy::disallowed_methods, reason = "opens files to check that a reload can read them")]
 fn find_unreadable_files<'f>(files: impl Iterator<Item = &'f Path>) -> Vec<&'f Path> {
     files.filter(|path| File::open(path).is_err()).collect()
 }
@@ -132,7 +132,7 @@ fn find_unreadable_files<'f>(files: impl Iterator<Item = &'f Path>) -> Vec<&'f P
 ///
 /// # Errors
 /// Returns a message if the user cannot be switched.
-#[allow(clippy::disallowed_methods, reason = "it looks whose the state directory is")]
+#[allow(clippy::disallowed_methods, reason = "reads the owner of the state directory")]
 pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, String> {
     let state_dir = &config.state;
     if !is_root() {
@@ -158,7 +158,7 @@ pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, S
 }
 
 /// Creates `directory` if needed, and recursively changes its owner.
-#[allow(clippy::disallowed_methods, reason = "the state directory is ours to make")]
+#[allow(clippy::disallowed_methods, reason = "creates the state directory")]
 pub(crate) fn create_and_chown(directory: &Path, uid: Uid, gid: Gid) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
     // This follows a symlink on purpose, because the operator configured the path.
@@ -192,7 +192,7 @@ fn chown_recursive(directory: File, uid: Uid, gid: Gid) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "it makes files to give away")]
+#[allow(clippy::disallowed_methods, reason = "the tests create files and change their owner")]
 mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;

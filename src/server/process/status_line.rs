@@ -1,5 +1,5 @@
 //! A one-line summary of the server's state, for `systemctl status`.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
 //! Executes operator requests that arrive through the control socket, the admin listener or a signal.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::time::{Duration, Instant};
 

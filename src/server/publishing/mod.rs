@@ -1,6 +1,6 @@
 //! The publishing task: feeds probe reports and requests to the [`Publisher`], publishes the resulting
 //! snapshots, and reports state changes.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub mod event_log;
 pub mod handle;

@@ -1,5 +1,5 @@
 //! The balancer task: once per second, reranks the ranked lists by measured latency and load.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::HashMap;
 use std::path::Path;

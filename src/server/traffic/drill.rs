@@ -1,6 +1,6 @@
 //! Runs a drill: makes the probes of selected nodes fail, and records when health status and DNS responses
 //! react.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

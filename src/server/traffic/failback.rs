@@ -1,5 +1,5 @@
 //! Manual failback: persists its state, logs its events, and describes the effect of `clear` on clients.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
 use std::time::{Instant, SystemTime};

@@ -1,5 +1,5 @@
 //! Runtime overrides: validates requests, describes their effect on clients, and persists them.
-#![allow(clippy::disallowed_methods)] // A shell: it reads the clock.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod start_time;
 

@@ -6,7 +6,7 @@
 //! ```
 #![allow(
     unsafe_code,
-    reason = "namespaces of threads, packet sockets and bpf(2) have no safe calls in our dependencies"
+    reason = "no dependency has safe wrappers for thread namespaces, packet sockets and bpf(2)"
 )]
 
 use std::fs::File;

@@ -164,7 +164,7 @@ struct AnswerSection {
 /// The result of applying a DNAME to a name.
 #[expect(
     clippy::large_enum_variant,
-    reason = "it is matched where it is made; a box would allocate for each answer"
+    reason = "the value is matched immediately, and boxing would allocate for each answer"
 )]
 enum DnameSubstitution {
     Target(MessageName),

@@ -132,7 +132,10 @@ pub(super) fn finish_response<const DNSSEC: bool>(
 /// Appends the uncommon EDNS options to the OPT record at `opt`. Returns the record's new end offset.
 #[cold]
 #[inline(never)]
-#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-query state is destructured once and passed as separate borrows"
+)]
 fn append_edns_options(
     snapshot: &Snapshot,
     query: &Query,

@@ -95,7 +95,7 @@ fn format_rcode(rcode: u16) -> Cow<'static, str> {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "a test has a clock")]
+#[expect(clippy::disallowed_methods, reason = "tests read the real clock")]
 mod tests {
     use std::sync::Arc;
     use std::time::Instant;

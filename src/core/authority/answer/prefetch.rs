@@ -24,7 +24,7 @@ const PREFETCH_THRESHOLD_BYTES: usize = 256 * 1024;
 
 /// Holds the parsed queries of a batch, and prefetches the data that their responses need.
 #[derive(Debug)]
-#[expect(clippy::vec_box, reason = "a question changes places with the worker's by its pointer")]
+#[expect(clippy::vec_box, reason = "a boxed query is swapped with the worker's without copying")]
 pub struct BatchPrefetcher {
     queries: Vec<Box<ParsedQuery>>,
     lookups: Vec<PrefetchHint>,

@@ -339,7 +339,7 @@ impl TapReceiver {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "a test has a clock")]
+#[expect(clippy::disallowed_methods, reason = "tests read the real clock")]
 mod tests {
     use super::*;
 

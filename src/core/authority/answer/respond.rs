@@ -127,7 +127,10 @@ fn parse_and_respond<const DNSSEC: bool>(
 /// verified.
 #[cold]
 #[inline(never)]
-#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-query state is destructured once and passed as separate borrows"
+)]
 pub(super) fn respond_uncommon(
     snapshot: &Snapshot,
     worker: &mut Worker,
@@ -181,7 +184,10 @@ pub(super) fn respond_uncommon(
 
 /// Answers a class IN query for a data type, with any options.
 #[inline(always)]
-#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-query state is destructured once and passed as separate borrows"
+)]
 fn answer_data_query<const DNSSEC: bool>(
     snapshot: &Snapshot,
     worker: &mut Worker,

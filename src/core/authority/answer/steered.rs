@@ -20,7 +20,10 @@ use crate::topology::cluster::IpFamily;
 /// Writes the addresses of a configured service for this client at `cursor`. The records must end by offset
 /// `limit`.
 #[inline(always)]
-#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-query state is destructured once and passed as separate borrows"
+)]
 pub(super) fn answer_steered(
     snapshot: &Snapshot,
     query: &Query,

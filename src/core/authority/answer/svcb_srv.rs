@@ -237,7 +237,7 @@ impl RecordWriter<'_> {
 
 /// Writes one HTTPS or SVCB record per cluster, with its node addresses as hints. Returns the numbers of
 /// answer and additional records, or `None` if they do not fit.
-#[expect(clippy::too_many_arguments, reason = "what an answer is made of")]
+#[expect(clippy::too_many_arguments, reason = "each argument is a separate input to the answer")]
 fn write_svcb_records(
     out: &mut RecordWriter<'_>,
     rr_header: RecordHeader,
@@ -280,7 +280,7 @@ fn write_svcb_records(
 
 /// Writes one SRV record per node, followed by the nodes' addresses if they all fit. Returns the numbers of
 /// answer and additional records, or `None` if the SRV records do not fit or no port is known.
-#[expect(clippy::too_many_arguments, reason = "what an answer is made of")]
+#[expect(clippy::too_many_arguments, reason = "each argument is a separate input to the answer")]
 fn write_srv_records(
     out: &mut RecordWriter<'_>,
     rr_header: RecordHeader,

@@ -16,7 +16,10 @@ use crate::dns::wire::tsig::{self, TsigError, TsigRejection};
 /// Verifies a query's TSIG, answers the query, and signs the response. Reserves space for the TSIG record
 /// after the OPT record.
 #[cold]
-#[expect(clippy::too_many_arguments, reason = "one query's whole world, taken apart once")]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-query state is destructured once and passed as separate borrows"
+)]
 pub(super) fn respond_with_tsig(
     snapshot: &Snapshot,
     worker: &mut Worker,

@@ -146,7 +146,7 @@ impl OverrideStore {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
     use crate::health::overrides::{ClearScope, NodeSelector, OverrideChange};

@@ -408,5 +408,5 @@ fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAc
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

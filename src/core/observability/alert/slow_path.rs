@@ -35,7 +35,7 @@ impl SlowPathMonitor {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time begins somewhere")]
+#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 
