@@ -142,7 +142,9 @@ impl From<GitError> for CommitError {
 /// Classifies a git failure for the operator's request that caused it.
 pub(super) fn git_error_kind(error: &GitError) -> AdminErrorKind {
     match error {
-        GitError::Exited(..) => AdminErrorKind::Conflict,
+        GitError::Exited { .. } | GitError::InvalidCommitId(_) | GitError::UnverifiedSignature(_) => {
+            AdminErrorKind::Conflict
+        }
         GitError::TimedOut(_) | GitError::Canceled => AdminErrorKind::Unavailable,
         GitError::NotInstalled | GitError::Io(_) => AdminErrorKind::Internal,
     }

@@ -129,7 +129,7 @@ impl GitSync {
 /// Converts the error of a commit lookup.
 fn lookup_error(error: &GitError) -> AdminError {
     match error {
-        GitError::Exited(..) => AdminError::not_found(error.to_string()),
+        GitError::Exited { .. } | GitError::InvalidCommitId(_) => AdminError::not_found(error.to_string()),
         _ => AdminError { kind: git_error_kind(error), message: error.to_string() },
     }
 }
