@@ -1,4 +1,4 @@
-// The operator's page in a real browser, over a demo that is killed and revived: `node dashboard_browser.js PROGRAM CHROMIUM PICTURES`.
+// Tests the dashboard in a real browser while the demo fails: `node dashboard_browser.js PROGRAM CHROMIUM SCREENSHOT_DIR`.
 "use strict";
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
@@ -6,69 +6,69 @@ const { createInterface } = require("node:readline");
 const { chromium } = require("playwright-core");
 const axe = require("axe-core");
 
-const [program, executablePath, pictures] = process.argv.slice(2);
-const PATIENCE = 30000;
+const [program, executablePath, screenshotDir] = process.argv.slice(2);
+const TIMEOUT_MS = 30000;
 
-// `steerdns demo` on ports of its own.
-async function demo() {
+// Starts `steerdns demo` on ephemeral ports.
+async function startDemo() {
   const child = spawn(program, ["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], { stdio: ["pipe", "pipe", "inherit"] });
   const lines = createInterface({ input: child.stdout });
-  const until = (wanted) => new Promise((found, lost) => {
-    const look = (line) => wanted.test(line) && (lines.off("line", look), found(line.match(wanted)));
-    lines.on("line", look);
-    setTimeout(() => lost(new Error(`the demo never said ${wanted}`)), PATIENCE).unref();
+  const waitForLine = (pattern) => new Promise((resolve, reject) => {
+    const onLine = (line) => pattern.test(line) && (lines.off("line", onLine), resolve(line.match(pattern)));
+    lines.on("line", onLine);
+    setTimeout(() => reject(new Error(`the demo never said ${pattern}`)), TIMEOUT_MS).unref();
   });
-  const [, address] = await until(/(http:\/\/[^ ]+)\/ /);
-  const type = async (line, answer) => {
-    const said = until(answer);
+  const [, address] = await waitForLine(/(http:\/\/[^ ]+)\/ /);
+  const type = async (line, expected) => {
+    const reply = waitForLine(expected);
     child.stdin.write(`${line}\n`);
-    await said;
+    await reply;
   };
   return { address, type, end: () => child.kill() };
 }
 
-// Whatever a rule of axe-core finds, with where and why.
-async function accessible(page, what) {
+// Fails on any axe-core violation, and reports its element and reason.
+async function assertAccessible(page, description) {
   await page.evaluate(axe.source);
   const { violations } = await page.evaluate(() => axe.run());
-  const told = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("\n  ")}`);
-  assert.deepEqual(told, [], what);
+  const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("\n  ")}`);
+  assert.deepEqual(messages, [], description);
 }
 
-// Waits until the page shows what was so later than now.
-async function renewed(page) {
-  const at = () => document.querySelector("#fresh time").dateTime;
-  const before = await page.evaluate(at);
+// Waits until the dashboard shows a newer timestamp.
+async function waitForRefresh(page) {
+  const timestamp = () => document.querySelector("#fresh time").dateTime;
+  const before = await page.evaluate(timestamp);
   await page.waitForFunction((before) => document.querySelector("#fresh time").dateTime > before, before);
 }
 
 async function main() {
-  const world = await demo();
+  const demo = await startDemo();
   const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
-  const opened = async (options, address = world.address) => {
+  const openPage = async (options, address = demo.address) => {
     const context = await browser.newContext({ viewport: { width: 1440, height: 1000 }, ...options });
     const page = await context.newPage();
-    page.setDefaultTimeout(PATIENCE);
-    const wrong = [];
-    page.on("request", (request) => [new URL(world.address).host, ""].includes(new URL(request.url()).host) || wrong.push(`asked ${request.url()}`));
-    page.on("console", (message) => message.type() === "error" && wrong.push(message.text()));
-    page.on("pageerror", (error) => wrong.push(String(error)));
+    page.setDefaultTimeout(TIMEOUT_MS);
+    const errors = [];
+    page.on("request", (request) => [new URL(demo.address).host, ""].includes(new URL(request.url()).host) || errors.push(`asked ${request.url()}`));
+    page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+    page.on("pageerror", (error) => errors.push(String(error)));
     await page.goto(address);
-    return { page, wrong };
+    return { page, errors };
   };
-  const picture = (page, name) => page.screenshot({ path: `${pictures}/${name}.png`, fullPage: true });
+  const screenshot = (page, name) => page.screenshot({ path: `${screenshotDir}/${name}.png`, fullPage: true });
   try {
-    const { page, wrong } = await opened({ colorScheme: "light" });
-    // What somebody opens at once stays so, whatever the server says of it after that.
+    const { page, errors } = await openPage({ colorScheme: "light" });
+    // A section that is expanded right after loading stays expanded across refreshes.
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
-    await renewed(page);
-    assert.ok(await page.locator("#map details").evaluate((words) => words.open), "what was opened at once stays so");
+    await waitForRefresh(page);
+    assert.ok(await page.locator("#map details").evaluate((details) => details.open), "what was opened at once stays so");
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
     await page.getByRole("heading", { name: /^All is well/ }).waitFor();
-    await accessible(page, "light, all well");
-    await picture(page, "light");
+    await assertAccessible(page, "light, all well");
+    await screenshot(page, "light");
 
-    // By keyboard alone, and without leaving the page: who gets what.
+    // The query lookup works with only the keyboard, and without a page load.
     await page.evaluate(() => { window.stayed = true; });
     await page.keyboard.press("Tab");
     assert.equal(await page.evaluate(() => document.activeElement.className), "skip", "the first stop leads past the head");
@@ -84,53 +84,53 @@ async function main() {
     await page.getByText("sin answers play.live.example.com A").waitFor();
     assert.ok(await page.evaluate(() => window.stayed), "without leaving the page");
 
-    // A node dies: the page says so by itself, in the check's own words, and what is open stays open.
+    // A cluster fails: the dashboard updates itself, shows the health check's error, and keeps expanded sections open.
     await page.locator("#cluster-fra > summary").click();
-    await world.type("kill sin", /sin left the answers/);
+    await demo.type("kill sin", /sin left the answers/);
     await page.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
     await page.locator("#cluster-sin").getByText("connect: refused").first().waitFor();
     await page.getByText(/^(next|load)$/).waitFor();
     assert.ok(await page.locator("#cluster-fra").evaluate((cluster) => cluster.open), "what was opened stays so");
     assert.match(await page.title(), /wrong/);
-    await accessible(page, "light, a cluster is dead");
-    await picture(page, "light-dead");
-    assert.deepEqual(wrong, []);
+    await assertAccessible(page, "light, a cluster is dead");
+    await screenshot(page, "light-dead");
+    assert.deepEqual(errors, []);
 
     for (const [name, options] of Object.entries({
       dark: { colorScheme: "dark" },
       phone: { viewport: { width: 390, height: 844 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true },
       "phone-dark": { viewport: { width: 390, height: 844 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true, colorScheme: "dark" },
     })) {
-      const { page, wrong } = await opened(options);
+      const { page, errors } = await openPage(options);
       await page.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
-      await accessible(page, name);
-      const [wide, room] = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
-      assert.ok(wide <= room, `${name}: ${wide} px do not fit into ${room}`);
-      await picture(page, name);
-      assert.deepEqual(wrong, []);
+      await assertAccessible(page, name);
+      const [contentWidth, viewportWidth] = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
+      assert.ok(contentWidth <= viewportWidth, `${name}: ${contentWidth} px do not fit into ${viewportWidth}`);
+      await screenshot(page, name);
+      assert.deepEqual(errors, []);
     }
 
-    // The token in the address, and a link to a cluster: the page is kept fresh all the same, and the cluster open.
-    const { page: linked, wrong: unlike } = await opened({}, `${world.address.replace("//", "//any:token@")}/#cluster-jkt`);
+    // With a token in the URL and a link to a cluster, the dashboard still refreshes and expands the cluster.
+    const { page: linked, errors: linkedErrors } = await openPage({}, `${demo.address.replace("//", "//any:token@")}/#cluster-jkt`);
     assert.ok(await linked.locator("#cluster-jkt").evaluate((cluster) => cluster.open), "a link to a cluster opens it");
-    await renewed(linked);
-    assert.deepEqual(unlike, []);
+    await waitForRefresh(linked);
+    assert.deepEqual(linkedErrors, []);
 
-    const { page: bare } = await opened({ javaScriptEnabled: false });
-    await bare.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
-    await bare.getByLabel("Name").fill("play.live.example.com");
-    await bare.getByLabel("Client’s address").fill("175.139.142.7");
-    await bare.getByRole("button", { name: "Explain" }).click();
-    await bare.getByText(/^(next|load)$/).waitFor();
-    await picture(bare, "no-javascript");
+    const { page: noScriptPage } = await openPage({ javaScriptEnabled: false });
+    await noScriptPage.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
+    await noScriptPage.getByLabel("Name").fill("play.live.example.com");
+    await noScriptPage.getByLabel("Client’s address").fill("175.139.142.7");
+    await noScriptPage.getByRole("button", { name: "Explain" }).click();
+    await noScriptPage.getByText(/^(next|load)$/).waitFor();
+    await screenshot(noScriptPage, "no-javascript");
 
-    // The server ends: nobody takes what is shown for the state of now.
-    world.end();
+    // The server exits: the dashboard must mark its data as stale.
+    demo.end();
     await page.getByText("No contact").waitFor();
-    await picture(page, "no-contact");
+    await screenshot(page, "no-contact");
   } finally {
     await browser.close();
-    world.end();
+    demo.end();
   }
 }
 

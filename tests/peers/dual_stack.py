@@ -14,7 +14,7 @@ from pathlib import Path
 
 ZONE = "live.example.com"
 IPV4, IPV6, CANARY = "192.0.2.21", "2001:db8::21", "2001:db8::53"
-PATIENCE_S = 90
+TIMEOUT_S = 90
 # A service, an alias of it, and a name under a wildcard service.
 NAMES = [f"{name}.{ZONE}" for name in ("play", "www", "a.wild")]
 
@@ -32,16 +32,16 @@ int main(int argc, char **argv) {
 """
 
 
-def run(*words: str | Path) -> str:
-    done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=PATIENCE_S)
-    assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
-    return done.stdout
+def run(*argv: str | Path) -> str:
+    result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    assert result.returncode == 0, f"{argv}: {result.stdout}{result.stderr}"
+    return result.stdout
 
 
-def until(what: str, is_done: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE_S
+def wait_until(description: str, is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
     while not is_done():
-        assert time.monotonic() < end, f"timed out: {what}"
+        assert time.monotonic() < deadline, f"timed out: {description}"
         time.sleep(0.2)
 
 
@@ -58,7 +58,7 @@ def listen(address: str) -> socket.socket:
     return server
 
 
-def write_configuration(home: Path, proof: str) -> None:
+def write_configuration(home: Path, denial: str) -> None:
     (home / "zones").mkdir()
     (home / "steerdns.toml").write_text(
         f'listen = ["127.0.0.2:53"]\n[health]\ncanaries = ["[{CANARY}]:80"]\n[transfer]\nallow = ["127.0.0.0/8"]\n')
@@ -68,7 +68,7 @@ def write_configuration(home: Path, proof: str) -> None:
         f'node.fra-1 = {{ addresses = ["{IPV4}", "{IPV6}"], probe = ["{IPV4}", "{IPV6}"] }}\n')
     (home / f"zones/{ZONE}.zone").write_text(
         "$TTL 1h\n@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2w 1h\n@ NS ns1.example.com.\nwww CNAME play\n")
-    dnssec = "" if proof == "unsigned" else f'[dnssec]\nsign = true\nproof = "{proof}"\nparent = ["127.0.0.1:9"]\n'
+    dnssec = "" if denial == "unsigned" else f'[dnssec]\nsign = true\nproof = "{denial}"\nparent = ["127.0.0.1:9"]\n'
     service = 'ttl = "5s"\ndetect_within = "30s"\nall_down = "servfail"\n'
     (home / f"zones/{ZONE}.toml").write_text(f'export = "health"\n[service.play]\n{service}[service."*.wild"]\n{service}{dnssec}')
 
@@ -81,22 +81,22 @@ def write_unbound_configuration(home: Path, dnskey: str | None) -> None:
         f'remote-control:\n control-enable: no\nstub-zone:\n name: "{ZONE}"\n stub-addr: 127.0.0.2\n')
 
 
-def main(steerdns: str, proof: str, home: Path, cleanup: contextlib.ExitStack) -> None:
-    def start(*words: str | Path) -> None:
-        process = cleanup.enter_context(subprocess.Popen(words, stdout=log, stderr=log))
+def main(steerdns: str, denial: str, home: Path, cleanup: contextlib.ExitStack) -> None:
+    def start(*argv: str | Path) -> None:
+        process = cleanup.enter_context(subprocess.Popen(argv, stdout=log, stderr=log))
         cleanup.callback(process.kill)
 
-    def resolves_to(*wanted: str) -> bool:
+    def resolves_to(*expected: str) -> bool:
         results = [set(run(home / libc, name).splitlines()) for libc in ("musl", "glibc") for name in NAMES]
         assert all(result and result <= {IPV4, IPV6} for result in results), f"a lookup failed: {results}"
-        return all(result == set(wanted) for result in results)
+        return all(result == set(expected) for result in results)
 
-    def secondaries_get(*wanted: str) -> bool:
+    def secondaries_get(*expected: str) -> bool:
         zone = run("dig", "@127.0.0.2", ZONE, "AXFR", "+onesoa", "+nocmd", "+nostats")
-        if proof != "unsigned":
+        if denial != "unsigned":
             (home / "transferred").write_text(zone)
             run("ldns-verify-zone", home / "transferred")
-        return {address for address in (IPV4, IPV6) if address in zone} == set(wanted)
+        return {address for address in (IPV4, IPV6) if address in zone} == set(expected)
 
     def status() -> str:
         return subprocess.run([steerdns, "status", "--format", "json", *config], capture_output=True, text=True, check=False).stdout
@@ -113,29 +113,29 @@ def main(steerdns: str, proof: str, home: Path, cleanup: contextlib.ExitStack) -
     run("cc", "-o", home / "glibc", home / "lookup.c")
     nodes = {address: listen(address) for address in (IPV4, IPV6, CANARY)}
 
-    write_configuration(home, proof)
-    if proof != "unsigned":
+    write_configuration(home, denial)
+    if denial != "unsigned":
         run(steerdns, "key", "generate", *config)
     start(steerdns, "serve", *config)
-    until("the nameserver is up", lambda: '"wrong"' in status())
-    keys = "" if proof == "unsigned" else run(steerdns, "key", "ds", ZONE, *config)
+    wait_until("the nameserver is up", lambda: '"wrong"' in status())
+    keys = "" if denial == "unsigned" else run(steerdns, "key", "ds", ZONE, *config)
     write_unbound_configuration(home, next((line for line in keys.splitlines() if " DNSKEY " in line), None))
     start("unbound", "-dc", home / "unbound.conf")
-    until("the resolver is up", lambda: len(run(home / "glibc", NAMES[0]).splitlines()) == 2)
-    until("both families resolve", lambda: resolves_to(IPV4, IPV6))
+    wait_until("the resolver is up", lambda: len(run(home / "glibc", NAMES[0]).splitlines()) == 2)
+    wait_until("both families resolve", lambda: resolves_to(IPV4, IPV6))
 
-    for dead, alive in ((IPV6, IPV4), (IPV4, IPV6)):
-        nodes[dead].shutdown(socket.SHUT_RDWR)
-        until(f"only {alive} resolves", lambda alive=alive: resolves_to(alive))
-        until(f"secondaries get only {alive}", lambda alive=alive: secondaries_get(alive))
-        if proof != "unsigned":
-            answer = run("dig", "@127.0.0.1", "+dnssec", NAMES[0], "AAAA" if dead == IPV6 else "A")
+    for failed, healthy in ((IPV6, IPV4), (IPV4, IPV6)):
+        nodes[failed].shutdown(socket.SHUT_RDWR)
+        wait_until(f"only {healthy} resolves", lambda healthy=healthy: resolves_to(healthy))
+        wait_until(f"secondaries get only {healthy}", lambda healthy=healthy: secondaries_get(healthy))
+        if denial != "unsigned":
+            answer = run("dig", "@127.0.0.1", "+dnssec", NAMES[0], "AAAA" if failed == IPV6 else "A")
             assert "status: NOERROR" in answer and " ad;" in answer, answer
-        nodes[dead] = listen(dead)
-        until(f"{dead} resolves again", lambda: resolves_to(IPV4, IPV6))
+        nodes[failed] = listen(failed)
+        wait_until(f"{failed} resolves again", lambda: resolves_to(IPV4, IPV6))
 
     run("nft", "add table ip6 uplink; add chain ip6 uplink input { type filter hook input priority 0; policy drop; }")
-    until("the nameserver suspects its own network", lambda: "VantageInDoubt" in status())
+    wait_until("the nameserver suspects its own network", lambda: "VantageInDoubt" in status())
     assert run("dig", "@127.0.0.2", "+short", NAMES[0], "AAAA").split() == [IPV6], "IPv6-only viewers are cut off"
 
 

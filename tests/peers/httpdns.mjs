@@ -1,11 +1,11 @@
-// Client libraries for the JSON of public resolvers: `node httpdns.mjs ADDRESS`. Prints what each finds.
+// Queries steerdns with client libraries for the JSON API of public resolvers, and prints the results: `node httpdns.mjs ADDRESS`.
 import path from "node:path";
 import { pathToFileURL } from "node:url";
 
 const [server] = process.argv.slice(2);
-const from = (file) => import(pathToFileURL(path.join(process.env.NODE_PATH, file)));
-const { DNSoverHTTPS } = await from("dohdec/lib/index.js");
-const { default: Resolver } = await from("dns-over-http-resolver/dist/src/index.js");
+const importModule = (file) => import(pathToFileURL(path.join(process.env.NODE_PATH, file)));
+const { DNSoverHTTPS } = await importModule("dohdec/lib/index.js");
+const { default: Resolver } = await importModule("dns-over-http-resolver/dist/src/index.js");
 
 const doh = new DNSoverHTTPS({ url: `${server}/dns-query` });
 for (const json of [true, false]) {

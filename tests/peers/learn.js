@@ -1,4 +1,4 @@
-// Opens a page that has the line for web players: `node learn.js CHROMIUM PORT`. All its names lead to that port of this machine.
+// Opens a page with the web player snippet: `node learn.js CHROMIUM PORT`. All its hostnames resolve to that local port.
 "use strict";
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
@@ -12,15 +12,15 @@ const [executablePath, port] = process.argv.slice(2);
     const context = await browser.newContext({ ignoreHTTPSErrors: true });
     await context.addCookies([{ name: "viewer", value: "ana", domain: ".example.com", path: "/", sameSite: "None", secure: true }]);
     const page = await context.newPage();
-    // Keeps what the page's requests end in: one that CORS refuses is rejected.
+    // Records the promises of the page's requests. A request that CORS blocks is rejected.
     await page.addInitScript(() => {
-      const real = window.fetch;
+      const originalFetch = window.fetch;
       window.asked = [];
-      window.fetch = (...request) => (window.asked.push(real(...request)), window.asked.at(-1));
+      window.fetch = (...request) => (window.asked.push(originalFetch(...request)), window.asked.at(-1));
     });
     await page.goto("https://www.example.com/watch");
-    const ended = await page.evaluate(() => Promise.all(window.asked.map(async (asked) => (await asked).status)));
-    assert.deepEqual(ended, [204, 204]);
+    const statuses = await page.evaluate(() => Promise.all(window.asked.map(async (response) => (await response).status)));
+    assert.deepEqual(statuses, [204, 204]);
   } finally {
     await browser.close();
   }

@@ -1,4 +1,4 @@
-// The demo's player loses its cluster and plays on: `node players_demo.js PROGRAM CHROMIUM`.
+// The demo's player keeps playing after its cluster fails: `node players_demo.js PROGRAM CHROMIUM`.
 "use strict";
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
@@ -9,24 +9,24 @@ const [program, executablePath] = process.argv.slice(2);
 
 async function main() {
   const demo = spawn(program, ["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], { stdio: ["pipe", "pipe", "inherit"] });
-  const address = await new Promise((found) =>
-    createInterface({ input: demo.stdout }).on("line", (line) => line.match(/while it plays: (http:\S+)/) && found(RegExp.$1)));
+  const address = await new Promise((resolve) =>
+    createInterface({ input: demo.stdout }).on("line", (line) => line.match(/while it plays: (http:\S+)/) && resolve(RegExp.$1)));
   const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
   try {
     const page = await browser.newPage();
-    const wrong = [];
-    page.on("pageerror", (error) => wrong.push(String(error)));
-    const shows = (text, timeout) => page.waitForFunction((text) => document.querySelector("#now").textContent === text, text, { timeout });
-    const at = () => page.evaluate(() => document.querySelector("video").currentTime);
-    const plays = async () => page.waitForFunction((from) => document.querySelector("video").currentTime > from + 2, await at());
-    // Chromium 156 never opens some of its new MediaSources, about one in thirty.
-    const begins = () => page.goto(address).then(() => shows("From sin", 10000));
-    await begins().catch(begins).catch(begins);
-    await plays();
+    const errors = [];
+    page.on("pageerror", (error) => errors.push(String(error)));
+    const waitForText = (text, timeout) => page.waitForFunction((text) => document.querySelector("#now").textContent === text, text, { timeout });
+    const playbackTime = () => page.evaluate(() => document.querySelector("video").currentTime);
+    const waitForPlayback = async () => page.waitForFunction((from) => document.querySelector("video").currentTime > from + 2, await playbackTime());
+    // In Chromium 156, about one in thirty new MediaSources never opens.
+    const loadPlayer = () => page.goto(address).then(() => waitForText("From sin", 10000));
+    await loadPlayer().catch(loadPlayer).catch(loadPlayer);
+    await waitForPlayback();
     demo.stdin.write("kill sin\n");
-    await shows("From sgn");
-    await plays();
-    assert.deepEqual(wrong, []);
+    await waitForText("From sgn");
+    await waitForPlayback();
+    assert.deepEqual(errors, []);
   } finally {
     await browser.close();
     demo.stdin.write("quit\n");

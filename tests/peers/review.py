@@ -1,7 +1,7 @@
-"""Runs the workflows of packaging/ci as their forges would, against mocks of the forges' APIs: `review.py STEERDNS [unittest's options]`.
+"""Runs the packaging/ci workflows as GitHub and GitLab would, against mock APIs: `review.py STEERDNS [unittest options]`.
 
-The jobs' scripts, variables and conditions come from the workflow files. Their PATH has only what the image `ci` has: BusyBox, the
-packages of its `apk add`, and the two programs that it copies.
+The jobs' scripts, variables and conditions come from the workflow files. Their PATH contains only what the `ci` image has: BusyBox, the
+packages from its `apk add`, and the two programs that it copies.
 """
 import html
 import http.server
@@ -22,16 +22,16 @@ from typing import Any
 import cmarkgfm
 import yaml
 
-TOP = Path(__file__).resolve().parents[2]
+REPO_ROOT = Path(__file__).resolve().parents[2]
 STEERDNS = Path(sys.argv.pop(1)).resolve()
 TOKEN, NUMBER, PROJECT, BOT_ID = "token-of-the-job", 7, 12, 99
-MARK = "<!-- steerdns-review -->"
+COMMENT_MARKER = "<!-- steerdns-review -->"
 LABEL = "viewers-may-move"
-# The longest comment that GitHub takes, in characters.
+# The maximum length of a GitHub comment, in characters.
 BODY_MAX = 65536
 GIT_SETTINGS = {"GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_SYSTEM": "/dev/null"}
 
-ZONE, SERVICES, EXPECTED = (f"zones/live.example.com.{ending}" for ending in ("zone", "toml", "expect.toml"))
+ZONE, SERVICES, EXPECTED = (f"zones/live.example.com.{suffix}" for suffix in ("zone", "toml", "expect.toml"))
 CLUSTERS = "zones/clusters.toml"
 FILES = {
     "steerdns.toml": 'listen = ["127.0.0.1:5300"]\n[geoip]\ndatabases = ["countries.mmdb"]\n',
@@ -54,15 +54,15 @@ SMALL_MOVE = rule(["SG"], "fra")
 LARGE_MOVE = rule(["FR", "GB", "US", "BR"], "sin")
 
 
-def git(directory: Path, *words: str) -> str:
+def git(directory: Path, *args: str) -> str:
     identity = ["-c", "user.name=Ana", "-c", "user.email=ana@example.com"]
     env = {"PATH": os.environ["PATH"], **GIT_SETTINGS}
-    return subprocess.run(["git", *identity, *words], cwd=directory, env=env, check=True, capture_output=True, text=True).stdout.strip()
+    return subprocess.run(["git", *identity, *args], cwd=directory, env=env, check=True, capture_output=True, text=True).stdout.strip()
 
 
-def image(directory: Path) -> None:
-    """Fills a directory with the programs of the image `ci`."""
-    stage = (TOP / "packaging/container/Dockerfile").read_text().split(" AS ci\n")[1].split("\nFROM ")[0]
+def install_image_programs(directory: Path) -> None:
+    """Fills a directory with the programs of the `ci` image."""
+    stage = (REPO_ROOT / "packaging/container/Dockerfile").read_text().split(" AS ci\n")[1].split("\nFROM ")[0]
     assert not re.search(r"^(USER|ENTRYPOINT) ", stage, re.MULTILINE), "runners start a shell, as root"
     busybox = shutil.which("busybox")
     for applet in subprocess.run([busybox, "--list"], check=True, capture_output=True, text=True).stdout.split():
@@ -71,13 +71,13 @@ def image(directory: Path) -> None:
         if package != "ca-certificates":
             (directory / package).symlink_to(shutil.which(package))
     (directory / "steerdns").symlink_to(STEERDNS)
-    script = TOP / re.findall(r"COPY (packaging/\S+) /usr/bin/", stage)[0]
+    script = REPO_ROOT / re.findall(r"COPY (packaging/\S+) /usr/bin/", stage)[0]
     (directory / script.name).write_text(script.read_text().replace("#!/bin/sh", f"#!{directory}/sh"))
     shutil.copymode(script, directory / script.name)
 
 
-class Api(http.server.BaseHTTPRequestHandler):
-    """The routes of both forges for the comments of one pull request. The server has them in `comments`."""
+class MockApi(http.server.BaseHTTPRequestHandler):
+    """Mocks the GitHub and GitLab comment APIs for one pull request. The server stores the comments in `comments`."""
 
     def respond(self) -> tuple[int, Any]:
         comments = self.server.comments
@@ -98,8 +98,8 @@ class Api(http.server.BaseHTTPRequestHandler):
         if self.command == "POST" and is_list:
             comments.append(comment(len(comments), body, "github-actions[bot]", BOT_ID))
             return 201, comments[-1]
-        below, _, number = url.path.rpartition("/")
-        if (self.command, below) in (("PATCH", f"{issues}/comments"), ("PUT", notes)):
+        parent_path, _, number = url.path.rpartition("/")
+        if (self.command, parent_path) in (("PATCH", f"{issues}/comments"), ("PUT", notes)):
             comments[int(number)]["body"] = body
             return 200, comments[int(number)]
         return 404, {"message": "Not Found"}
@@ -121,41 +121,41 @@ def comment(number: int, body: str, login: str, author: int) -> dict[str, Any]:
 
 
 @dataclass
-class Request:
-    """A pull request, and how its job gets the files."""
+class PullRequest:
+    """A pull request, and how its job checks out the files."""
 
     # Text that the change appends to each file.
     change: dict[str, str]
     labels: list[str] = field(default_factory=list)
     is_fork: bool = False
-    # The depth of the clone; by default that of the workflow.
+    # The clone depth. Defaults to the workflow's setting.
     depth: int | None = None
     can_fetch: bool = True
 
 
 @dataclass
-class Run:
-    """The outcome of a workflow."""
+class WorkflowRun:
+    """The result of a workflow run."""
 
     passed: bool = True
     log: str = ""
-    # What the forge shows beside the comment: GitHub's summary, GitLab's artifact.
+    # The report shown in addition to the comment: GitHub's job summary or GitLab's artifact.
     report: str = ""
 
 
-class Forge:
-    """The cases for both forges; a subclass has the forge's runner."""
+class GitHostTests:
+    """Test cases shared by GitHub and GitLab. Each subclass emulates its host's CI runner."""
 
     def setUp(self) -> None:
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.origin, self.bin = self.home / "origin", self.home / "bin"
         (self.origin / "zones").mkdir(parents=True)
         self.bin.mkdir()
-        image(self.bin)
+        install_image_programs(self.bin)
         shutil.copy(os.environ["COUNTRIES"], self.origin / "countries.mmdb")
         git(self.origin, "init", "--initial-branch=main")
         self.commit(FILES)
-        self.api = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), Api))
+        self.api = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), MockApi))
         self.api.comments, self.api.token = [], TOKEN
         self.url = f"http://127.0.0.1:{self.api.server_port}"
         threading.Thread(target=self.api.serve_forever, args=[0.01]).start()
@@ -169,8 +169,8 @@ class Forge:
         git(self.origin, "commit", "--allow-empty", "--message", "A change")
         return git(self.origin, "rev-parse", "HEAD")
 
-    def review(self, request: Request) -> Run:
-        """Pushes a change of two commits, lets `main` move on, and runs the workflow."""
+    def review(self, request: PullRequest) -> WorkflowRun:
+        """Pushes a two-commit change, advances `main`, and runs the workflow."""
         self.base = git(self.origin, "rev-parse", "main")
         git(self.origin, "checkout", "--detach")
         self.commit(request.change)
@@ -184,7 +184,7 @@ class Forge:
         git(self.origin, "checkout", "main")
         return self.workflow(request)
 
-    def checkout(self, commit: str, depth: int, request: Request) -> Path:
+    def checkout(self, commit: str, depth: int, request: PullRequest) -> Path:
         directory = Path(tempfile.mkdtemp(dir=self.home))
         depth = depth if request.depth is None else request.depth
         git(directory, "init")
@@ -198,60 +198,60 @@ class Forge:
             os.chown(directory, 1001, 1001)
         return directory
 
-    def shell(self, script: str, directory: Path, env: dict[str, str], run: Run) -> bool:
+    def shell(self, script: str, directory: Path, env: dict[str, str], run: WorkflowRun) -> bool:
         env = {"PATH": str(self.bin), "HOME": str(self.home), "TMPDIR": str(self.home), **GIT_SETTINGS, **env}
-        done = subprocess.run(["sh", "-ec", script], cwd=directory, env=env, capture_output=True, text=True, check=False)
-        run.log += done.stdout + done.stderr
+        result = subprocess.run(["sh", "-ec", script], cwd=directory, env=env, capture_output=True, text=True, check=False)
+        run.log += result.stdout + result.stderr
         self.assertNotIn(TOKEN, run.log)
         self.assertNotIn("not found", run.log)
-        return done.returncode == 0
+        return result.returncode == 0
 
-    def said(self) -> str:
-        """The one comment of the job."""
-        (own,) = [own for own in self.api.comments if own["author"]["id"] == BOT_ID]
-        return own["body"]
+    def comment_body(self) -> str:
+        """Returns the body of the job's only comment."""
+        (posted,) = [posted for posted in self.api.comments if posted["author"]["id"] == BOT_ID]
+        return posted["body"]
 
-    def test_each_push_updates_one_comment_that_says_who_moves(self) -> None:
-        # The job's comment comes to stand on the third page, behind one of somebody else that looks like it.
-        self.api.comments += [comment(number, f"{MARK}\nmine", "ana", 1) for number in range(200)]
-        run = self.review(Request(SMALL_MOVE))
+    def test_each_push_updates_one_comment_with_the_traffic_impact(self) -> None:
+        # Push the job's comment to the third page, after lookalike comments from another user.
+        self.api.comments += [comment(number, f"{COMMENT_MARKER}\nmine", "ana", 1) for number in range(200)]
+        run = self.review(PullRequest(SMALL_MOVE))
         self.assertTrue(run.passed, run.log)
-        self.assertRegex(self.said(), rf"commit {self.head} passes\.\n\n1 expectation holds\.\n\n### .* change the cluster")
-        self.assertRegex(self.said(), r"\| sin \| fra \| .* SG 100 %")
-        self.assertNotIn("later-", self.said(), "what `main` got meanwhile is not part of the change")
-        self.assertEqual(run.report, self.said())
-        run = self.review(Request(LARGE_MOVE))
+        self.assertRegex(self.comment_body(), rf"commit {self.head} passes\.\n\n1 expectation holds\.\n\n### .* change the cluster")
+        self.assertRegex(self.comment_body(), r"\| sin \| fra \| .* SG 100 %")
+        self.assertNotIn("later-", self.comment_body(), "what `main` got meanwhile is not part of the change")
+        self.assertEqual(run.report, self.comment_body())
+        run = self.review(PullRequest(LARGE_MOVE))
         self.assertFalse(run.passed, run.log)
-        self.assertRegex(self.said(), rf"(?s)commit {self.head} FAILS.*more than 5\.0 %.*\| fra \| sin \|")
-        self.assertEqual([own["body"] for own in self.api.comments[:-1]], [f"{MARK}\nmine"] * 200)
+        self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} FAILS.*more than 5\.0 %.*\| fra \| sin \|")
+        self.assertEqual([posted["body"] for posted in self.api.comments[:-1]], [f"{COMMENT_MARKER}\nmine"] * 200)
 
     def test_a_label_accepts_a_large_move_but_no_broken_expectation(self) -> None:
-        run = self.review(Request(LARGE_MOVE, labels=["dns", LABEL]))
-        self.assertTrue(run.passed and "a label accepts it" in self.said(), run.log)
-        run = self.review(Request(rule(["DE"], "sin"), labels=[LABEL]))
+        run = self.review(PullRequest(LARGE_MOVE, labels=["dns", LABEL]))
+        self.assertTrue(run.passed and "a label accepts it" in self.comment_body(), run.log)
+        run = self.review(PullRequest(rule(["DE"], "sin"), labels=[LABEL]))
         self.assertFalse(run.passed, run.log)
-        self.assertRegex(self.said(), r"(?s)FAILS.*gets `sin`.*\| fra \| sin \|")
+        self.assertRegex(self.comment_body(), r"(?s)FAILS.*gets `sin`.*\| fra \| sin \|")
 
-    def test_a_shallow_clone_gets_its_history_or_says_how_to(self) -> None:
-        run = self.review(Request(SMALL_MOVE, depth=1))
-        self.assertTrue(run.passed and "| sin | fra |" in self.said(), run.log)
-        run = self.review(Request(SMALL_MOVE, depth=1, can_fetch=False))
+    def test_a_shallow_clone_fetches_its_history_or_explains_the_fix(self) -> None:
+        run = self.review(PullRequest(SMALL_MOVE, depth=1))
+        self.assertTrue(run.passed and "| sin | fra |" in self.comment_body(), run.log)
+        run = self.review(PullRequest(SMALL_MOVE, depth=1, can_fetch=False))
         self.assertFalse(run.passed, run.log)
-        self.assertRegex(self.said(), r"(?s)Who moves is not known.*shallow clone.*fetch-depth: 0.*GIT_DEPTH: 0")
+        self.assertRegex(self.comment_body(), r"(?s)Who moves is not known.*shallow clone.*fetch-depth: 0.*GIT_DEPTH: 0")
 
     def test_a_fork_gets_the_verdict_and_the_report_without_a_token_or_a_fetch(self) -> None:
-        run = self.review(Request(LARGE_MOVE, is_fork=True, can_fetch=False))
+        run = self.review(PullRequest(LARGE_MOVE, is_fork=True, can_fetch=False))
         self.assertTrue(not run.passed and "| fra | sin |" in run.report, run.log)
         self.assertEqual(self.api.comments, [])
 
-    def test_a_refused_comment_is_told_and_holds_nothing_up(self) -> None:
+    def test_a_rejected_comment_is_logged_and_does_not_fail_the_job(self) -> None:
         self.api.token = "a newer one"
-        run = self.review(Request(SMALL_MOVE))
+        run = self.review(PullRequest(SMALL_MOVE))
         self.assertTrue(run.passed and "Bad credentials" in run.log and "| sin | fra |" in run.report, run.log)
 
 
-class GitHub(Forge, unittest.TestCase):
-    def workflow(self, request: Request) -> Run:
+class GitHub(GitHostTests, unittest.TestCase):
+    def workflow(self, request: PullRequest) -> WorkflowRun:
         pull = "github.event.pull_request"
         context = {
             f"{pull}.number": NUMBER,
@@ -264,75 +264,75 @@ class GitHub(Forge, unittest.TestCase):
 
         def value(expression: re.Match[str]) -> str:
             python = re.sub(r"github\.[\w.*]+", lambda name: repr(context[name[0]]), expression[1])
-            functions = {"cancelled": lambda: False, "contains": lambda among, one: one in among}
+            functions = {"cancelled": lambda: False, "contains": lambda items, item: item in items}
             result = eval(python.replace("&&", "and").replace("!", "not "), functions)
             return result if isinstance(result, str) else json.dumps(result)
 
-        def filled(text: str) -> str:
+        def expand(text: str) -> str:
             return re.sub(r"\$\{\{ (.*?) \}\}", value, text)
 
-        run, summary = Run(), self.home / "summary"
+        run, summary = WorkflowRun(), self.home / "summary"
         summary.write_text("")
         runner = {"GITHUB_ACTIONS": "true", "GITHUB_API_URL": self.url, "GITHUB_REPOSITORY": "dns/zones", "GITHUB_STEP_SUMMARY": str(summary)}
-        checkout, *steps = yaml.safe_load((TOP / "packaging/ci/github.yml").read_text())["jobs"]["review"]["steps"]
+        checkout, *steps = yaml.safe_load((REPO_ROOT / "packaging/ci/github.yml").read_text())["jobs"]["review"]["steps"]
         directory = self.checkout(self.merge, checkout["with"].get("fetch-depth", 1), request)
         for step in steps:
-            env = {name: filled(text) for name, text in step["env"].items()}
+            env = {name: expand(text) for name, text in step["env"].items()}
             self.assertNotIn("${{", step["run"], "the shell would run what an expression gives")
             self.assertFalse(" report " in step["run"] and TOKEN in env.values())
-            if filled(step["if"]) == "true" if "if" in step else run.passed:
+            if expand(step["if"]) == "true" if "if" in step else run.passed:
                 run.passed &= self.shell(step["run"], directory, runner | env, run) or step.get("continue-on-error", False)
         run.report = summary.read_text()
         return run
 
-    def rendered(self) -> str:
-        """The comment as HTML, by GitHub's own library."""
-        return cmarkgfm.github_flavored_markdown_to_html(self.said(), cmarkgfm.Options.CMARK_OPT_UNSAFE)
+    def comment_html(self) -> str:
+        """Renders the comment as HTML with GitHub's own library."""
+        return cmarkgfm.github_flavored_markdown_to_html(self.comment_body(), cmarkgfm.Options.CMARK_OPT_UNSAFE)
 
     def assert_no_markup(self, rendered: str) -> None:
         self.assertNotRegex(rendered, r"<(b|a|em)\b")
         self.assertNotRegex(re.sub(r"(?s)<code.*?</code>", "", rendered), r"@\w")
-        self.assertNotRegex(self.said(), r"(?m)^ {0,3}/")
+        self.assertNotRegex(self.comment_body(), r"(?m)^ {0,3}/")
 
-    def test_text_of_the_files_stays_text(self) -> None:
+    def test_configuration_text_is_escaped(self) -> None:
         name = "a|<b>*c*[d](e)@all"
         self.commit({SERVICES: f'[service."{name}"]\npolicy = "near"\ncheck = "edge"\n'})
         text = "```\\010/close <b> @all ::error::x $(echo y) `echo z` %s \\\"\\\\"
-        run = self.review(Request(SMALL_MOVE | {ZONE: f'odd TXT "{text}"\n'}))
+        run = self.review(PullRequest(SMALL_MOVE | {ZONE: f'odd TXT "{text}"\n'}))
         self.assertTrue(run.passed, run.log)
-        rendered = self.rendered()
+        rendered = self.comment_html()
         self.assert_no_markup(rendered)
         self.assertIn(text, html.unescape(rendered))
         self.assertRegex(rendered, r"<td>[^<]*a\|&lt;b&gt;\*c\*\[d\].*</td>\n<td>sin</td>\n<td>fra</td>")
         self.assertRegex(run.log, r"(?s)^::stop-commands::(\w{32})\n.*::error::x.*\n::\1::\n")
 
-    def test_mistakes_are_quoted_as_text_and_without_secrets(self) -> None:
+    def test_errors_are_escaped_and_secrets_are_redacted(self) -> None:
         receiver = '[alert.to.a]\nkind = "webhook"\nurl = "https://ana:hunter2@example.com/"\n'
-        run = self.review(Request({CLUSTERS: "```\n/close <b>ü</b> @all\n", "steerdns.toml": receiver}))
+        run = self.review(PullRequest({CLUSTERS: "```\n/close <b>ü</b> @all\n", "steerdns.toml": receiver}))
         self.assertFalse(run.passed, run.log)
-        self.assert_no_markup(self.rendered())
-        self.assertIn("/close <b>ü</b> @all", html.unescape(self.rendered()))
-        self.assertTrue('url = "*****' in self.said() and "hunter2" not in self.said() + run.log, run.log)
+        self.assert_no_markup(self.comment_html())
+        self.assertIn("/close <b>ü</b> @all", html.unescape(self.comment_html()))
+        self.assertTrue('url = "*****' in self.comment_body() and "hunter2" not in self.comment_body() + run.log, run.log)
 
-    def test_a_long_report_is_cut_to_what_the_forge_takes(self) -> None:
+    def test_a_long_report_is_truncated_to_the_comment_limit(self) -> None:
         strings = " ".join([f'"{"x" * 250}"'] * 12)
-        run = self.review(Request({ZONE: "".join(f"t{number} TXT {strings}\n" for number in range(40))}))
+        run = self.review(PullRequest({ZONE: "".join(f"t{number} TXT {strings}\n" for number in range(40))}))
         self.assertGreater(len(run.log), BODY_MAX)
-        self.assertRegex(self.said(), r"Shortened.*\n\n### nobody changes the cluster; 40 record sets change")
+        self.assertRegex(self.comment_body(), r"Shortened.*\n\n### nobody changes the cluster; 40 record sets change")
 
     def test_the_repair_of_a_broken_base_needs_the_label(self) -> None:
         self.commit({SERVICES: '[service.ingest]\npolicy = "later"\ncheck = "edge"\n'})
         repair = {CLUSTERS: "[policy.later]\n"}
-        self.assertFalse(self.review(Request(repair)).passed)
-        self.assertRegex(self.said(), r"(?s)Who moves is not known.*does not load")
-        self.assertTrue(self.review(Request(repair, labels=[LABEL])).passed)
+        self.assertFalse(self.review(PullRequest(repair)).passed)
+        self.assertRegex(self.comment_body(), r"(?s)Who moves is not known.*does not load")
+        self.assertTrue(self.review(PullRequest(repair, labels=[LABEL])).passed)
 
 
-class GitLab(Forge, unittest.TestCase):
+class GitLab(GitHostTests, unittest.TestCase):
     # Whether the pipeline runs on the merged result instead of the branch.
     is_merged = False
 
-    def workflow(self, request: Request) -> Run:
+    def workflow(self, request: PullRequest) -> WorkflowRun:
         runner = {
             "CI_API_V4_URL": f"{self.url}/api/v4",
             "CI_PIPELINE_SOURCE": "merge_request_event",
@@ -345,20 +345,20 @@ class GitLab(Forge, unittest.TestCase):
             "CI_MERGE_REQUEST_TARGET_BRANCH_SHA": git(self.origin, "rev-parse", "main") if self.is_merged else "",
         }
 
-        def filled(text: str) -> str:
+        def expand(text: str) -> str:
             return re.sub(r"\$(\w+)", lambda name: runner[name[1]], text)
 
-        def holds(condition: str) -> bool:
-            left, sign, right = filled(condition).split(" ")
-            return {"==": left == right.strip('"'), "=~": bool(re.search(right.strip("/"), left))}[sign]
+        def evaluate(condition: str) -> bool:
+            left, operator, right = expand(condition).split(" ")
+            return {"==": left == right.strip('"'), "=~": bool(re.search(right.strip("/"), left))}[operator]
 
-        run, artifacts = Run(), {}
-        jobs = yaml.safe_load((TOP / "packaging/ci/gitlab.yml").read_text())
+        run, artifacts = WorkflowRun(), {}
+        jobs = yaml.safe_load((REPO_ROOT / "packaging/ci/gitlab.yml").read_text())
         for job in (job for name, job in jobs.items() if not name.startswith(".")):
-            chosen = next((one for one in job["rules"] if all(map(holds, one["if"].split(" && ")))), None)
-            if chosen is None or not (run.passed or chosen.get("when") == "always"):
+            matched_rule = next((item for item in job["rules"] if all(map(evaluate, item["if"].split(" && ")))), None)
+            if matched_rule is None or not (run.passed or matched_rule.get("when") == "always"):
                 continue
-            env = {name: filled(text) for name, text in (job["variables"] | chosen.get("variables", {})).items()}
+            env = {name: expand(text) for name, text in (job["variables"] | matched_rule.get("variables", {})).items()}
             if job.get("environment", {}).get("name") == "steerdns-comment":
                 env["REVIEW_TOKEN"] = TOKEN
             if env.get("GIT_STRATEGY") == "empty":
@@ -376,10 +376,10 @@ class GitLab(Forge, unittest.TestCase):
 
     def test_a_pipeline_for_the_merged_result_names_the_commit_of_the_branch(self) -> None:
         self.is_merged = True
-        run = self.review(Request(SMALL_MOVE))
+        run = self.review(PullRequest(SMALL_MOVE))
         self.assertTrue(run.passed, run.log)
-        self.assertRegex(self.said(), rf"(?s)commit {self.head} passes.*\| sin \| fra \|")
-        self.assertNotIn("later-", self.said())
+        self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} passes.*\| sin \| fra \|")
+        self.assertNotIn("later-", self.comment_body())
 
 
 if __name__ == "__main__":

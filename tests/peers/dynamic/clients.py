@@ -1,4 +1,4 @@
-"""Unmodified clients leave the same zone in steerdns as in BIND, and the manual's Terraform example works.
+"""Unmodified clients produce the same zone in steerdns as in BIND, and the manual's Terraform example works.
 
 `clients.py nsupdate | octodns PROGRAM | terraform PREFIX | terraform_example PREFIX | acme`
 """
@@ -20,27 +20,27 @@ from fixture import (
     Ingress,
     Server,
     Steerdns,
+    assert_equal,
     free_port,
     run,
-    same,
-    scratch,
-    side_by_side,
-    until,
-    watched,
+    start_both,
+    supervise,
+    temp_dir,
+    wait_until,
 )
 
 SIN, FRA = "127.0.0.11", "127.0.0.21"
 
 
-def alike(both: tuple[Server, Server], key: str, step: Callable[[Server], None], count: int) -> None:
-    """Runs a step against both servers. It must leave the same `count` records beside SOA and NS."""
+def assert_same_zone(both: tuple[Server, Server], key: str, step: Callable[[Server], None], count: int) -> None:
+    """Runs a step against both servers, which must end up with the same `count` records in addition to SOA and NS."""
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(step, both))
-    same(both[0].records(key), both[1].records(key), "the zone")
-    same(len(both[0].records(key)) - 1, count, "the number of records")
+    assert_equal(both[0].records(key), both[1].records(key), "the zone")
+    assert_equal(len(both[0].records(key)) - 1, count, "the number of records")
 
 
-# The lines of each UPDATE, the RCODE with which it fails, and the number of records after it.
+# The lines of each UPDATE, its expected error RCODE (empty for success), and the record count afterward.
 UPDATES = [
     ([f"prereq nxdomain app.{ZONE}", f"update add app.{ZONE} 60 A {SIN}", f"update add app.{ZONE} 60 AAAA ::1",
       f'update add app.{ZONE} 300 TXT "two words" "and; more"', f"update add {ZONE} 300 MX 10 app.{ZONE}",
@@ -49,7 +49,7 @@ UPDATES = [
     ([f"prereq nxdomain app.{ZONE}", f"update delete app.{ZONE}"], "YXDOMAIN", 8),
     ([f"prereq yxrrset app.{ZONE} A {FRA}", f"update delete app.{ZONE}"], "NXRRSET", 8),
     ([f"prereq yxrrset app.{ZONE} A {SIN}", f"update add app.{ZONE} 120 A {FRA}", f"update add www.{ZONE} 60 A {SIN}"], "", 9),
-    # `nsupdate` turns to TCP for this one, `knsupdate` does not.
+    # `nsupdate` switches to TCP for this update; `knsupdate` does not.
     ([f'update add large.{ZONE} 60 TXT "{number:0200}"' for number in range(12)], "", 21),
     ([f"update delete app.{ZONE} A {SIN}", f"update delete large.{ZONE} TXT", f"update delete {ZONE}"], "", 6),
     ([f"update delete {name}.{ZONE}" for name in ("app", "www", "_sip._tcp")], "", 0),
@@ -60,15 +60,15 @@ def nsupdate() -> None:
     def send(program: str, key: str, lines: list[str], rcode: str, server: Server) -> None:
         # `nsupdate` finds the zone by a signed query for the SOA.
         zone = [f"zone {ZONE}"] if program == "knsupdate" else []
-        given = "\n".join([f"server {server.address} {server.port}", *zone, *lines, "send\n"])
-        done = subprocess.run([program, "-y", f"hmac-sha256:{key}:{SECRET}"], input=given, capture_output=True, text=True, check=False)
-        said = done.stdout + done.stderr
-        assert rcode in said and (done.returncode != 0) == bool(rcode), f"{program} at {server}: {lines}: {said}"
+        stdin = "\n".join([f"server {server.address} {server.port}", *zone, *lines, "send\n"])
+        result = subprocess.run([program, "-y", f"hmac-sha256:{key}:{SECRET}"], input=stdin, capture_output=True, text=True, check=False)
+        output = result.stdout + result.stderr
+        assert rcode in output and (result.returncode != 0) == bool(rcode), f"{program} at {server}: {lines}: {output}"
 
-    with side_by_side() as both:
+    with start_both() as both:
         for program, key in ("nsupdate", "ci"), ("knsupdate", "ci"), ("nsupdate", "sin"), ("knsupdate", "sin"):
             for lines, rcode, count in UPDATES:
-                alike(both, key, partial(send, program, key, lines, rcode), count)
+                assert_same_zone(both, key, partial(send, program, key, lines, rcode), count)
 
 
 def octodns(program: str) -> None:
@@ -83,27 +83,27 @@ def octodns(program: str) -> None:
         config = directory / "config.json"
         config.write_text(json.dumps({"providers": {"files": source, "dns": target},
                                       "zones": {ZONE: {"sources": ["files"], "targets": ["dns"]}}}))
-        words = [program, "--config-file", str(config), "--log-stream-stdout"]
-        assert "No changes were planned" not in run(*words, "--doit", "--force")
-        assert "No changes were planned" in run(*words), f"octoDNS finds something else at {server} than it left"
+        argv = [program, "--config-file", str(config), "--log-stream-stdout"]
+        assert "No changes were planned" not in run(*argv, "--doit", "--force")
+        assert "No changes were planned" in run(*argv), f"octoDNS finds something else at {server} than it left"
 
     apex = [{"type": "NS", "ttl": 3600, "values": ["ns1.example.com."]}]
     first = {"": [*apex, {"type": "MX", "values": [{"preference": 10, "exchange": "mail.example.net."}]}],
              "app": [{"type": "A", "ttl": 60, "values": [SIN, FRA]}, {"type": "AAAA", "value": "::1"}],
              "*.apps": {"type": "CNAME", "value": f"app.{ZONE}"}, "dkim": {"type": "TXT", "value": "v=DKIM1\\; p=" + "A" * 400}}
     second = {"": apex, "app": {"type": "A", "ttl": 300, "values": [SIN, FRA]}, "*.apps": {"type": "A", "value": SIN}}
-    with side_by_side() as both:
+    with start_both() as both:
         for records, count in (first, 6), (second, 3):
-            alike(both, "ci", partial(sync, records), count)
+            assert_same_zone(both, "ci", partial(sync, records), count)
 
 
 class Terraform:
-    """OpenTofu with the `dns` provider of a conda prefix, and a state for each server and key."""
+    """Runs OpenTofu with the `dns` provider from a conda prefix, with separate state for each server and key."""
 
     def __init__(self, prefix: str, key: str, resources: dict[str, dict[str, dict[str, object]]]) -> None:
         self.prefix, self.key, self.resources = Path(prefix), key, resources
 
-    def tofu(self, server: Server, *words: str) -> None:
+    def tofu(self, server: Server, *argv: str) -> None:
         directory = server.directory / f"terraform-{self.key}"
         is_new = not directory.exists()
         directory.mkdir(exist_ok=True)
@@ -114,14 +114,14 @@ class Terraform:
         (directory / "main.tf.json").write_text(json.dumps({
             "terraform": {"required_providers": {"dns": {"source": "registry.terraform.io/hashicorp/dns"}}},
             "provider": {"dns": {"update": [access]}}, "resource": resources}))
-        for command in [("init", f"-plugin-dir={self.prefix / 'plugins'}")] * is_new + [words]:
+        for command in [("init", f"-plugin-dir={self.prefix / 'plugins'}")] * is_new + [argv]:
             run(self.prefix / "bin/tofu", f"-chdir={directory}", *command, "-no-color", "-input=false")
 
     def apply(self, server: Server) -> None:
         self.tofu(server, "apply", "-auto-approve")
-        self.plans_nothing(server)
+        self.assert_empty_plan(server)
 
-    def plans_nothing(self, server: Server) -> None:
+    def assert_empty_plan(self, server: Server) -> None:
         self.tofu(server, "plan", "-detailed-exitcode")
 
     def destroy(self, server: Server) -> None:
@@ -129,7 +129,7 @@ class Terraform:
 
 
 def terraform(prefix: str) -> None:
-    def of_sin(ttl: int, *addresses: str) -> Terraform:
+    def sin_config(ttl: int, *addresses: str) -> Terraform:
         return Terraform(prefix, "sin", {
             "dns_a_record_set": {"app": {"addresses": addresses, "ttl": ttl}},
             "dns_aaaa_record_set": {"six": {"addresses": ["::1"], "ttl": ttl}},
@@ -137,52 +137,53 @@ def terraform(prefix: str) -> None:
             "dns_txt_record_set": {"app": {"txt": ["one", "two words"], "ttl": ttl}},
             "dns_mx_record_set": {"mail": {"mx": [{"preference": 10, "exchange": "mail.example.net."}], "ttl": ttl}}})
 
-    probed = free_port()
-    _ingress = Ingress(SIN, probed), Ingress(FRA, probed)
-    with side_by_side(probed) as both:
-        ours, sin = both[0], of_sin(172_800, SIN)
-        alike(both, "sin", of_sin(300, SIN, "127.0.0.12").apply, 7)
-        alike(both, "sin", sin.apply, 6)
+    probe_port = free_port()
+    _ingress = Ingress(SIN, probe_port), Ingress(FRA, probe_port)
+    with start_both(probe_port) as both:
+        steerdns, sin = both[0], sin_config(172_800, SIN)
+        assert_same_zone(both, "sin", sin_config(300, SIN, "127.0.0.12").apply, 7)
+        assert_same_zone(both, "sin", sin.apply, 6)
         fra = Terraform(prefix, "fra", {"dns_a_record_set": {"app": {"addresses": [FRA], "ttl": 30}}})
-        fra.apply(ours)
-        sin.plans_nothing(ours)
-        until(lambda: same([ours.data("app", "A", viewer=viewer) for viewer in (SINGAPORE, GERMANY)], [{SIN}, {FRA}], "viewers"))
-        alike(both, "sin", sin.destroy, 0)
-        same(ours.data("app", "A", viewer=SINGAPORE), {FRA}, "viewers after sin has left")
+        fra.apply(steerdns)
+        sin.assert_empty_plan(steerdns)
+        wait_until(lambda: assert_equal([steerdns.query_rdata("app", "A", viewer=viewer) for viewer in (SINGAPORE, GERMANY)],
+                                        [{SIN}, {FRA}], "viewers"))
+        assert_same_zone(both, "sin", sin.destroy, 0)
+        assert_equal(steerdns.query_rdata("app", "A", viewer=SINGAPORE), {FRA}, "viewers after sin has left")
 
 
 def terraform_example(prefix: str) -> None:
     """Runs the example in docs/dynamic.md, with only the server's address and the key's name replaced."""
     manual = (Path(__file__).parents[3] / "docs/dynamic.md").read_text()
     example = manual.split("```hcl\n")[1].split("```")[0]
-    with scratch() as directory:
+    with temp_dir() as directory:
         server = Steerdns(directory / "steerdns")
-        for printed, actual in ('"192.0.2.53"', f'"{server.address}"'), ("= 53\n", f"= {server.port}\n"), ('"ci.example.com."', '"ci."'):
-            same(example.count(printed), 1, f"{printed} in the example")
-            example = example.replace(printed, actual)
+        for documented, actual in ('"192.0.2.53"', f'"{server.address}"'), ("= 53\n", f"= {server.port}\n"), ('"ci.example.com."', '"ci."'):
+            assert_equal(example.count(documented), 1, f"{documented} in the example")
+            example = example.replace(documented, actual)
         (directory / "main.tf").write_text(example)
         # OpenTofu looks for `hashicorp/dns` under the name of its own registry.
         shutil.copytree(Path(prefix) / "plugins/registry.terraform.io", directory / "plugins/registry.opentofu.org")
 
-        def tofu(*words: str) -> None:
-            run(Path(prefix) / "bin/tofu", f"-chdir={directory}", *words, "-no-color", "-input=false",
-                variables={"TF_VAR_tsig_secret": SECRET})
+        def tofu(*argv: str) -> None:
+            run(Path(prefix) / "bin/tofu", f"-chdir={directory}", *argv, "-no-color", "-input=false",
+                extra_env={"TF_VAR_tsig_secret": SECRET})
 
-        with watched(server):
+        with supervise(server):
             server.start()
             tofu("init", f"-plugin-dir={directory / 'plugins'}")
-            server.until_answering()
+            server.wait_until_ready()
             tofu("apply", "-auto-approve")
-            same(server.data("db", "A"), {"192.0.2.10"}, "the record of the example")
+            assert_equal(server.query_rdata("db", "A"), {"192.0.2.10"}, "the record of the example")
             tofu("plan", "-detailed-exitcode")
             tofu("destroy", "-auto-approve")
-            same(server.data("db", "A"), set(), "the record after `destroy`")
+            assert_equal(server.query_rdata("db", "A"), set(), "the record after `destroy`")
 
 
 def acme() -> None:
-    def certify(server: Server) -> None:
-        """Gets certificates for a name and its wildcard from pebble, which asks this server."""
-        ca, at = Server(server.directory / "pebble"), f"{server.address}:{server.port}"
+    def issue_certificates(server: Server) -> None:
+        """Obtains certificates for a name and its wildcard from Pebble, which queries this server."""
+        ca, dns_server = Server(server.directory / "pebble"), f"{server.address}:{server.port}"
         home, trusted = ca.directory, str(ca.directory / "ca.pem")
         run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=pebble",
             "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", home / "ca.key", "-out", trusted)
@@ -191,26 +192,27 @@ def acme() -> None:
             "certificate": "ca.pem", "privateKey": "ca.key"}}))
         (home / "dns.ini").write_text("".join(f"dns_rfc2136_{name} = {value}\n" for name, value in {
             "server": server.address, "port": server.port, "name": "ci", "secret": SECRET, "algorithm": "HMAC-SHA256"}.items()))
-        ca.words = ["pebble", "-config", "conf", "-dnsserver", at]
+        ca.argv = ["pebble", "-config", "conf", "-dnsserver", dns_server]
         name = f"app.{ZONE}".rstrip(".")
         order = ["--server", f"https://127.0.0.1:{ca.port}/dir", "-d", name, "-d", f"*.{name}"]
-        with watched(ca):
+        with supervise(ca):
             ca.start({"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "0"})
-            until(lambda: socket.create_connection((ca.address, ca.port)).close())
+            wait_until(lambda: socket.create_connection((ca.address, ca.port)).close())
             run("/usr/bin/certbot", "certonly", *order, "--non-interactive", "--agree-tos", "--register-unsafely-without-email",
                 "--dns-rfc2136", "--dns-rfc2136-propagation-seconds", "0", "--dns-rfc2136-credentials", home / "dns.ini",
                 "--config-dir", home, "--work-dir", home, "--logs-dir", home,
-                variables={"REQUESTS_CA_BUNDLE": trusted, "no_proxy": "127.0.0.1"})
+                extra_env={"REQUESTS_CA_BUNDLE": trusted, "no_proxy": "127.0.0.1"})
             run("lego", *order, "--accept-tos", "--email", "ops@example.com", "--path", home, "--dns", "rfc2136", "--dns.disable-cp",
-                "--dns.resolvers", at, "run",
-                variables={"LEGO_CA_CERTIFICATES": trusted, "no_proxy": "127.0.0.1", "RFC2136_NAMESERVER": at, "RFC2136_TSIG_KEY": "sin",
+                "--dns.resolvers", dns_server, "run",
+                extra_env={"LEGO_CA_CERTIFICATES": trusted, "no_proxy": "127.0.0.1", "RFC2136_NAMESERVER": dns_server,
+                           "RFC2136_TSIG_KEY": "sin",
                            "RFC2136_TSIG_ALGORITHM": "hmac-sha256.", "RFC2136_TSIG_SECRET": SECRET, "RFC2136_POLLING_INTERVAL": "0",
                            "RFC2136_SEQUENCE_INTERVAL": "0"})
         assert (home / "live" / name / "cert.pem").exists() and (home / "certificates" / f"{name}.crt").exists()
 
-    with side_by_side() as both:
-        alike(both, "ci", certify, 0)
-        same(both[0].records("sin"), both[1].records("sin"), "what lego left")
+    with start_both() as both:
+        assert_same_zone(both, "ci", issue_certificates, 0)
+        assert_equal(both[0].records("sin"), both[1].records("sin"), "what lego left")
 
 
 if __name__ == "__main__":

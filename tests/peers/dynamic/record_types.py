@@ -1,4 +1,4 @@
-"""No record that steerdns accepts can stop a BIND secondary: `record_types.py MUTATIONS [SEED]`.
+"""No record that steerdns accepts may break a BIND secondary: `record_types.py MUTATIONS [SEED]`.
 
 Valid records of every assigned type must reach the secondary. Every mutation of them that BIND cannot parse must be rejected.
 """
@@ -13,7 +13,7 @@ import dns.rcode
 import dns.rdata
 import dns.rdatatype
 from dns.rdataclass import IN
-from fixture import PATIENCE_S, SECRET, ZONE, Bind, Steerdns, run, same, scratch, until, update, watched
+from fixture import SECRET, TIMEOUT_S, ZONE, Bind, Steerdns, assert_equal, new_update, run, supervise, temp_dir, wait_until
 
 NAME = "016103636f6d00"
 # RDATA by type: in presentation format, or as hexadecimal digits after `0x` where dnspython lacks the type.
@@ -54,25 +54,25 @@ def wire(rtype: int, text: str) -> bytes:
     return dns.rdata.from_text(IN, rtype, text).to_wire() or b""
 
 
-def mutate(dice: random.Random, rtype: int, rdata: bytes) -> bytes:
+def mutate(rng: random.Random, rtype: int, rdata: bytes) -> bytes:
     data = bytearray(rdata)
-    for _ in range(dice.choice([1, 1, 2, 3])):
-        at = dice.randrange(len(data) + 1 if dice.random() < 0.7 else min(len(data), 5) + 1)
+    for _ in range(rng.choice([1, 1, 2, 3])):
+        offset = rng.randrange(len(data) + 1 if rng.random() < 0.7 else min(len(data), 5) + 1)
         # Only replacements keep the length of the string that holds an expression or a template.
-        match "replace" if rtype in (35, 64) and dice.random() < 0.8 else dice.choice(["replace", "replace", "insert", "delete", "cut"]):
+        match "replace" if rtype in (35, 64) and rng.random() < 0.8 else rng.choice(["replace", "replace", "insert", "delete", "cut"]):
             case "replace":
-                data[at:at + 1] = [dice.choice(SPECIAL)]
+                data[offset:offset + 1] = [rng.choice(SPECIAL)]
             case "insert":
-                data.insert(at, dice.choice(SPECIAL))
+                data.insert(offset, rng.choice(SPECIAL))
             case "delete":
-                del data[at:at + 1]
+                del data[offset:offset + 1]
             case _:
-                del data[at:]
+                del data[offset:]
     return bytes(data)
 
 
 def is_parsed(bind: socket.socket, rtype: int, rdata: bytes) -> bool:
-    """Whether BIND can parse a record, which it gets in the additional section of a query."""
+    """Returns whether BIND can parse a record, sent in the additional section of a query."""
     owner = dns.name.from_text(ZONE).to_wire() or b""
     bind.send(struct.pack("!6H", 0, 0, 1, 0, 0, 1) + owner + struct.pack("!HH", 6, 1)
               + owner + struct.pack("!HHIH", rtype, 1, 0, len(rdata)) + rdata)
@@ -80,48 +80,48 @@ def is_parsed(bind: socket.socket, rtype: int, rdata: bytes) -> bool:
 
 
 def add(server: socket.socket, name: str, rtype: int, *rdatas: bytes) -> str:
-    """Adds records without letting dnspython look at them. Returns the RCODE."""
-    message = update("ci")
+    """Adds records as opaque RDATA, which dnspython does not validate. Returns the RCODE."""
+    message = new_update("ci")
     for rdata in rdatas:
         message.add(name, 60, dns.rdata.GenericRdata(IN, dns.rdatatype.RdataType.make(rtype), rdata))
-    return dns.rcode.to_text(dns.query.tcp(message, "127.0.0.1", PATIENCE_S, sock=server).rcode())
+    return dns.rcode.to_text(dns.query.tcp(message, "127.0.0.1", TIMEOUT_S, sock=server).rcode())
 
 
 def main(mutations: int, seed: int = 1) -> None:
-    dice = random.Random(seed)
-    with scratch() as directory:
-        ours = Steerdns(directory / "steerdns", of_zone='[transfer]\nallow = [{ key = "standby" }]\n')
+    rng = random.Random(seed)
+    with temp_dir() as directory:
+        steerdns = Steerdns(directory / "steerdns", zone_toml='[transfer]\nallow = [{ key = "standby" }]\n')
         bind, secondary = Bind(directory / "bind"), Bind(directory / "secondary")
-        secondary.follow(ours)
-        with watched(ours, bind, secondary), socket.socket(type=socket.SOCK_DGRAM) as parser:
-            for server in ours, bind:
+        secondary.follow(steerdns)
+        with supervise(steerdns, bind, secondary), socket.socket(type=socket.SOCK_DGRAM) as parser:
+            for server in steerdns, bind:
                 server.start()
-            for server in ours, bind:
-                server.until_answering()
-            parser.settimeout(PATIENCE_S)
+            for server in steerdns, bind:
+                server.wait_until_ready()
+            parser.settimeout(TIMEOUT_S)
             parser.connect((bind.address, bind.port))
-            connection = socket.create_connection((ours.address, ours.port))
+            connection = socket.create_connection((steerdns.address, steerdns.port))
             connection.setblocking(False)
             accepted, malformed = [], 0
             for rtype, texts in VALID.items():
                 valid = [wire(rtype, text) for text in texts]
-                same(add(connection, f"type{rtype}", rtype, *valid), "NOERROR", f"valid records of type {rtype}")
+                assert_equal(add(connection, f"type{rtype}", rtype, *valid), "NOERROR", f"valid records of type {rtype}")
                 rounds = mutations * (8 if rtype in (35, 64, 65) else 1)
-                mutated = {b"", b"\0", *(mutate(dice, rtype, rdata) for rdata in valid for _ in range(rounds))}
+                mutated = {b"", b"\0", *(mutate(rng, rtype, rdata) for rdata in valid for _ in range(rounds))}
                 parsed = [rdata for rdata in sorted(mutated) if is_parsed(parser, rtype, rdata)]
                 # BIND permits only one record in the RRsets of some types.
-                for rdata in dice.sample(parsed, min(3, len(parsed))):
+                for rdata in rng.sample(parsed, min(3, len(parsed))):
                     add(connection, f"type{rtype}", rtype, rdata)
                 for rdata in sorted(mutated.difference(parsed)):
                     malformed += 1
                     if add(connection, "malformed", rtype, rdata) != "FORMERR":
                         accepted.append(f"TYPE{rtype} {rdata.hex()}")
-            same(accepted, [], "accepted records that BIND cannot parse")
+            assert_equal(accepted, [], "accepted records that BIND cannot parse")
             assert malformed > 5 * mutations, f"BIND rejected only {malformed} records"
-            ours.write("ci", "last TXT done")
-            until(lambda: same(has_last_record(ours), True, "the last record in a transfer"))
+            steerdns.write("ci", "last TXT done")
+            wait_until(lambda: assert_equal(has_last_record(steerdns), True, "the last record in a transfer"))
             secondary.start()
-            until(lambda: same(secondary.data("last", "TXT"), {'"done"'}, "the last record at the secondary"))
+            wait_until(lambda: assert_equal(secondary.query_rdata("last", "TXT"), {'"done"'}, "the last record at the secondary"))
             print(f"{len(VALID)} types, {malformed} malformed records rejected")
 
 

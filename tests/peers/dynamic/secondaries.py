@@ -1,4 +1,4 @@
-"""BIND follows a dynamic zone by NOTIFY and IXFR. In a signed zone, each step verifies whole, and unbound accepts each kind of answer."""
+"""BIND replicates a dynamic zone by NOTIFY and IXFR. If signed, each version must verify, and Unbound must validate each answer type."""
 import re
 from concurrent.futures import ProcessPoolExecutor
 
@@ -10,22 +10,22 @@ from fixture import (
     Ingress,
     Server,
     Steerdns,
+    assert_equal,
     free_port,
-    question,
+    new_query,
     run,
-    same,
-    scratch,
-    until,
-    watched,
+    supervise,
+    temp_dir,
+    wait_until,
 )
 
 SIN, FRA = "127.0.0.11", "127.0.0.21"
-# Names that no step touches, so that a whole zone is much larger than a step.
-BALLAST = 60
-# Who writes what in each step.
+# The number of records that no step changes, so that an AXFR is much larger than an IXFR.
+FILLER_RECORDS = 60
+# The key and the record of each update, by step.
 STEPS = [
     [("ci", "plain TXT one, two"), ("sin", f"app A {SIN}"), ("ci", "@ MX 10 mail.example.net.")],
-    # Empty non-terminals, wildcards, and an RRset of two writers.
+    # Empty non-terminals, wildcards, and an RRset with two writers.
     [("ci", "leaf.deep.empty TXT leaf"), ("sin", f"*.apps A {SIN}"), ("ci", "*.alias CNAME lb.example.net."), ("sin", "plain TXT three")],
     # A second cluster, a name that hides a wildcard, and the first and the last name of an NSEC chain.
     [("fra", f"app A {FRA}"), ("ci", "own.apps TXT own"), ("ci", "0 TXT first"), ("ci", "zzz TXT last")],
@@ -38,8 +38,8 @@ NAMES = ["@", "plain", "app", "empty", "deep.empty", "leaf.deep.empty", "no.deep
          "own.apps", "no.own.apps", "x.alias", "0", "zzz", "zzzz", "nothing"]
 
 
-def unbound(primary: Steerdns) -> Server:
-    """A validator that trusts the zone's key, asks the primary alone, and caches nothing."""
+def make_unbound(primary: Steerdns) -> Server:
+    """Configures a validating resolver that trusts the zone's key, queries only the primary, and caches nothing."""
     server = Server(primary.directory / "unbound")
     anchor = next(line for line in primary.command("key", "ds").splitlines() if " DNSKEY " in line)
     (server.directory / "conf").write_text(
@@ -49,26 +49,26 @@ def unbound(primary: Steerdns) -> Server:
         " harden-below-nxdomain: no\n cache-max-ttl: 0\n cache-max-negative-ttl: 0\n local-zone: . refuse\n"
         f" local-zone: {ZONE} transparent\nremote-control:\n control-enable: no\n"
         f'forward-zone:\n name: "."\n forward-addr: {primary.address}@{primary.port}\n')
-    server.words = ["/usr/sbin/unbound", "-d", "-c", server.directory / "conf"]
+    server.argv = ["/usr/sbin/unbound", "-d", "-c", server.directory / "conf"]
     return server
 
 
 def compare_answers(primary: Server, secondary: Server, validator: Server | None, when: str) -> None:
-    """The primary answers as BIND does from the transferred zone, and the validator finds each answer authentic."""
-    def outcome(server: Server, name: str, rtype: str) -> tuple[str, set[str], bool]:
-        query = question(name, rtype)
+    """Checks that the primary and the BIND secondary give the same answers, and that the validator authenticates them."""
+    def summarize_response(server: Server, name: str, rtype: str) -> tuple[str, set[str], bool]:
+        query = new_query(name, rtype)
         query.want_dnssec()
         answer = server.exchange(query)
-        # Which cluster a client gets depends on its place.
+        # Ignore A and RRSIG data, because the cluster depends on the client's location.
         records = {f"{rrset.name} {rrset.rdtype} {'' if rrset.rdtype in (1, 46) else rdata}" for rrset in answer.answer for rdata in rrset}
         return dns.rcode.to_text(answer.rcode()), records, bool(answer.flags & dns.flags.AD)
 
     for name in NAMES:
-        for rtype in ["CNAME"] if primary.data(name, "CNAME") else ["A", "MX" if name == "@" else "TXT"]:
-            rcode, records, _ = outcome(secondary, name, rtype)
-            same(outcome(primary, name, rtype), (rcode, records, False), f"{when}: {name} {rtype}")
+        for rtype in ["CNAME"] if primary.query_rdata(name, "CNAME") else ["A", "MX" if name == "@" else "TXT"]:
+            rcode, records, _ = summarize_response(secondary, name, rtype)
+            assert_equal(summarize_response(primary, name, rtype), (rcode, records, False), f"{when}: {name} {rtype}")
             if validator:
-                same(outcome(validator, name, rtype), (rcode, records, True), f"{when}: {name} {rtype} at unbound")
+                assert_equal(summarize_response(validator, name, rtype), (rcode, records, True), f"{when}: {name} {rtype} at unbound")
 
 
 def verify(secondary: Server) -> None:
@@ -78,53 +78,53 @@ def verify(secondary: Server) -> None:
     run("dnssec-verify", "-z", "-o", ZONE, zone)
 
 
-def follow(proof: str) -> None:
-    """Goes through all steps in a zone with this kind of proof; an empty one: unsigned."""
-    probed = free_port()
-    _ingress = Ingress(SIN, probed), Ingress(FRA, probed)
-    with scratch() as directory:
-        secondary = Bind(directory / f"bind-{proof}")
-        of_zone = f'[transfer]\nallow = [{{ key = "standby" }}]\nnotify = [{{ address = "127.0.0.1:{secondary.port}", key = "standby" }}]\n'
-        if proof:
-            of_zone += f'[dnssec]\nsign = true\nproof = "{proof}"\nparent = ["127.0.0.1:{free_port()}"]\n'
-        primary = Steerdns(directory / f"steerdns-{proof}", probed=probed, of_zone=of_zone)
+def run_steps(denial: str) -> None:
+    """Runs all steps in a zone that uses `denial` for denial of existence, or in an unsigned zone if it is empty."""
+    probe_port = free_port()
+    _ingress = Ingress(SIN, probe_port), Ingress(FRA, probe_port)
+    with temp_dir() as directory:
+        secondary = Bind(directory / f"bind-{denial}")
+        zone_toml = f'[transfer]\nallow = [{{ key = "standby" }}]\nnotify = [{{ address = "127.0.0.1:{secondary.port}", key = "standby" }}]\n'
+        if denial:
+            zone_toml += f'[dnssec]\nsign = true\nproof = "{denial}"\nparent = ["127.0.0.1:{free_port()}"]\n'
+        primary = Steerdns(directory / f"steerdns-{denial}", probe_port=probe_port, zone_toml=zone_toml)
         secondary.follow(primary)
 
-        def until_followed(mark: int) -> None:
-            primary.write("ci", f"mark TXT {mark}")
-            until(lambda: same(secondary.data("mark", "TXT"), {f'"{mark}"'}, "the secondary's step"))
+        def wait_for_secondary(marker: int) -> None:
+            primary.write("ci", f"mark TXT {marker}")
+            wait_until(lambda: assert_equal(secondary.query_rdata("mark", "TXT"), {f'"{marker}"'}, "the secondary's step"))
 
-        with watched(primary, secondary):
+        with supervise(primary, secondary):
             primary.start()
-            primary.until_answering()
-            primary.write("ci", *(f"ballast-{number} TXT {number}" for number in range(BALLAST)), "mark TXT 0")
-            until(lambda: same(f'mark.{ZONE} 60 TXT "0"' in primary.records("standby"), True, "the edition with the ballast"))
+            primary.wait_until_ready()
+            primary.write("ci", *(f"ballast-{number} TXT {number}" for number in range(FILLER_RECORDS)), "mark TXT 0")
+            wait_until(lambda: assert_equal(f'mark.{ZONE} 60 TXT "0"' in primary.records("standby"), True, "the edition with the ballast"))
             secondary.start()
-            secondary.until_answering()
-            validator = unbound(primary) if proof else None
-            with watched(*filter(None, [validator])):
+            secondary.wait_until_ready()
+            validator = make_unbound(primary) if denial else None
+            with supervise(*filter(None, [validator])):
                 if validator:
                     validator.start()
-                    validator.until_answering()
+                    validator.wait_until_ready()
                 for number, step in enumerate(STEPS, 1):
                     for key, line in step:
                         primary.write(key, line)
-                    until_followed(number)
-                    same(secondary.records("standby"), primary.records("standby"), f"{proof}, step {number}")
-                    compare_answers(primary, secondary, validator, f"{proof}, step {number}")
-                    if proof:
+                    wait_for_secondary(number)
+                    assert_equal(secondary.records("standby"), primary.records("standby"), f"{denial}, step {number}")
+                    compare_answers(primary, secondary, validator, f"{denial}, step {number}")
+                    if denial:
                         verify(secondary)
-            whole, *steps = (int(count) for count in re.findall(r"Transfer completed: \d+ messages, (\d+) records", secondary.log()))
-            assert len(steps) >= len(STEPS) and max(steps) < whole / 2, f"records of the AXFR: {whole}, of the IXFRs: {steps}"
-            print(f"{proof or 'unsigned'}: records of the AXFR: {whole}, of the IXFRs: {steps}")
+            axfr_size, *steps = (int(count) for count in re.findall(r"Transfer completed: \d+ messages, (\d+) records", secondary.log()))
+            assert len(steps) >= len(STEPS) and max(steps) < axfr_size / 2, f"records of the AXFR: {axfr_size}, of the IXFRs: {steps}"
+            print(f"{denial or 'unsigned'}: records of the AXFR: {axfr_size}, of the IXFRs: {steps}")
             # The serial after a crash must be newer than all before it.
             primary.kill()
             primary.start()
-            primary.until_answering()
-            until_followed(len(STEPS) + 1)
-            same(secondary.records("standby"), primary.records("standby"), f"{proof}, after a crash")
+            primary.wait_until_ready()
+            wait_for_secondary(len(STEPS) + 1)
+            assert_equal(secondary.records("standby"), primary.records("standby"), f"{denial}, after a crash")
 
 
 if __name__ == "__main__":
     with ProcessPoolExecutor(3) as pool:
-        list(pool.map(follow, ["", "nsec", "nsec3"]))
+        list(pool.map(run_steps, ["", "nsec", "nsec3"]))

@@ -1,4 +1,4 @@
-"""A media server on libsrt that admits stream ids with the right key, and whose main loop can hang while libsrt's threads run on.
+"""A libsrt media server that accepts stream IDs with the right key. Its main loop can hang while libsrt's threads keep running.
 
 Usage: libsrt_listener.py PORT reads|never-accepts|never-reads KEY LATENCY_MS [PASSPHRASE]
 """
@@ -20,7 +20,7 @@ srt = ctypes.CDLL(next(filter(None, map(ctypes.util.find_library, ["srt", "srt-g
 
 @ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_int, ctypes.c_int, ctypes.c_void_p, ctypes.c_char_p)
 def admit(_opaque: int, _caller: int, _version: int, _address: int, stream_id: bytes) -> int:
-    """Checks the key. libsrt calls this on a thread of its own."""
+    """Checks the key. libsrt calls this from its own thread."""
     return 0 if f"key={key},".encode() in stream_id else -1
 
 
