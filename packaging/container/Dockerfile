@@ -1,13 +1,13 @@
 # syntax=docker/dockerfile:1
-# steerdns in a container: one static program, without privileges. Run this at the top of the sources:
+# steerdns in a container: one static binary that runs unprivileged. Build from the repository root:
 #
 #   docker build --file packaging/container/Dockerfile --tag steerdns .
 #   docker build --file packaging/container/Dockerfile --tag steerdns:git --target with-git .
 #   docker build --file packaging/container/Dockerfile --tag steerdns:ci --target ci .
 #
-# The second image also has git, ssh and a shell, for zones from a git branch and for `exec` checks. The third runs the jobs of packaging/ci.
+# The second image adds git, ssh and a shell, for zones from a Git branch and for `exec` checks. The third runs the jobs in packaging/ci.
 
-# On Alpine, Rust links programs statically.
+# On Alpine, Rust links binaries statically.
 FROM rust:1.95-alpine AS build
 RUN apk add --no-cache git musl-dev
 WORKDIR /src
@@ -32,7 +32,7 @@ HEALTHCHECK --start-period=60s CMD ["/usr/bin/steerdns", "status"]
 ENTRYPOINT ["/usr/bin/steerdns"]
 CMD ["serve"]
 
-# Runners of CI start a shell, so this image has no entrypoint. It runs as root, since no other user can write GitHub's workspace.
+# CI runners start a shell, so this image has no entrypoint. It runs as root, since no other user can write to GitHub's workspace.
 FROM alpine:3 AS ci
 RUN apk add --no-cache ca-certificates curl git jq
 COPY --from=build /out/usr /usr
