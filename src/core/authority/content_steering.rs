@@ -57,8 +57,9 @@ pub enum PathwayError {
     NotExposed,
 }
 
-/// Ranks the clusters for a player of `service`. Players leave a drained cluster gradually over `drain_time`,
-/// and return to a better one at the same pace. All other players go where DNS sends them.
+/// Ranks the clusters ("pathways" in Content Steering) that a video player should use for `service`. Players
+/// leave a drained cluster gradually over `drain_time`, and return to a better one at the same pace. All
+/// other players go where DNS sends them.
 ///
 /// # Errors
 /// See [`PathwayError`].
@@ -86,7 +87,8 @@ pub fn rank_pathways(
     }
 }
 
-/// Ranks the clusters for a player in the order of one address family's route.
+/// Ranks the clusters that a video player should use (Content Steering), following the DNS preference order
+/// of `route`, which covers one address family.
 fn rank_for_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -178,12 +180,14 @@ struct SwitchSchedule {
 }
 
 impl SwitchSchedule {
-    /// Returns how many seconds after the first slot this slot's players switch.
+    /// Returns how many seconds into `drain_time` this slot's video players switch clusters. Players are
+    /// divided into 64 slots that switch one after another.
     fn delay_secs(&self) -> f64 {
         self.drain_time.as_secs_f64() * f64::from(self.slot) / f64::from(SLOTS)
     }
 
-    /// Returns whether this slot's players are due to have left a drained cluster.
+    /// Returns whether this slot's video players are due to have left the drained cluster whose state is
+    /// `pools`. Players are divided into 64 slots that leave one after another over `drain_time`.
     fn is_drain_due(&self, pools: &ClusterPools, now: Instant) -> bool {
         let drained =
             pools.overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
@@ -195,8 +199,9 @@ impl SwitchSchedule {
         since.is_none_or(|since| now.saturating_duration_since(since).as_secs_f64() > self.delay_secs())
     }
 
-    /// Returns whether this slot's switch time falls between two Unix times. It recurs once per `drain_time`,
-    /// because the time at which a cluster recovered is not stored.
+    /// Returns whether the turn of this slot (one of 64 shares of the video players) to switch to a better
+    /// cluster falls between two Unix times. The turn recurs once per `drain_time`, because the time at which
+    /// a cluster recovered is not stored.
     fn is_switch_due_between(&self, from_secs: u64, to_secs: u64) -> bool {
         let period =
             |time_secs: u64| ((time_secs as f64 - self.delay_secs()) / self.drain_time.as_secs_f64()).floor();

@@ -88,7 +88,8 @@ impl Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
     }
 
-    /// Updates the penalties, advances the load balancer by one step, and returns the resulting list orders.
+    /// Updates the latency penalties for degraded network paths, advances the load balancer by one step, and
+    /// returns the resulting adjustments to the clients' cluster preference orders.
     pub fn rerank_lists(
         &mut self,
         snapshot: &Snapshot,
@@ -149,8 +150,8 @@ impl Reranker {
         RankAdjustments { groups, cluster_balances: clusters, shortage: short, ..reranking }
     }
 
-    /// Switches to a new plan. Preserves the state of lists and clusters that an operator would consider
-    /// unchanged.
+    /// Switches to a new plan after a reload. Preserves the path penalties and load balancer state of the
+    /// clusters and preference lists that an operator would consider unchanged.
     fn switch_plan(&mut self, plan: &Arc<Plan>) {
         let weights = match plan.balance {
             Some(_) => compute_list_weights(plan),
@@ -240,7 +241,9 @@ impl Reranker {
         Some(balancer.step(&input, elapsed))
     }
 
-    /// Combines the penalized lists and the balancer's table into the form that the query path reads.
+    /// Builds the adjusted cluster preference lists that the query path reads, by service group. Combines
+    /// `penalized`, the lists reordered for path quality, with the load balancer's choice of where in each
+    /// list clients start.
     fn build_reranked_groups(&self, plan: &Plan, penalized: Vec<Vec<PenalizedList>>) -> Vec<RerankedGroup> {
         let table = self.balancer.as_ref().map(LoadBalancer::table);
         let mut row = 0;
@@ -268,8 +271,9 @@ impl Reranker {
     }
 }
 
-/// Updates the penalties from path measurements and returns them in ms, by group and cluster. They are frozen
-/// while the server is isolated.
+/// Updates the latency penalties for degraded network paths from the measurements in `paths`, and returns
+/// them in ms, by service group and cluster. They are frozen while the server has lost its own connectivity
+/// (`is_isolated`).
 fn update_penalties(
     plan: &Plan,
     penalties: &mut [Vec<PathPenalty>],
@@ -328,7 +332,8 @@ struct CurrentCosts {
 }
 
 impl PenalizedList {
-    /// Applies penalties to `list`. `ranks` is scratch space with one entry per cluster.
+    /// Reorders the cluster preference `list` after adding each cluster's path quality penalty to its
+    /// latency. `ranks` is scratch space with one entry per cluster.
     fn new(list: &RankedList, penalty_ms: impl Fn(ClusterId) -> f32, ranks: &mut [usize]) -> PenalizedList {
         let costs_ms = list.clusters.iter().zip(&list.costs_ms).take(RANKS_MAX);
         let costs_ms = costs_ms.map(|(id, cost)| cost + penalty_ms(*id)).collect();
@@ -345,8 +350,9 @@ impl PenalizedList {
 }
 
 impl CurrentCosts {
-    /// Translates a row of the balancer's table from static to current ranks. Returns `None` if every slot
-    /// starts at the first rank.
+    /// Translates a load balancer `row` from positions in the configured cluster preference list to positions
+    /// in its current, penalized order. A row holds the position at which each slot (one of 64 shares of the
+    /// clients) starts choosing. Returns `None` if every slot starts at the top.
     fn translate_row(&self, row: Option<&StartRanks>) -> Option<Arc<StartRanks>> {
         let mut current_ranks = [0; RANKS_MAX];
         self.order
@@ -359,8 +365,9 @@ impl CurrentCosts {
     }
 }
 
-/// For each row of the balancer's table, finds the corresponding list in the old plan. `old` and `new` pair a
-/// plan with its list weights.
+/// Finds the old plan's counterpart of each cluster preference list in the new plan, in the row order of the
+/// load balancer's table, so that its state survives a reload. `old` and `new` pair a plan with each list's
+/// share of demand.
 fn find_list_origins(
     remap: &PlanRemap,
     old: (&Plan, &[Vec<f64>]),
@@ -402,7 +409,7 @@ fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
     &plan.policies[usize::from(service.policy.0)]
 }
 
-/// Returns the ranked lists of a group's clients.
+/// Returns the distinct cluster preference lists that the clients of a service group are mapped to.
 fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
     &plan.maps[usize::from(group.map)].policy_map.lists
 }
@@ -421,8 +428,8 @@ pub fn has_same_lists(a: &Plan, b: &Plan) -> bool {
         && a.groups.iter().zip(&b.groups).all(is_same)
 }
 
-/// Computes the weight of each list, by group: the list's share of all clients times its group's share of
-/// demand. The weights add up to 1.
+/// Computes each cluster preference list's share of all demand, by service group: the list's share of the
+/// clients times its group's share of demand. The weights add up to 1.
 fn compute_list_weights(plan: &Plan) -> Vec<Vec<f64>> {
     let total: f64 = plan.groups.iter().map(|group| group.demand).sum();
     let group_weights = |group: &ServiceGroup| {

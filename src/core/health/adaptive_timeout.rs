@@ -53,8 +53,8 @@ impl AdaptiveTimeout {
         adaptive.unwrap_or(max_timeout).min(max_timeout)
     }
 
-    /// Returns the time after which a probe is late. Returns `None` before the first success, or if the probe
-    /// would time out first.
+    /// Returns how long a health probe may run before it counts as late, which makes the probed address
+    /// suspect. Returns `None` before the first success, or if the probe would time out first.
     pub fn late_threshold(&self, max_timeout: Duration) -> Option<Duration> {
         let late = self.typical_duration()?.saturating_mul(LATE_FACTOR).max(MIN_LATE_THRESHOLD);
         (late < self.probe_timeout(max_timeout)).then_some(late)

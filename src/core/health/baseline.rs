@@ -43,7 +43,8 @@ struct BaselineBucket {
 }
 
 impl PathBaseline {
-    /// Restores a persisted baseline of `buckets` buckets, the last of which started at `last_start_secs`.
+    /// Restores a network path's persisted normal latency and loss, as `buckets` 5-minute periods that all
+    /// measured `stats`. The last period started at `last_start_secs`.
     pub(super) fn from_stored(stats: BaselineStats, buckets: usize, last_start_secs: i32) -> PathBaseline {
         let start_times =
             (0..buckets.min(MAX_BUCKETS) as i32).rev().map(|age| last_start_secs - age * BUCKET_SECS);
@@ -51,13 +52,13 @@ impl PathBaseline {
         PathBaseline { buckets, stats, ..PathBaseline::default() }
     }
 
-    /// Returns the baseline latency and loss.
+    /// Returns the network path's normal latency and loss: the medians over up to one day.
     pub(super) fn stats(&self) -> BaselineStats {
         self.stats
     }
 
-    /// Returns the number of closed buckets and the start time of the last one, or `None` if none has closed
-    /// yet.
+    /// Returns the number of completed 5-minute measurement periods and the start time of the last one, or
+    /// `None` if there are none yet.
     pub(super) fn bucket_count_and_last_start(&self) -> Option<(usize, i32)> {
         self.buckets.back().map(|last| (self.buckets.len(), last.start_secs))
     }
@@ -90,14 +91,15 @@ impl PathBaseline {
         self.lost = self.lost.saturating_sub(1);
     }
 
-    /// Discards the open bucket.
+    /// Discards the latency and loss samples of the current, unfinished 5-minute period.
     pub(super) fn discard_open_bucket(&mut self) {
         self.bucket_start_secs = None;
         self.latencies_ms.clear();
         (self.probes, self.lost) = (0, 0);
     }
 
-    /// Closes the open bucket and starts a new one, if the open bucket's period has ended.
+    /// Starts a new 5-minute measurement period if the current one has ended, and updates the path's normal
+    /// latency and loss with the finished period's samples.
     fn rotate_bucket(&mut self, now_secs: i32) {
         let start_secs = *self.bucket_start_secs.get_or_insert(now_secs);
         if now_secs - start_secs < BUCKET_SECS {
@@ -131,7 +133,7 @@ impl PathBaseline {
         self.bucket_start_secs = Some(now_secs);
     }
 
-    /// Returns the fraction of probes lost in the current bucket, or 0 if it has no probes.
+    /// Returns the fraction of probes lost in the current 5-minute period, or 0 if it has no probes.
     fn open_bucket_loss(&self) -> f32 {
         self.lost as f32 / self.probes.max(1) as f32
     }

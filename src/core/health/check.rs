@@ -220,7 +220,7 @@ impl CheckKind {
             )
     }
 
-    /// Returns whether a probe publishes a stream.
+    /// Returns whether a probe tests the node by publishing a media stream to it over RTMP or SRT.
     pub fn publishes_stream(&self) -> bool {
         match self {
             CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => rtmp.publish.is_some(),

@@ -30,7 +30,8 @@ pub struct DetectionBound {
 }
 
 impl DetectionBound {
-    /// Returns the worst case for a check, regardless of the target's typical probe duration.
+    /// Returns the longest time, by phase, that `check` can take to remove an unresponsive node from DNS
+    /// responses, regardless of the node's typical probe duration.
     pub fn worst_case(check: &HealthCheck) -> DetectionBound {
         DetectionBound {
             interval: check.interval,
@@ -42,15 +43,17 @@ impl DetectionBound {
         }
     }
 
-    /// Returns the worst case if so many addresses fail at once that the
-    /// [`ReprobeBudget`](super::reprobe_budget::ReprobeBudget) grants no re-probes and only regular probes
-    /// decide. Up to 250 nearby addresses can become suspect at once without waiting.
+    /// Returns the longest time to remove a failed address from DNS responses if only regular probes decide.
+    /// That happens if so many addresses fail at once that the
+    /// [`ReprobeBudget`](super::reprobe_budget::ReprobeBudget) grants no re-probes (extra probes that confirm
+    /// a failure). Up to 250 nearby addresses can become suspect at once without waiting.
     pub fn worst_case_without_reprobes(check: &HealthCheck) -> Duration {
         let regular = check.interval * check.fall + check.timeout + MAX_PUBLICATION_DELAY;
         regular.max(DetectionBound::worst_case(check).total())
     }
 
-    /// Returns the sum of all phases.
+    /// Returns the maximum time from a node becoming unresponsive to the first DNS response without it: the
+    /// sum of all phases.
     pub fn total(&self) -> Duration {
         self.interval + self.lateness + self.reprobes + self.timeout + self.publication
     }

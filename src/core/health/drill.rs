@@ -30,7 +30,7 @@ impl DrilledNodes {
         DrilledNodes { nodes, until, cause: FailureCause::new(DRILL_LAYER, description) }
     }
 
-    /// Returns a copy of this drill with a different end time.
+    /// Returns a copy of this drill (a simulated failure of selected nodes) that ends at `until`.
     pub fn with_end_time(&self, until: Instant) -> DrilledNodes {
         DrilledNodes { until, ..self.clone() }
     }
@@ -40,7 +40,7 @@ impl DrilledNodes {
         now < self.until && self.nodes.contains(&(Arc::clone(&key.cluster), Arc::clone(&key.node)))
     }
 
-    /// Returns the failure that probes report during the drill.
+    /// Returns the failure that probes of the selected nodes report during this drill (a simulated outage).
     pub fn probe_result(&self) -> ProbeResult {
         ProbeResult::Failed(self.cause.clone())
     }

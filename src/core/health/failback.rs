@@ -86,7 +86,8 @@ struct PoolFailbackState {
 }
 
 impl PoolFailbackState {
-    /// Returns this state as the record that is sent to the fleet.
+    /// Returns what other nameservers are told about this pool (a cluster's nodes in one address family under
+    /// one check): how often operators have returned it to rotation, and whether it has failed since.
     fn fleet_record(&self) -> FailbackRecord {
         FailbackRecord {
             round: self.round,
@@ -95,7 +96,8 @@ impl PoolFailbackState {
         }
     }
 
-    /// Adopts the fleet's round and failure state.
+    /// Adopts the other nameservers' view of a group of nodes with manual failback: `round` is how often
+    /// operators have returned it to rotation, and `has_failed` is whether it has failed since.
     fn adopt_fleet_state(&mut self, round: u32, has_failed: bool, now: Instant) {
         if self.failed_at.is_some() && !has_failed {
             self.cleared_at = Some(now);
@@ -115,7 +117,8 @@ pub struct FailbackTracker {
 }
 
 impl FailbackTracker {
-    /// Returns when a pool failed, unless it has been returned to rotation since.
+    /// Returns when a pool (a cluster's nodes in one address family under one check) ran short of healthy
+    /// nodes, unless an operator has returned it to rotation since.
     pub fn failed_at(&self, pool: &PoolName) -> Option<Instant> {
         self.pools.get(pool)?.failed_at
     }
@@ -134,7 +137,8 @@ impl FailbackTracker {
             .collect()
     }
 
-    /// Returns the records to send to the other nameservers of the fleet.
+    /// Returns which clusters have failed and how often each was returned to rotation, by check and address
+    /// family, for sending to the other nameservers of the fleet.
     pub fn records(&mut self) -> Arc<FailbackRecords> {
         let collect_records = || {
             Arc::new(self.pools.iter().map(|(pool, state)| (pool.clone(), state.fleet_record())).collect())
@@ -142,7 +146,9 @@ impl FailbackTracker {
         Arc::clone(self.cached_records.get_or_insert_with(collect_records))
     }
 
-    /// Records whether a pool currently has enough nodes. Returns whether it has just failed.
+    /// Records whether a pool (a cluster's nodes in one address family under one check) currently has enough
+    /// healthy nodes. Returns whether it has just failed, which keeps it out of rotation until an operator
+    /// clears it.
     pub fn update_pool(&mut self, pool: &PoolName, sufficiency: PoolSufficiency, now: Instant) -> bool {
         if !self.pools.contains_key(pool) {
             self.pools.insert(pool.clone(), PoolFailbackState::default());
@@ -176,8 +182,9 @@ impl FailbackTracker {
         changed
     }
 
-    /// Compares the local records with those of `peers`, and adopts the majority's state when that is due.
-    /// Returns the clusters whose local state changed.
+    /// Compares the local records of which clusters await a manual failback with those of `peers`. Adopts the
+    /// majority's state after startup, after a peer's newer clear, or after 10 s of disagreement. Returns the
+    /// clusters whose local state changed.
     pub fn sync_with_peers(&mut self, peers: &[&FailbackRecords], now: Instant) -> BTreeSet<Arc<str>> {
         let mut changed = BTreeSet::new();
         for (pool, state) in &mut self.pools {
@@ -253,9 +260,9 @@ impl FailbackTracker {
     }
 }
 
-/// Returns whether most nameservers have recorded a failure; a tie means no failure. Unsynced records count
-/// only if all are unsynced. In that case one recorded failure is enough, since the others may have missed
-/// it.
+/// Returns whether most nameservers have recorded a failure; a tie means no failure. Unsynced records (not
+/// compared with a peer's since startup) count only if all are unsynced. In that case one recorded failure is
+/// enough, since the others may have missed it.
 fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
     let (mut failed, mut healthy, mut unsynced_failure) = (0, 0, false);
     for record in records {

@@ -43,7 +43,8 @@ pub struct IsolationConfig {
 }
 
 impl IsolationConfig {
-    /// Returns a probe target for each canary.
+    /// Returns a TCP probe target for each canary: a reference address that is probed to test this server's
+    /// own connectivity.
     pub fn canary_targets(&self) -> Vec<ProbeTarget> {
         let check =
             Arc::new(HealthCheck { fall: 3, rise: 2, ..HealthCheck::new(CANARY_KEY, CheckKind::Tcp, 0) });
@@ -139,13 +140,15 @@ pub enum FreezeAction {
 }
 
 impl IsolationDetector {
-    /// Returns whether [`IsolationDetector::evaluate`] could have any effect: the server is isolated, most
-    /// canaries fail, or most probes cannot be sent.
+    /// Returns whether [`IsolationDetector::evaluate`] could have any effect: the server is isolated (cut off
+    /// by its own network), most canaries (reference addresses that test connectivity) fail, or most probes
+    /// cannot be sent.
     pub fn needs_evaluation(&self, failing_canaries: TargetFraction, unsent: TargetFraction) -> bool {
         self.since.is_some() || is_majority(failing_canaries) || is_majority(unsent)
     }
 
-    /// Updates the isolation state from `signals`, and returns whether to freeze or thaw the verdicts.
+    /// Decides from `signals` whether this server's own network is causing probes to fail, and returns
+    /// whether to freeze the health verdicts at their last values or to thaw them.
     pub fn evaluate(
         &mut self,
         config: &IsolationConfig,
@@ -181,7 +184,7 @@ impl IsolationDetector {
         }
     }
 
-    /// Ends the isolation.
+    /// Returns to the normal state, in which this server does not consider itself cut off from the network.
     pub fn reset(&mut self) {
         *self = IsolationDetector::default();
     }

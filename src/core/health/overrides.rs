@@ -62,7 +62,8 @@ pub struct FleetStamp {
 }
 
 impl RuntimeOverride {
-    /// Returns the override's identity. A new override with the same identity replaces it.
+    /// Returns what identifies this operator override: its node selector, whether it is fleet-wide, and its
+    /// scheduled start. A new override with the same identity replaces it.
     pub fn identity(&self) -> OverrideIdentity<'_> {
         let start_unix_ms = self.scheduled_start.map(|scheduled_start| scheduled_start.unix_ms);
         OverrideIdentity { target: &self.target, is_fleet_wide: self.stamp.is_some(), start_unix_ms }
@@ -73,8 +74,9 @@ impl RuntimeOverride {
         self.scheduled_start.map_or(self.since, |scheduled_start| scheduled_start.instant)
     }
 
-    /// Returns a sort key that is the same on all nameservers: the start on the fleet's clock, as Unix time
-    /// in microseconds, and the stamp. Returns `None` for a local override.
+    /// Returns a sort key that is the same on all nameservers: the override's start on the fleet's clock, as
+    /// Unix time in microseconds, then when and where it was submitted. Returns `None` if it applies only to
+    /// this nameserver.
     fn fleet_sort_key(&self) -> Option<(u64, &FleetStamp)> {
         let stamp = self.stamp.as_ref()?;
         Some((

@@ -169,7 +169,8 @@ impl PathStats {
         is_first
     }
 
-    /// Counts a probe, and whether it was lost, in the current loss bucket and in the baseline.
+    /// Counts a probe, and whether it was lost, toward both the recent loss rate and the path's long-term
+    /// normal loss rate.
     fn record_probe(&mut self, was_lost: bool, now_secs: i32) {
         if self.loss_buckets.back().is_none_or(|bucket| now_secs - bucket.start_secs >= LOSS_BUCKET_SECS) {
             if self.loss_buckets.len() > (LOSS_WINDOW_SECS / LOSS_BUCKET_SECS) as usize {

@@ -93,8 +93,9 @@ struct InFlightProbe {
 }
 
 impl ProbeTimer {
-    /// Starts scheduling a target with the verdict in `tracker`. A suspect verdict is reset to up, since its
-    /// probes no longer exist.
+    /// Starts scheduling the health probes of the address and check that `key` identifies, continuing from
+    /// the verdict in `tracker`. A suspect verdict (an unconfirmed failure) is reset to up, since its probes
+    /// no longer exist.
     pub fn new(
         key: &TargetKey,
         check: Arc<HealthCheck>,
@@ -145,8 +146,8 @@ impl ProbeTimer {
         &mut self.tracker
     }
 
-    /// Resets a suspect target to up because no probe result decided it in time, and refunds its unused
-    /// re-probes.
+    /// Resets a suspect address (one with an unconfirmed failure) to up because no probe result decided it in
+    /// time. Returns its unused re-probes (extra probes that confirm a failure) to `budget`.
     pub fn expire_suspicion(&mut self, budget: &mut ReprobeBudget) {
         self.tracker.expire_suspicion();
         self.stop_reprobing(budget);
@@ -247,8 +248,9 @@ impl ProbeTimer {
         }
     }
 
-    /// Supersedes the oldest `count` probes in flight, which started before one that has succeeded. Re-probes
-    /// are canceled; regular probes keep running, up to the in-flight limit.
+    /// Marks as outdated the oldest `count` probes in flight, which started before one that has succeeded.
+    /// Re-probes (extra probes that confirm a failure) are canceled; regular probes keep running, up to the
+    /// in-flight limit.
     fn supersede_oldest(&mut self, count: usize, actions: &mut Vec<TimerAction>) {
         let (regular, reprobes) =
             self.in_flight.drain(..count).partition::<Vec<_>, _>(|older| older.is_regular);
@@ -344,8 +346,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Stops reporting probes in flight as late. While a target is suspect, and just afterward, only their
-    /// final results matter.
+    /// Stops reporting the probes in flight as late (slower than usual, but not timed out). While a failure
+    /// is being confirmed, and just afterward, only their final results matter.
     fn disable_late_reports(&mut self) {
         for running in &mut self.in_flight {
             running.late_at = None;

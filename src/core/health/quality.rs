@@ -90,7 +90,8 @@ impl QualityMonitor {
         self.measurements_mut(spec).path.record_result(timed, spec.check.timeout, now_secs);
     }
 
-    /// Records the load that a probe read. Ignores all other details.
+    /// Records the load that a node reported in response to the probe `spec`. Ignores all other details, such
+    /// as certificate expiry.
     pub fn record_detail(&mut self, spec: &Arc<ProbeSpec>, detail: &ProbeDetail, now: Instant) {
         if let ProbeDetail::Load { used } = detail {
             self.measurements_mut(spec).load = Some((*used, now));
@@ -141,8 +142,8 @@ impl QualityMonitor {
         recent.collect()
     }
 
-    /// Discards recent latencies and losses, because this server's own network caused them. Baselines are
-    /// kept.
+    /// Discards recent latencies and losses, because this server's own network caused them. Each path's
+    /// long-term normal values are kept.
     pub fn clear_recent(&mut self) {
         self.targets.values_mut().for_each(|measurements| measurements.path.clear_recent());
     }
@@ -176,7 +177,7 @@ impl QualityMonitor {
             .collect()
     }
 
-    /// Returns all baselines, for the state file.
+    /// Returns the baseline (normal latency and loss) of the path to each probed address, for the state file.
     pub fn stored_baselines(&self, now: Instant) -> Vec<StoredBaseline> {
         let now_secs = self.secs_since_epoch(now);
         let stored = self.targets.iter().filter_map(|(key, measurements)| {
@@ -193,8 +194,8 @@ impl QualityMonitor {
         stored.collect()
     }
 
-    /// Restores the stored baselines of these targets, except those that are older than a day or whose target
-    /// is now probed differently.
+    /// Restores the stored baselines (normal latency and loss) of the addresses that `specs` probe, except
+    /// those that are older than a day or whose address is now probed differently.
     pub fn restore_baselines<'t>(
         &mut self,
         stored: &[StoredBaseline],

@@ -222,7 +222,9 @@ pub struct RegionIndexes {
 }
 
 impl Quorum {
-    /// Assigns an index to each voter's region. `vantages` is the Plan's list of vantage regions.
+    /// Numbers the regions of this nameserver and its peers, so that their health votes can be counted by
+    /// region. Regions in `vantages`, the plan's list of regions that nameservers probe from, keep their
+    /// position as their index; the others follow in sorted order.
     pub fn region_indexes(&self, vantages: &[Arc<str>]) -> RegionIndexes {
         let mut regions: Vec<&Arc<str>> = vantages.iter().collect();
         let mut others: Vec<&Arc<str>> =
@@ -268,10 +270,10 @@ impl Quorum {
         all.filter_map(|(name, vote)| Some((Arc::clone(name), label(vote)?))).collect()
     }
 
-    /// Divides the probes among the vantage points of this region. `clusters` yields the key and fingerprint
-    /// ([`fingerprint_targets`]) of each cluster in this nameserver's configuration. A vantage point that is
-    /// configured with different targets for a cluster neither probes nor votes on these, so the others take
-    /// over its share.
+    /// Divides the health probes among the nameservers that probe from this region. `clusters` yields the key
+    /// and the fingerprint of the probed addresses ([`fingerprint_targets`]) of each cluster in this
+    /// nameserver's configuration. A nameserver with a different fingerprint for a cluster neither probes nor
+    /// votes on these addresses, so the others take over its share.
     pub fn assign_probes<'c>(&self, clusters: impl Iterator<Item = (&'c Arc<str>, u64)>) -> ProbeAssignment {
         if self.region_probers.len() <= PROBERS_PER_REGION {
             return ProbeAssignment::default();
@@ -301,8 +303,8 @@ pub struct ProbeAssignment {
 }
 
 impl ProbeAssignment {
-    /// Returns whether this nameserver should probe a target. If more than two vantage points of a region
-    /// could probe it, two are chosen.
+    /// Returns whether this nameserver should run the health probes for `key`. If more than two nameservers
+    /// of a region could run them, two are chosen by hash.
     pub fn should_probe(&self, key: &TargetKey) -> bool {
         let Some(probers) =
             self.probers.get(&key.cluster).filter(|probers| probers.len() > PROBERS_PER_REGION)
@@ -335,7 +337,8 @@ pub struct QuorumResult {
     pub dissenting_regions: u64,
 }
 
-/// Counts votes, each given with the index of its region. Returns `None` if every vote is
+/// Combines the nameservers' votes on the health of one address, each given with the index of its region.
+/// Each region's majority counts once, and a tie means up. Returns `None` if every vote is
 /// [`VoteStatus::Abstain`].
 pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<QuorumResult> {
     // For each region, how many vantage points see the target as up, held down, and down.

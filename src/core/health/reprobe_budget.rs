@@ -19,7 +19,8 @@ pub struct ReprobeBudget {
 }
 
 impl ReprobeBudget {
-    /// Creates a full bucket.
+    /// Creates a full token bucket for rate-limiting re-probes (extra health probes that confirm a suspected
+    /// failure).
     pub fn new(now: Instant) -> ReprobeBudget {
         ReprobeBudget { tokens: MAX_REPROBE_BURST, last_refill: now }
     }

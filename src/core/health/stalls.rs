@@ -42,7 +42,8 @@ pub enum ProbeFailureKind {
 }
 
 impl StallDetector {
-    /// Records a heartbeat. The next one is due [`HEARTBEAT_INTERVAL`] later.
+    /// Records that the prober is running at `now`; an overdue call counts as a stall (a pause of the
+    /// process). The next call is due [`HEARTBEAT_INTERVAL`] later.
     pub fn record_heartbeat(&mut self, now: Instant) {
         self.record_gap(now);
         self.last_heartbeat = Some(now);
@@ -76,7 +77,8 @@ impl StallDetector {
             .any(|(_, length)| *length >= min_length)
     }
 
-    /// Records a stall if the last heartbeat is overdue at `now`.
+    /// Records a stall (a period in which this process could not run) if the prober's periodic heartbeat is
+    /// overdue at `now`.
     fn record_gap(&mut self, now: Instant) {
         let gap = self.last_heartbeat.map(|last| now.saturating_duration_since(last));
         let Some(gap) = gap.filter(|gap| *gap > MAX_HEARTBEAT_GAP) else { return };

@@ -122,7 +122,8 @@ impl VerdictTracker {
         self
     }
 
-    /// Sets the number of flaps and the end of the hold-down.
+    /// Sets the number of flaps (failures soon after a recovery), and until when they keep the address down
+    /// even if its probes succeed.
     pub fn with_flaps(self, flaps: u32, held_until: Option<Instant>) -> VerdictTracker {
         let hold = held_until.map(|until| HoldDownPeriod { since: self.stable_since, until });
         VerdictTracker { flaps, hold, ..self }
@@ -411,8 +412,9 @@ impl VerdictTracker {
         }
     }
 
-    /// Updates the flap count for a target that goes down at `now`, and starts its hold-down. Going down
-    /// during a hold-down does not extend it.
+    /// Updates the count of flaps (failures soon after a recovery) for an address that goes down at `now`,
+    /// and starts its hold-down, the minimum time that it stays down. Going down during a hold-down does not
+    /// extend it.
     fn count_flap(&mut self, now: Instant, check: &HealthCheck) {
         let was_exempt = std::mem::take(&mut self.is_flap_exempt);
         if self.hold.is_some_and(|hold| hold.until > now) {

@@ -80,12 +80,14 @@ pub struct MemberVerdict {
 }
 
 impl MemberVerdict {
-    /// Returns whether the member passes its probes, ignoring hold-down.
+    /// Returns whether this node address passes its health probes, even if it is being held down for flapping
+    /// or partial failure.
     fn is_passing(&self) -> bool {
         matches!(self.without_hold_down, Verdict::Up | Verdict::Suspect { .. })
     }
 
-    /// Returns the verdict, ignoring hold-down, as seen by the vantage points of the region with this index.
+    /// Returns this node address's health as seen by the nameservers in the region with this index, ignoring
+    /// whether it is being held down for flapping or partial failure.
     fn verdict_in_region(&self, region: u32) -> Verdict {
         match (self.dissenting_regions >> region & 1, self.is_passing()) {
             (0, _) => self.without_hold_down,
@@ -222,9 +224,9 @@ impl HealthTable {
         })
     }
 
-    /// Returns the verdicts of `check` on the members of a pool, in the order of
-    /// [`Cluster::members`](crate::topology::cluster::Cluster::members). `checks` is the Plan's list of
-    /// checks.
+    /// Returns the health verdict of `check` on each of a cluster's node addresses in `family`, in the order
+    /// of [`Cluster::members`](crate::topology::cluster::Cluster::members). `checks` is the plan's list of
+    /// checks, which `check` indexes.
     pub fn pool_verdicts(
         &self,
         checks: &[Arc<HealthCheck>],
@@ -317,7 +319,8 @@ impl HealthTable {
         (entry.status, entry.fleet_verdict) = (before, fleet_verdict);
     }
 
-    /// Returns this nameserver's vote on a target.
+    /// Returns this nameserver's own view of a probed address's health, as the vote that it shares with the
+    /// other nameservers.
     pub fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
@@ -390,8 +393,8 @@ impl HealthTable {
         until
     }
 
-    /// Discards this nameserver's verdict on a target that other vantage points probe from now on. Responses
-    /// keep using it for a short time, until those vote.
+    /// Discards this nameserver's health verdict on an address that other nameservers probe from now on. DNS
+    /// responses keep using it for a short time, until those report theirs.
     pub fn hand_off_target(&mut self, target: TargetId, now: Instant) {
         let effective = self.entry(target).member_verdict().verdict;
         let entry = &mut self.entries[target.0 as usize];
@@ -401,7 +404,8 @@ impl HealthTable {
         }
     }
 
-    /// Stores a detail that a probe collected. Returns `None` if the target was removed, is now probed
+    /// Stores a certificate expiry, load, drain request or warning that a probe collected, and returns the ID
+    /// of the probed target and the change. Returns `None` if the target was removed, is now probed
     /// differently, or reported the same detail before. Loads are compared as whole percentages. The returned
     /// change is `CertificateChange::Other` for every detail except certificates.
     pub fn record_detail(
@@ -462,8 +466,9 @@ impl HealthTable {
     }
 }
 
-/// Returns when a member that must pass `min_up` of several checks recovered, which is when the `min_up`-th
-/// of them recovered. Checks that were never down count as the earliest.
+/// Returns when an address that must pass `min_up` of several checks recovered, which is when the `min_up`-th
+/// of them recovered. `layers` yields its verdict under each check. Checks that were never down count as the
+/// earliest.
 fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdict>) -> Option<Instant> {
     let up = layers.filter(|layer| matches!(layer.without_hold_down, Verdict::Up | Verdict::Suspect { .. }));
     let mut times: Vec<_> = up.map(|layer| layer.recovered_at).collect();

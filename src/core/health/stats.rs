@@ -85,7 +85,8 @@ impl Default for HealthStats {
 }
 
 impl HealthStats {
-    /// Sets the detection deadlines, by check key, against which later failures are measured.
+    /// Sets, by health check key, the maximum time that a failed address may stay in DNS responses. Later
+    /// failures are measured against these deadlines.
     pub fn set_detection_deadlines(&self, deadlines: HashMap<Arc<str>, Duration>) {
         *lock_ignore_poison(&self.detection_deadlines) = deadlines;
     }

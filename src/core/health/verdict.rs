@@ -169,12 +169,14 @@ pub struct FailureCause {
 }
 
 impl FailureCause {
-    /// Creates a failure other than a refused connection.
+    /// Creates a probe failure other than a refused connection. `layer` names how far the probe got, as one
+    /// of `FAILURE_LAYERS`.
     pub fn new(layer: &'static str, message: impl Into<Arc<str>>) -> FailureCause {
         FailureCause { layer, message: message.into(), is_refused: false }
     }
 
-    /// Creates the failure for a refused connection.
+    /// Creates the probe failure for a refused connection. `layer` names how far the probe got, as one of
+    /// `FAILURE_LAYERS`.
     pub fn refused(layer: &'static str) -> FailureCause {
         FailureCause { layer, message: REFUSED.into(), is_refused: true }
     }

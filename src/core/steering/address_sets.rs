@@ -29,8 +29,9 @@ pub struct AddressSet<'s> {
 }
 
 impl<'s> AddressSet<'s> {
-    /// Creates a set from concatenated addresses. `verdict_due` is the earliest time at which the verdict of
-    /// a suspect address among them is due.
+    /// Creates a set from concatenated wire-format addresses. If any of them is suspect (failing probes, but
+    /// not yet declared down), `verdict_due` is the earliest time at which such an address's health will be
+    /// decided.
     pub fn new(bytes: &'s [u8], verdict_due: Option<Instant>) -> AddressSet<'s> {
         AddressSet { bytes, verdict_due }
     }
@@ -56,8 +57,9 @@ impl<'s> AddressSet<'s> {
         }
     }
 
-    /// Returns the TTL for these addresses: `ttl_secs`, capped while an address is suspect at the time until
-    /// its verdict is due (whole seconds, at least 1).
+    /// Returns the TTL for these addresses. That is `ttl_secs`, but while an address is suspect (failing
+    /// probes, but not yet declared down), at most the time until its health will be decided, in whole
+    /// seconds and at least 1.
     #[inline]
     pub fn effective_ttl_secs(&self, ttl_secs: u32, now: Instant) -> u32 {
         cap_ttl(self.verdict_due, ttl_secs, now)
@@ -76,8 +78,9 @@ fn cap_ttl(verdict_due: Option<Instant>, ttl_secs: u32, now: Instant) -> u32 {
 }
 
 impl SlotAddressSets {
-    /// Serializes the sets of a slot table. `addresses` are the members' addresses; empty if clients reach
-    /// the cluster by name. `verdict_due` returns when a suspect member's verdict is due.
+    /// Converts to wire format the addresses that `table` selects for each slot (one of 64 equal shares of
+    /// the clients). `addresses` are the cluster's addresses by index; empty if clients reach the cluster by
+    /// name. `verdict_due` returns when a suspect address will be declared up or down.
     pub fn new(
         table: &SlotTable,
         addresses: &[IpAddr],
@@ -105,7 +108,7 @@ impl SlotAddressSets {
         SlotAddressSets { set_indices: table.set_indices, sets: sets.into(), bytes: bytes.into() }
     }
 
-    /// Returns whether any slot gets `address`.
+    /// Returns whether `address` is in the answer for any clients.
     pub fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(v4) => self.contains_bytes(&v4.octets()),
@@ -113,18 +116,18 @@ impl SlotAddressSets {
         }
     }
 
-    /// Returns whether any slot gets this address, given in wire format.
+    /// Returns whether this address, given in wire format, is in the answer for any clients.
     pub fn contains_bytes(&self, address: &[u8]) -> bool {
         let set_bytes = |set: &AddressSetSpan| &self.bytes[set.offset as usize..][..usize::from(set.len)];
         self.sets.iter().any(|set| set_bytes(set).chunks_exact(address.len()).any(|entry| entry == address))
     }
 
-    /// Returns the bytes of each address set that some slot gets.
+    /// Returns each address set that some clients get as their answer, as concatenated wire-format addresses.
     pub fn iter_sets(&self) -> impl Iterator<Item = &[u8]> {
         self.sets.iter().map(|set| &self.bytes[set.offset as usize..][..usize::from(set.len)])
     }
 
-    /// Returns the addresses for `slot`.
+    /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients).
     #[inline]
     pub fn get(&self, slot: u8) -> AddressSet<'_> {
         let set = self.sets[usize::from(self.set_indices[usize::from(slot & 63)])];

@@ -14,8 +14,9 @@ use super::compile::PolicyMap;
 use crate::topology::cluster::IpFamily;
 use crate::topology::geo::location_table::LocationTable;
 
-/// Returns each list's fraction of the clients of a family within the key `ranges`; the fractions add up
-/// to 1. `runs` yields (first key, list) in ascending order.
+/// Returns the fraction of a family's clients in `ranges` that gets each cluster preference list; the
+/// fractions add up to 1. `runs` yields (first address, list index) in ascending order. Addresses are given
+/// as their leading 64 bits, left-aligned.
 pub(super) fn list_weights(
     list_count: usize,
     family: IpFamily,
@@ -43,8 +44,9 @@ pub(super) fn list_weights(
     weights
 }
 
-/// Splits the key `ranges` at the map's prefix boundaries, and calls `visit(list, first_key, last_key)` for
-/// each part in order.
+/// Splits the address `ranges` at the map's prefix boundaries, and calls `visit(list, first, last)` for each
+/// part in order, with the index of its cluster preference list. Addresses are given as their leading 64
+/// bits, left-aligned.
 pub fn for_each_list_range(
     policy_map: &PolicyMap,
     family: IpFamily,
@@ -66,7 +68,8 @@ pub fn for_each_list_range(
     }
 }
 
-/// Returns the number of clients in the keys `first..=last`: addresses in IPv4, /48s in IPv6.
+/// Returns the number of clients in `first..=last`: addresses in IPv4, /48s in IPv6. The bounds are the
+/// leading 64 bits of an address, left-aligned.
 pub fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
     let keys = (last - first) as f64 + 1.0;
     match family {
@@ -80,7 +83,8 @@ pub fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
     key | u64::MAX.checked_shr(prefix_len.into()).unwrap_or(0)
 }
 
-/// Returns the inclusive ranges of public keys that have a location, or all public ranges if none has one.
+/// Returns the inclusive ranges of public addresses that have a location, or all public ranges if none has
+/// one. The bounds are the leading 64 bits of an address, left-aligned.
 pub fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec<(u64, u64)> {
     let public = public_ranges(family);
     let with_location = merge_located_ranges(
@@ -119,7 +123,7 @@ pub fn intersect_ranges(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
     intersection
 }
 
-/// Returns the first and last key of a network.
+/// Returns the first and last address of a network as keys: their leading 64 bits, left-aligned.
 pub fn prefix_key_range(address: IpAddr, prefix_len: u8) -> (u64, u64) {
     let key = match address {
         IpAddr::V4(v4) => u64::from(u32::from(v4)) << 32,
@@ -146,8 +150,8 @@ fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, 
     ranges
 }
 
-/// Returns the inclusive ranges of public keys. Excludes special-purpose blocks and, in IPv6, 6to4 and
-/// Teredo, whose clients count as IPv4.
+/// Returns the inclusive ranges of public addresses as keys (their leading 64 bits, left-aligned). Excludes
+/// special-purpose blocks and, in IPv6, 6to4 and Teredo, whose clients count as IPv4.
 pub fn public_ranges(family: IpFamily) -> Vec<(u64, u64)> {
     let special = unroutable_blocks().filter(|block| IpFamily::from_address(block.address()) == family);
     let mut blocks: Vec<_> =

@@ -16,7 +16,8 @@ pub struct PoolAvailability {
 }
 
 impl PoolAvailability {
-    /// Returns whether the pool is up and open for `slot`.
+    /// Returns whether this pool (a cluster's addresses in one family) is up and currently takes the clients
+    /// in `slot`, one of 64 equal shares of the clients.
     #[inline]
     pub fn accepts_slot(self, slot: u8) -> bool {
         self.status == PoolStatus::Up && self.open_slots >> (slot & 63) & 1 == 1
@@ -64,7 +65,8 @@ pub enum NoClusterReason {
 }
 
 impl NoClusterReason {
-    /// Returns the name of the resulting answer in `explain`, drills and reports.
+    /// Returns the name of the response that clients get instead of addresses, `nodata` or `servfail`, as
+    /// shown in `explain`, drills and reports.
     pub fn name(self) -> &'static str {
         match self {
             NoClusterReason::FamilyDown => "nodata",
@@ -122,11 +124,12 @@ impl ChoiceReason {
     }
 }
 
-/// Chooses a cluster from `list` (best first), starting at `start_rank` and wrapping around at the end.
+/// Chooses a cluster from `list` (best first) for the clients in `slot`, one of 64 equal shares of the
+/// clients. The search starts at position `start_rank` and wraps around at the end.
 ///
-/// Takes the first cluster in the best of these categories: up and open for `slot`; up and open for other
-/// slots; up and fully closed; below `min_nodes`; never probed; drained. Returns `None` if all are down: see
-/// [`choose_last_resort`].
+/// Takes the first cluster in the best of these categories: up and accepting `slot`; up and accepting other
+/// slots; up but accepting none; below `min_nodes`; never probed; drained. Returns `None` if all are down:
+/// see [`choose_last_resort`].
 #[inline]
 pub fn choose_cluster(
     list: &[ClusterId],
@@ -147,7 +150,8 @@ pub fn choose_cluster(
     choose_alternative(list, start_rank, slot, availability)
 }
 
-/// Slow path of `choose_cluster`, for when the cluster at `start_rank` does not accept the slot.
+/// Searches `list` for the most usable cluster when the one at position `start_rank` is not up or does not
+/// accept `slot` (one of 64 equal shares of the clients). This is the slow path of `choose_cluster`.
 fn choose_alternative(
     list: &[ClusterId],
     start_rank: u8,

@@ -38,8 +38,9 @@ pub enum AddressSource {
 }
 
 impl SteeringClient {
-    /// Determines the client of a query from `peer` with an optional ECS `subnet`. `located` holds the
-    /// special-purpose networks that the operator has configured.
+    /// Determines the address to steer by for a query from `peer`: that of the ECS `subnet`, or else the
+    /// resolver's. A subnet in a special-purpose block, such as a private network, is used only if the
+    /// operator has given it a location, which `located` records.
     #[inline]
     pub fn new(subnet: Option<&ClientSubnet>, peer: IpAddr, located: &LocatedNetworks) -> SteeringClient {
         let Some(address) = subnet.and_then(ClientSubnet::address) else {
@@ -115,7 +116,8 @@ impl LocatedNetworks {
         if address.is_ipv4() { &mut self.v4 } else { &mut self.v6 }
     }
 
-    /// Returns the position of an address relative to these networks.
+    /// Returns whether `address` is inside or outside these networks, with a prefix length for the ECS scope:
+    /// that of the network that contains it, or else the shortest that excludes all of them.
     pub fn classify(&self, address: IpAddr) -> NetworkPosition {
         let ranges = if address.is_ipv4() { &self.v4 } else { &self.v6 };
         let key = left_aligned_bits(address);

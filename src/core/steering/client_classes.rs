@@ -65,7 +65,8 @@ pub(super) struct SegmentMap {
 }
 
 impl SegmentMap {
-    /// Returns the number stored for a segment.
+    /// Returns the number, such as a preference list index, that is stored for the address range's
+    /// combination of location and matching policy prefixes.
     #[inline]
     pub(super) fn get(&self, segment: AddressSegment) -> u32 {
         match segment.match_id {
@@ -74,7 +75,8 @@ impl SegmentMap {
         }
     }
 
-    /// Counts the segments of a family by location and prefix match.
+    /// Counts how many address ranges of a family have each combination of location and matching policy
+    /// prefixes.
     fn count_segments(
         family: IpFamily,
         locations: &LocationTable,
@@ -96,7 +98,8 @@ impl SegmentMap {
 }
 
 impl<'a> ClientProfiles<'a> {
-    /// Collects the profiles of all address segments.
+    /// Collects the kinds of client that a policy can tell apart: one profile for each combination of
+    /// location and matching policy prefixes that occurs in the address space.
     pub(super) fn new(locations: &'a LocationTable, prefix_matches: &PrefixMatchTable) -> ClientProfiles<'a> {
         let count = |family| move || SegmentMap::count_segments(family, locations, prefix_matches);
         let (v4, v6) = join(count(IpFamily::V4), count(IpFamily::V6));
@@ -127,8 +130,8 @@ impl<'a> ClientProfiles<'a> {
         }
     }
 
-    /// Converts the profiles into a map from segment to list index. `profile_lists` gives each profile's
-    /// list.
+    /// Returns a map from each address range to the index of its cluster preference list. `profile_lists`
+    /// gives that index for each profile (a combination of location and matching policy prefixes).
     pub(super) fn into_segment_lists(self, profile_lists: &[u32]) -> SegmentMap {
         let replace_with_list = |profile: &mut u32| {
             *profile = profile_lists.get(*profile as usize).copied().unwrap_or(NO_PROFILE)
@@ -139,8 +142,9 @@ impl<'a> ClientProfiles<'a> {
         map
     }
 
-    /// Ranks all profiles at the finest granularity that stays within the limits. Returns the ranked lists
-    /// and each profile's list.
+    /// Computes a cluster preference list for each profile (a combination of location and matching policy
+    /// prefixes). Similar profiles share a list, at the finest granularity that keeps the lists within their
+    /// size limits. Returns the lists and each profile's list index.
     pub(super) fn rank_all(
         &self,
         ranker: &ClusterRanker<'_>,
@@ -158,7 +162,9 @@ impl<'a> ClientProfiles<'a> {
         })
     }
 
-    /// Ranks all profiles at one `granularity`. Returns `None` if that needs more than `max_lists` lists.
+    /// Computes a cluster preference list for each client profile. `granularity` says how alike two profiles'
+    /// best clusters must be for them to share a list. Returns `None` if that needs more than `max_lists`
+    /// lists.
     fn rank_at_granularity(
         &self,
         ranker: &ClusterRanker<'_>,
@@ -203,7 +209,8 @@ impl<'a> ClientProfiles<'a> {
         })
     }
 
-    /// Returns the location and prefix match index of each profile.
+    /// Iterates over the kinds of client that the policy can tell apart, each as a location and the index of
+    /// the set of policy prefixes that contain the client.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'a GeoLocation, u32)> {
         self.profiles.iter().map(|&(location, match_id, _)| (&self.locations[location as usize], match_id))
     }
@@ -234,8 +241,9 @@ struct RankedListsBuilder {
 }
 
 impl RankedListsBuilder {
-    /// Classifies `profiles` and sums their costs per class. Returns `None` if there are more than
-    /// `max_lists` classes.
+    /// Groups `profiles`, given as (location index, prefix match index, address range count), into classes
+    /// that can share a cluster preference list, and sums each class's costs per cluster. Returns `None` if
+    /// there are more than `max_lists` classes.
     fn new(
         ranker: &ClusterRanker<'_>,
         prefix_matches: &PrefixMatchTable,
@@ -276,7 +284,9 @@ impl RankedListsBuilder {
         Some(builder)
     }
 
-    /// Adds one set of client costs to the sums of the lists in `weights`, and drains `weights`.
+    /// Adds `client_costs`, the per-cluster costs of some clients, to the cost sums of their preference
+    /// lists. `weights` maps each list's index to the number of address ranges with these costs, and is
+    /// drained.
     fn flush_costs(
         &mut self,
         ranker: &ClusterRanker<'_>,
@@ -291,7 +301,8 @@ impl RankedListsBuilder {
         }
     }
 
-    /// Returns the index of a class's list, creating the list with `order` if the class is new.
+    /// Returns the index of the cluster preference list that the clients of `class` share. If the class is
+    /// new, creates the list with the clusters that `order` returns.
     fn get_or_create_list(&mut self, class: &ClientClass, order: impl FnOnce() -> Vec<usize>) -> u32 {
         if let Some(&list) = self.classes.get(class) {
             return list;
@@ -304,7 +315,8 @@ impl RankedListsBuilder {
         list
     }
 
-    /// Appends the results for the profiles that follow.
+    /// Merges in the preference lists and cost sums of `other`, which was built from the next batch of client
+    /// profiles.
     fn append(&mut self, other: RankedListsBuilder) {
         let lists: Vec<u32> = other
             .sums
@@ -329,7 +341,8 @@ struct ListCostSum {
 }
 
 impl ListCostSum {
-    /// Adds the costs of `segment_count` segments. `costs_ms` must already be multiplied by that count.
+    /// Adds the per-cluster costs of `segment_count` address ranges to the sums from which the list's mean
+    /// costs are computed. `costs_ms` must already be multiplied by that count.
     fn accumulate(&mut self, segment_count: f64, costs_ms: impl IntoIterator<Item = f64>) {
         self.segment_count += segment_count;
         for (sum, cost) in self.costs_ms.iter_mut().zip(costs_ms) {

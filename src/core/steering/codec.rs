@@ -106,7 +106,8 @@ impl PolicyMap {
     }
 }
 
-/// Reads a ranked list: length, clusters, costs, allowed clusters and flag. Returns `None` if truncated.
+/// Reads a cluster preference list: its length, clusters, costs, allowed clusters, and whether its clients
+/// have no known location. Returns `None` if the input is truncated.
 fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     let len = reader.read_u16()?;
     let clusters = (0..len).map(|_| reader.read_u16().map(ClusterId)).collect::<Option<_>>()?;

@@ -105,21 +105,22 @@ impl PolicyMap {
         }
     }
 
-    /// Looks up the ranked list and scope for an IPv4 client.
+    /// Looks up the cluster preference list and the ECS scope prefix length for an IPv4 client.
     #[inline]
     pub fn lookup_v4(&self, address: u32) -> PolicyMapEntry {
         let (list, prefix_len) = self.v4.get_v4(address);
         PolicyMapEntry { list, prefix_len, scope_len: prefix_len.max(self.spread.ipv4) }
     }
 
-    /// Looks up the ranked list and scope for an IPv6 client, given the upper 64 bits of its address.
+    /// Looks up the cluster preference list and the ECS scope prefix length for an IPv6 client, given the
+    /// upper 64 bits of its address.
     #[inline]
     pub fn lookup_v6(&self, upper: u64) -> PolicyMapEntry {
         let (list, prefix_len) = self.v6.get_v6(upper);
         PolicyMapEntry { list, prefix_len, scope_len: prefix_len.max(self.spread.ipv6).max(SCOPE_MIN_V6) }
     }
 
-    /// Looks up the ranked list and scope for a client.
+    /// Looks up the cluster preference list and the ECS scope prefix length for a client.
     #[inline]
     pub fn lookup(&self, address: IpAddr) -> PolicyMapEntry {
         match address {
@@ -128,15 +129,16 @@ impl PolicyMap {
         }
     }
 
-    /// Returns the list index for a resolver that sent no client subnet. The result is exact even for policy
-    /// prefixes longer than /24 or /56.
+    /// Returns the index of the cluster preference list for a resolver that sent no client subnet. The result
+    /// is exact even for policy prefixes longer than /24 or /56.
     #[inline]
     pub fn list_for_resolver(&self, address: IpAddr) -> u32 {
         let exact = if self.exact.is_empty() { None } else { self.exact.lookup(address) };
         exact.unwrap_or_else(|| self.lookup(address).list)
     }
 
-    /// Returns the vantage point that a list's clients belong to, if any.
+    /// Returns the index of the vantage point (a region from which the fleet measures paths to clusters)
+    /// nearest to the clients of preference list `list`, if they have one.
     #[inline]
     pub fn vantage_for_list(&self, list: u32) -> Option<u8> {
         self.vantages.get(list as usize).copied().filter(|vantage| *vantage != NO_VANTAGE)
@@ -151,8 +153,8 @@ impl PolicyMap {
     }
 }
 
-/// Compiles a policy into a map from address to ranked list. `candidates` are the policy's clusters that have
-/// addresses in the answer's family, in policy order.
+/// Compiles a policy into a map from client address to cluster preference list. `candidates` are the policy's
+/// clusters that have addresses in the answer's family, in policy order.
 pub fn compile_policy(
     policy: &Policy,
     candidates: &[ClusterId],
@@ -207,8 +209,9 @@ struct FamilyMapBuilder<'a> {
 }
 
 impl FamilyMapBuilder<'_> {
-    /// Builds the results for the family that `SHIFT` selects: the prefix map, the exact lists in subnets
-    /// that contain longer prefixes, and each list's fraction of the clients.
+    /// Builds the lookup tables for the address family that `SHIFT` selects. Returns the map from each /24 or
+    /// /56 to its cluster preference list, the per-address lists in subnets that contain longer policy
+    /// prefixes, and each list's fraction of the clients.
     fn build<const SHIFT: u32>(&self) -> (PrefixMap, ExactRuns, Arc<[f64]>) {
         let mut subnets = SubnetListBuilder::<SHIFT>::new(self.policy);
         let family = SubnetListBuilder::<SHIFT>::FAMILY;
@@ -238,7 +241,8 @@ impl FamilyMapBuilder<'_> {
     }
 }
 
-/// Collects the policy's prefixes that are longer than the maximum scope.
+/// Collects the policy's prefixes that are longer than the maximum ECS scope (/24 or /56), and notes for each
+/// whether its whole subnet gets the same cluster order as the prefix.
 fn collect_long_prefixes(policy: &Policy, map: &PolicyMap) -> Vec<LongPrefix> {
     let mut long_prefixes: Vec<Prefix> = policy_prefixes(policy)
         .map(|entry| entry.0)

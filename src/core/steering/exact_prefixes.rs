@@ -38,7 +38,8 @@ impl ExactLists {
         Some(ExactLists { v4: ExactRuns::decode(reader)?, v6: ExactRuns::decode(reader)? })
     }
 
-    /// Returns the list index for an address, or `None` if the prefix map determines it.
+    /// Returns the index of the cluster preference list for an address whose /24 or /56 contains a longer
+    /// policy prefix. Returns `None` for other addresses, whose list the per-subnet prefix map determines.
     #[inline]
     pub fn lookup(&self, address: IpAddr) -> Option<u32> {
         match address {
@@ -47,12 +48,13 @@ impl ExactLists {
         }
     }
 
-    /// Returns the number of address ranges that have an exact list.
+    /// Returns the number of address ranges that have their own cluster preference list because their /24 or
+    /// /56 contains a longer policy prefix.
     pub fn len(&self) -> usize {
         [&self.v4, &self.v6].iter().flat_map(|runs| &runs.0).filter(|run| run.1 != USE_PREFIX_MAP).count()
     }
 
-    /// Returns whether there are no exact lists.
+    /// Returns whether no address needs a lookup finer than its /24 or /56.
     pub fn is_empty(&self) -> bool {
         self.v4.0.is_empty() && self.v6.0.is_empty()
     }
@@ -77,7 +79,8 @@ impl ExactRuns {
             .map(ExactRuns)
     }
 
-    /// Returns the list index for an address, or `None` if the prefix map determines it.
+    /// Returns the index of the cluster preference list for an address whose /24 or /56 contains a longer
+    /// policy prefix. Returns `None` for other addresses, whose list the per-subnet prefix map determines.
     #[inline]
     fn lookup(&self, address: u128) -> Option<u32> {
         let end = self.0.partition_point(|run| run.0 <= address);
@@ -85,7 +88,8 @@ impl ExactRuns {
         (*list != USE_PREFIX_MAP).then_some(*list)
     }
 
-    /// Assigns a list to the addresses `start..=last`, which must come after all earlier ranges.
+    /// Assigns the cluster preference list with index `list` to the addresses `start..=last`, which must come
+    /// after all earlier ranges.
     pub(super) fn add_range(&mut self, start: u128, last: u128, list: u32) {
         let gap = self.0.pop_if(|run| run.0 == start);
         debug_assert!(gap.is_none_or(|gap| gap.1 == USE_PREFIX_MAP));

@@ -88,7 +88,8 @@ impl PolicyMapInput<'_> {
         hasher.finish128().as_u128()
     }
 
-    /// Compiles the map in its shareable form: see [`to_shareable`].
+    /// Compiles the policy into a map that has indices into the candidates in place of cluster IDs, so that
+    /// equivalent policies can share it: see [`to_shareable`].
     pub fn compile_shareable(&self, locations: &LocationTable) -> PolicyMap {
         to_shareable(
             &compile_policy(self.policy, self.candidates, self.inventory, locations),
@@ -96,8 +97,8 @@ impl PolicyMapInput<'_> {
         )
     }
 
-    /// Converts a shareable map (see [`to_shareable`]) into this policy's map: substitutes its cluster IDs
-    /// and applies its shares.
+    /// Converts a map that equivalent policies share (see [`to_shareable`]) into this policy's own map:
+    /// substitutes its cluster IDs and applies its percentage traffic splits.
     pub fn instantiate(&self, shareable: &PolicyMap) -> PolicyMap {
         let cluster_id =
             |position: ClusterId| self.candidates.get(usize::from(position.0)).copied().unwrap_or(position);

@@ -44,7 +44,8 @@ pub struct SlotTable {
 }
 
 impl SlotTable {
-    /// Returns a slot's members as a mask: bit n is member n.
+    /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients), as a mask: bit
+    /// n is the cluster's nth address in this family.
     #[inline]
     pub fn member_mask(&self, slot: u8) -> u128 {
         self.sets[usize::from(self.set_indices[usize::from(slot % SLOTS)])]
@@ -70,16 +71,16 @@ struct PoolMember<'a> {
 }
 
 impl NodeAssignment {
-    /// Computes the assignment for a cluster's addresses in one family. Addresses beyond
-    /// [`FAMILY_ADDRESSES_MAX`] get no slot.
+    /// Computes, for each slot (one of 64 equal shares of the clients), an order of preference over a
+    /// cluster's addresses in one family. Addresses beyond [`FAMILY_ADDRESSES_MAX`] get no slot.
     pub fn new(cluster: &Cluster, family: IpFamily) -> NodeAssignment {
         let members = collect_members(cluster, family);
         let fingerprint = fingerprint_members(&members);
         NodeAssignment::from_members(members, fingerprint)
     }
 
-    /// Like [`NodeAssignment::new`], but reuses the assignment in `cache` that has the same members, if there
-    /// is one.
+    /// Like [`NodeAssignment::new`], orders a cluster's addresses for each share of the clients, but reuses
+    /// the result in `cache` for the same nodes, addresses and weights, if there is one.
     pub fn new_cached(cluster: &Cluster, family: IpFamily, cache: &AssignmentCache) -> Arc<NodeAssignment> {
         let members = collect_members(cluster, family);
         let fingerprint = fingerprint_members(&members);
@@ -89,12 +90,13 @@ impl NodeAssignment {
             .unwrap_or_else(|| Arc::new(NodeAssignment::from_members(members, fingerprint)))
     }
 
-    /// Returns the hash of the members.
+    /// Returns the hash of the nodes, addresses and weights that the assignment was computed from.
     pub fn fingerprint(&self) -> u128 {
         self.fingerprint
     }
 
-    /// Computes each slot's order of preference over `members`.
+    /// Computes an order of preference over the addresses in `members` for each slot (one of 64 equal shares
+    /// of the clients). Each node comes first in a number of slots proportional to its weight.
     fn from_members(mut members: Vec<PoolMember<'_>>, fingerprint: u128) -> NodeAssignment {
         assign_quotas(&mut members);
         let mut scores: Vec<(u128, u8, u8)> = Vec::with_capacity(members.len() * usize::from(SLOTS));
@@ -126,8 +128,9 @@ impl NodeAssignment {
         NodeAssignment { orders: orders.into(), member_count: members.len(), fingerprint }
     }
 
-    /// Selects for each slot the first `max_addresses` members that are up, in the slot's order. `up_mask`
-    /// returns the members that are up for a slot: bit n is member n.
+    /// Selects the answer for each slot (one of 64 equal shares of the clients): the first `max_addresses`
+    /// addresses that are up, in the slot's order of preference. `up_mask` returns the addresses that are up
+    /// for a slot: bit n is address n.
     pub fn build_slot_table(&self, max_addresses: u8, up_mask: impl Fn(u8) -> u128) -> SlotTable {
         let mut sets: Vec<u128> = Vec::new();
         let mut set_indices = [0; SLOTS as usize];
@@ -142,7 +145,8 @@ impl NodeAssignment {
         SlotTable { set_indices, sets }
     }
 
-    /// Returns the mask of the first `max_addresses` members of `up_mask`, in a slot's order.
+    /// Selects the first `max_addresses` addresses of `up_mask`, in the order of preference of `slot` (one of
+    /// 64 equal shares of the clients). In both masks, bit n is address n.
     pub fn select_members(&self, slot: u8, max_addresses: u8, up_mask: u128) -> u128 {
         let order = &self.orders[usize::from(slot % SLOTS) * self.member_count..][..self.member_count];
         let up_mask = order.iter().filter(|&&member| up_mask >> member & 1 == 1);
@@ -150,7 +154,8 @@ impl NodeAssignment {
     }
 }
 
-/// Collects up to [`FAMILY_ADDRESSES_MAX`] addresses of a family, without quotas.
+/// Collects up to [`FAMILY_ADDRESSES_MAX`] of a cluster's addresses in one family, each with its node's name
+/// and weight. Their quotas of the clients are left at 0.
 fn collect_members(cluster: &Cluster, family: IpFamily) -> Vec<PoolMember<'_>> {
     let all = cluster.members(family).take(FAMILY_ADDRESSES_MAX);
     all.map(|(node, address)| PoolMember {
@@ -170,7 +175,8 @@ fn fingerprint_members(members: &[PoolMember<'_>]) -> u128 {
     hash.finish128().as_u128()
 }
 
-/// Divides the slots among nodes by weight, then divides each node's slots evenly among its addresses.
+/// Sets the number of slots (64 equal shares of the clients) in which each address comes first. Divides the
+/// slots among nodes by weight, then divides each node's slots evenly among its addresses.
 ///
 /// Using two steps keeps a node with many addresses as close to its share as a node with one address.
 fn assign_quotas(members: &mut [PoolMember<'_>]) {

@@ -18,7 +18,8 @@ pub struct PathCosts<'a> {
 }
 
 impl<'a> PathCosts<'a> {
-    /// Prepares to compute the costs of paths to `candidates`.
+    /// Prepares to compute the RTTs from clients to the `candidates` as `policy` measures or estimates them,
+    /// ignoring the preferences of its rules.
     pub fn new(policy: &'a Policy, candidates: &'a [ClusterId], inventory: &'a Inventory) -> PathCosts<'a> {
         let has_prefix_rows = policy.rtt_rows.iter().any(|row| matches!(row.source, RttSource::Prefix(_)));
         PathCosts {
@@ -29,8 +30,9 @@ impl<'a> PathCosts<'a> {
         }
     }
 
-    /// Returns the prefix match index of an address, given as a key (see [`super::address_weights`]). Clients
-    /// with the same location and prefix match have the same path costs.
+    /// Returns an ID for the set of policy prefixes that contain an address, given as its leading 64 bits
+    /// (see [`super::address_weights`]). Clients with the same location and ID have the same RTTs to all
+    /// clusters.
     pub fn prefix_match_id(&self, family: IpFamily, key: u64) -> u32 {
         let Some(table) = &self.prefix_matches else { return 0 };
         let (runs, address) = match family {
@@ -40,8 +42,9 @@ impl<'a> PathCosts<'a> {
         runs[runs.partition_point(|(start, _)| *start <= address) - 1].1
     }
 
-    /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. Returns `None`
-    /// if file order applies instead, or if the cluster has no location.
+    /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. `match_id`
+    /// identifies the policy prefixes that contain the client. Returns `None` if clusters are ranked in
+    /// configuration order instead, or if the cluster has no location.
     pub fn rtt_ms(&mut self, location: &GeoLocation, match_id: u32, cluster: ClusterId) -> Option<f64> {
         let position = self.candidates.iter().position(|id| *id == cluster)?;
         let no_match = PrefixMatch::default();

@@ -73,7 +73,8 @@ pub struct PoolState {
 }
 
 impl PoolState {
-    /// Closes the pool for all slots, so that it is chosen only if no other cluster is up.
+    /// Stops this cluster's addresses from accepting any share of the clients, so that they are chosen only
+    /// if no other cluster is up.
     pub fn close(&mut self) {
         (self.availability.open_slots, self.accepting) = (0, 0);
     }
@@ -91,13 +92,14 @@ impl PoolHealth {
         }
     }
 
-    /// Computes the state for a service that uses all members.
+    /// Computes how usable the cluster is, and which of its addresses may be served, for a service that uses
+    /// all addresses in this pool.
     pub fn state_for_all_members(&self) -> PoolState {
         self.compute_state(u128::MAX, self.min_nodes.into())
     }
 
-    /// Computes the state for a service that uses only the `selected` members. If these are on fewer than
-    /// `min_nodes` nodes, all of them are required.
+    /// Computes how usable the cluster is for a service that uses only the `selected` addresses (bit n is
+    /// address n). If these are on fewer than `min_nodes` nodes, all of them are required.
     pub fn state_for_members(&self, selected: u128) -> PoolState {
         let mut state = self.compute_state(selected, self.count_nodes(selected).min(self.min_nodes.into()));
         if state.is_mostly_failing {
@@ -106,7 +108,8 @@ impl PoolHealth {
         state
     }
 
-    /// Computes the state of the `selected` members, of which `min_nodes` nodes must be up.
+    /// Computes how usable the `selected` addresses (bit n is address n) are as a whole, and which of them
+    /// may be served. At least `min_nodes` of their nodes must be up.
     fn compute_state(&self, selected: u128, min_nodes: usize) -> PoolState {
         let (results, forced) = (&self.check_results, self.overrides.forced_up);
         let admitted = self.overrides.eligible_members() & selected;
@@ -151,25 +154,28 @@ impl PoolHealth {
         state
     }
 
-    /// Returns the members that may serve the clients of a slot.
+    /// Returns the mask of addresses that may be served to `slot` (one of 64 equal shares of the clients),
+    /// taking the slow start of recovered nodes into account.
     pub fn eligible_members(&self, state: &PoolState, slot: u8) -> u128 {
         self.filter_by_slow_start(state.answering, slot)
     }
 
-    /// Returns the number of slots, out of 64, in which a member gets new clients.
+    /// Returns the number of slots (64 equal shares of the clients) in which the address with index `member`
+    /// gets new clients.
     pub fn slot_count(&self, state: &PoolState, member: usize) -> u8 {
         let bit = state.accepting & (1 << member);
         let slow_start = self.slow_starts.iter().find(|(member_bit, _)| *member_bit == bit);
         if bit == 0 { 0 } else { slow_start.map_or(SLOTS, |(_, slots)| *slots) }
     }
 
-    /// Returns the earliest time at which the verdict of a suspect member in `mask` is due.
+    /// Returns the earliest time at which a suspect address in `mask` (one that is failing probes, but not
+    /// yet down) is due to be declared up or down.
     pub fn earliest_verdict_due(&self, mask: u128) -> Option<Instant> {
         self.suspects.iter().filter(|(bit, _)| mask & bit != 0).map(|(_, until)| *until).min()
     }
 
-    /// Returns the members that are not fully in service. A service that uses none of them is up for all
-    /// slots.
+    /// Returns the mask of addresses that are not fully in service: not up, draining, excluded by an
+    /// override, or in slow start. A service that uses none of them is up for all clients.
     pub fn impaired_members(&self) -> u128 {
         let slow = self.slow_starts.iter().fold(0, |all, (bit, _)| all | bit);
         let serving =
@@ -177,15 +183,15 @@ impl PoolHealth {
         if self.failed_at.is_some() { u128::MAX } else { !serving }
     }
 
-    /// Counts the nodes that have a member in `mask`.
+    /// Counts the nodes that have an address in `mask`, in which bit n is the pool's nth address.
     pub fn count_nodes(&self, mask: u128) -> usize {
         let mut last = None;
         let nodes = member_indices(mask).map_while(|member| self.nodes.get(usize::from(member)));
         nodes.filter(|node| last.replace(*node) != Some(*node)).count()
     }
 
-    /// Filters `up` to the members whose slow start, if any, has reached `slot`. Returns all of `up` if none
-    /// remains.
+    /// Removes from the address mask `up` the recovering addresses whose slow start has not yet reached
+    /// `slot` (one of 64 equal shares of the clients). Returns all of `up` if none remains.
     fn filter_by_slow_start(&self, up: u128, slot: u8) -> u128 {
         let closed = self.slow_starts.iter().filter(|(_, slots)| !SlowStart::is_slot_regained(slot, *slots));
         match closed.fold(up, |open, (bit, _)| open & !bit) {
@@ -194,7 +200,8 @@ impl PoolHealth {
         }
     }
 
-    /// Returns the mask of slots that at least `min_nodes` nodes in `up` have regained or never lost.
+    /// Returns the mask of slots (64 equal shares of the clients) that the pool accepts while nodes are in
+    /// slow start: those that at least `min_nodes` nodes with an address in `up` have regained or never lost.
     fn open_slots(&self, up: u128, min_nodes: usize) -> u64 {
         let slow = || self.slow_starts.iter().filter(|(bit, _)| up & bit != 0);
         if slow().next().is_none() {

@@ -37,7 +37,7 @@ pub enum PrefixOwner {
     RttRow(u32),
 }
 
-/// Returns all prefixes of a policy with their owners.
+/// Returns all network prefixes in a policy, each with the rule or RTT table row that lists it.
 pub fn policy_prefixes(policy: &Policy) -> impl Iterator<Item = (Prefix, PrefixOwner)> {
     let rules = (0..).zip(&policy.rules).flat_map(|(index, rule)| {
         rule.clients.prefixes.iter().map(move |&prefix| (prefix, PrefixOwner::Rule(index)))
@@ -60,7 +60,8 @@ pub fn prefix_bounds(prefix: Prefix) -> (u128, u128) {
 }
 
 impl PrefixMatch {
-    /// Computes the match for one address by scanning all prefixes of the policy.
+    /// Finds the rules and RTT table rows whose prefixes contain `address`, by scanning all prefixes of the
+    /// policy.
     pub fn for_address(policy: &Policy, address: IpAddr) -> PrefixMatch {
         let mut entries: Vec<(Prefix, PrefixOwner)> =
             policy_prefixes(policy).filter(|(prefix, _)| prefix.contains(address)).collect();
@@ -72,7 +73,8 @@ impl PrefixMatch {
         prefix_match
     }
 
-    /// Returns the match inside a longer, nested prefix that `owners` list. If two rows are for the same
+    /// Returns the rules and RTT rows that apply inside a longer, nested prefix: these, plus the `owners`
+    /// that list that prefix. Its rows replace those of the outer prefix. If two of its rows are for the same
     /// cluster, the first one wins.
     fn with_nested_prefix(
         &self,
@@ -101,7 +103,8 @@ impl PrefixMatch {
 }
 
 impl PrefixMatchTable {
-    /// Computes the prefix matches of all addresses under a policy.
+    /// Builds a table that gives, for every address, the policy's rules and RTT rows whose prefixes contain
+    /// it.
     pub fn new(policy: &Policy) -> PrefixMatchTable {
         let mut interner = MatchInterner {
             matches: vec![PrefixMatch::default()],
@@ -131,7 +134,7 @@ struct MatchInterner {
 }
 
 impl MatchInterner {
-    /// Returns the index of a match, adding it if it is new.
+    /// Returns the index of a set of matching rules and RTT rows, adding the set if it is new.
     fn intern(&mut self, prefix_match: PrefixMatch) -> u32 {
         *self.ids.entry(prefix_match).or_insert_with_key(|prefix_match| {
             self.matches.push(prefix_match.clone());
@@ -139,8 +142,9 @@ impl MatchInterner {
         })
     }
 
-    /// Converts sorted prefixes, given as (first address, last address, owner), into `(start, match index)`
-    /// runs in one sweep. Prefixes may nest but never overlap partially.
+    /// Flattens sorted prefixes, given as (first address, last address, rule or RTT row), into disjoint
+    /// address runs in one sweep. Each run is its start and the index of the set of rules and rows that match
+    /// there. Prefixes may nest but never overlap partially.
     fn flatten_prefixes(
         &mut self,
         entries: &[(u128, u128, PrefixOwner)],

@@ -116,7 +116,8 @@ pub(super) struct ClientClass {
 }
 
 impl ClientClass {
-    /// Returns why the cluster at `rank` has that rank.
+    /// Returns why the cluster at position `rank` of these clients' preference list is there: a rule, its
+    /// cost, its distance to the best cluster, or configuration order.
     pub(super) fn rank_reason(&self, rank: usize) -> RankReason {
         match self.tail {
             _ if rank < self.listed_count => RankReason::Rule,
@@ -275,7 +276,8 @@ impl<'a> ClusterRanker<'a> {
         self.rules.first_match(location, prefix_match)
     }
 
-    /// Computes a client's cost for each candidate, and stores the result in `client_costs`.
+    /// Computes a client's measured or estimated RTT to each candidate cluster, and stores the result in
+    /// `client_costs`.
     pub(super) fn compute_costs(
         &self,
         location: &GeoLocation,
@@ -338,7 +340,9 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Computes the class of a client to which `rule` applies. Overwrites `class` to reuse its allocation.
+    /// Computes a client's class: the properties, such as its best clusters, that other clients must have in
+    /// common with it to share its preference list. `rule` is the index of the rule that matches the client,
+    /// and `granularity` says how many clusters are compared. Overwrites `class` to reuse its allocation.
     pub(super) fn classify(
         &self,
         rule: Option<usize>,
@@ -391,9 +395,10 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Appends the clusters that the rule lists to `head`. In the first group, the cheapest clusters come
-    /// first, as many as `granularity` distinguishes. The rest of that group and all later groups are sorted
-    /// by distance to the cheapest cluster, so that groups create no more classes than distance does.
+    /// Appends the clusters that the rule lists to `head`, the start of a client's preference list. In the
+    /// rule's first group of interchangeable clusters, the cheapest come first, as many as `granularity`
+    /// distinguishes. The rest of that group and all later groups are sorted by distance to the cheapest
+    /// cluster, so that groups create no more distinct lists than distance does.
     fn extend_by_rule(
         &self,
         head: &mut Vec<usize>,
@@ -422,8 +427,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Extends `head` to `len` entries with the cheapest clusters that it lacks, taken from `group` or else
-    /// from all candidates.
+    /// Extends `head`, the start of a client's preference list, to `len` entries with the cheapest clusters
+    /// that it lacks, taken from `group` or else from all candidates.
     fn extend_by_cost(
         &self,
         head: &mut Vec<usize>,
@@ -463,7 +468,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Returns the full order of candidates for a class.
+    /// Returns the complete cluster preference order for a class of clients, as indices among the candidates:
+    /// the class's leading clusters, then any others that it may use.
     pub(super) fn candidate_order(&self, class: &ClientClass) -> Vec<usize> {
         let all: &mut dyn Iterator<Item = usize> = match class.tail {
             TailOrder::NearestTo(best) => &mut self.neighbors[best].iter().copied(),
@@ -477,8 +483,9 @@ impl<'a> ClusterRanker<'a> {
         class.head.iter().copied().chain(all.filter(|&position| is_in_tail[position])).collect()
     }
 
-    /// Fills `costs` with a client's cost for each cluster in `order` (a whole list or its head), adjusted so
-    /// that costs never decrease.
+    /// Fills `costs` with a client's cost for each cluster in `order`, adjusted so that costs never decrease.
+    /// `order` is the whole preference list of `class`, or its head (the leading clusters that define the
+    /// class).
     ///
     /// A cluster that a rule lists costs no more than those after it, since the rule prefers it. A cluster
     /// after the head costs at least as much as those before it.

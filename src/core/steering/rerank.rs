@@ -51,8 +51,9 @@ struct PendingPenalty {
 }
 
 impl PathPenalty {
-    /// Updates the penalty from `rise_ms`, the path's latency above its baseline. `None` means unknown and
-    /// counts as no rise.
+    /// Updates the penalty that demotes a cluster with a degraded network path. `rise_ms` is the path's
+    /// latency above its usual level; `None` means unknown and counts as no rise. The penalty changes only
+    /// once the change has lasted for a while.
     pub fn update(&mut self, rise_ms: Option<f32>, quality: QualityWeight, now: Instant) {
         let latest_ms = undamped_penalty_ms(rise_ms.unwrap_or(0.0), quality);
         let step = (self.ms * PENALTY_STEP_FRACTION).max(PENALTY_STEP_MS);
@@ -99,8 +100,8 @@ impl PathPenalty {
     }
 }
 
-/// Returns the penalty, in whole ms, for a latency `rise_ms` above the baseline, before
-/// [`PathPenalty::update`] damps it.
+/// Returns the ranking penalty, in whole ms, for a path whose latency is `rise_ms` above its usual level,
+/// before [`PathPenalty::update`] damps it. `quality` gives the rise to tolerate and the weight of the rest.
 pub fn undamped_penalty_ms(rise_ms: f32, quality: QualityWeight) -> f32 {
     let excess = (rise_ms - quality.tolerate_ms).max(0.0);
     (excess * quality.weight).min(PENALTY_MAX_MS).round()
@@ -141,20 +142,24 @@ pub struct RankAdjustments {
 }
 
 impl RankAdjustments {
-    /// Returns the reranked form of a group's list, or `None` if it is unchanged.
+    /// Returns cluster preference list `list` of the service group `group`, as adjusted for degraded paths
+    /// and load, or `None` if it is unchanged.
     #[inline]
     pub fn reranked_list(&self, group: u16, list: u32) -> Option<&RerankedList> {
         self.groups.get(usize::from(group))?.lists.get(list as usize)?.as_ref()
     }
 
-    /// Returns a cluster's penalty in a group, in ms. `vantage` is the clients' vantage region, if they have
-    /// one.
+    /// Returns the ms added to a cluster's cost for the service group `group` because the path to it is
+    /// degraded. `vantage` is the region nearest to the clients from which the fleet measures paths, if they
+    /// have one.
     pub fn penalty_for(&self, vantage: Option<u8>, group: u16, cluster: ClusterId) -> f32 {
         let group_penalties = self.penalties_for(vantage).get(usize::from(group));
         group_penalties.and_then(|penalties| penalties.get(usize::from(cluster.0))).copied().unwrap_or(0.0)
     }
 
-    /// Returns the penalties for the clients of a vantage region, by group and cluster.
+    /// Returns the ms added to cluster costs because of degraded paths, indexed by service group and cluster.
+    /// `vantage` is the region nearest to the clients from which the fleet measures paths; `None` selects the
+    /// general penalties.
     pub fn penalties_for(&self, vantage: Option<u8>) -> &[Vec<f32>] {
         vantage
             .and_then(|vantage| self.vantage_penalties.get(usize::from(vantage)))

@@ -22,7 +22,8 @@ pub(super) struct AddressSegment {
     pub(super) match_id: u32,
 }
 
-/// Calls `visit` with each segment of a family, in address order.
+/// Calls `visit` with each segment (consecutive addresses with the same location and the same matching policy
+/// prefixes) of a family, in address order.
 pub(super) fn for_each_segment(
     family: IpFamily,
     locations: &LocationTable,
@@ -40,8 +41,8 @@ pub(super) fn for_each_segment(
     }
 }
 
-/// Merges location `ranges` and `match_runs` into segments. `to_address` converts the start of a range to an
-/// address.
+/// Calls `visit` with each stretch of addresses in which neither the location in `ranges` nor the matching
+/// policy prefixes in `match_runs` change. `to_address` converts the start of a range to an address.
 fn merge_into_segments<A: Copy>(
     ranges: &[LocationRange<A>],
     match_runs: &[(u128, u32)],

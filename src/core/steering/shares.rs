@@ -39,7 +39,8 @@ pub struct ShareGroup {
 }
 
 impl TrafficShare {
-    /// Returns the group that a bucket belongs to.
+    /// Returns the group of clusters that this percentage split puts first for the clients in `bucket`, one
+    /// of 1000 hash buckets of client networks.
     pub fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
         self.groups.iter().find(|group| group.buckets.contains(&bucket))
     }
@@ -59,8 +60,9 @@ pub struct ShareSplit {
 }
 
 impl PolicyMap {
-    /// Splits the clients by `shares`, adding a list for each group of a share. The original lists remain,
-    /// without clients, so that [`PolicyMap::without_share_split`] can restore them.
+    /// Applies the percentage traffic splits in `shares`: for each affected preference list and each cluster
+    /// group of its split, adds a list with that group first. The original lists remain, without clients, so
+    /// that [`PolicyMap::without_share_split`] can restore them.
     pub(super) fn split_by_shares(mut self, shares: &[TrafficShare]) -> PolicyMap {
         if shares.is_empty() {
             return self;
@@ -94,7 +96,7 @@ impl PolicyMap {
         self
     }
 
-    /// Returns the map as it was before it was split by shares.
+    /// Returns the map as it was before percentage traffic splits were applied to it.
     pub(super) fn without_share_split(&self) -> PolicyMap {
         let mut map = self.clone();
         if let Some(split) = map.split.take() {
@@ -104,8 +106,9 @@ impl PolicyMap {
         map
     }
 
-    /// Returns the final list index for a client whose map entry has `list`. Calls `bucket` only if the map
-    /// is split by shares.
+    /// Returns the index of a client's cluster preference list after percentage traffic splits, given the
+    /// index `list` from its map entry. `bucket` hashes the client's network to 0..1000, and is called only
+    /// if the map has such splits.
     #[inline]
     pub fn list_for_bucket(&self, list: u32, bucket: impl FnOnce() -> u16) -> u32 {
         match &self.split {
@@ -120,7 +123,8 @@ impl PolicyMap {
         }
     }
 
-    /// Returns each bucket range and its final list index, for clients whose map entry has `list`.
+    /// Returns how percentage traffic splits divide the clients of preference list `list`: each range of
+    /// their 1000 hash buckets, with the index of the list that it gets. Without a split, there is one range.
     pub fn bucket_lists(&self, list: u32) -> impl Iterator<Item = (Range<u16>, u32)> {
         let split = self.split.as_ref().map_or(&[][..], |split| &split.lists[list as usize]);
         let unsplit = split.is_empty().then_some((0..SHARE_BUCKETS, list));
@@ -128,7 +132,7 @@ impl PolicyMap {
     }
 }
 
-/// Returns the fraction of all clients in a range of buckets, 0..=1.
+/// Returns the fraction of all clients, 0..=1, that a range of the 1000 traffic-split hash buckets holds.
 pub fn bucket_fraction(buckets: &Range<u16>) -> f64 {
     f64::from(buckets.end - buckets.start) / f64::from(SHARE_BUCKETS)
 }

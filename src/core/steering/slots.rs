@@ -12,20 +12,22 @@ pub const RESOLVER_PREFIX_LEN_V4: u8 = 24;
 /// The prefix length of a resolver's IPv6 address that determines its slot if a query has no client subnet.
 pub const RESOLVER_PREFIX_LEN_V6: u8 = 48;
 
-/// Returns the slot, 0..64, for the first `prefix_len` bits (at most 32) of an IPv4 address.
+/// Hashes the first `prefix_len` bits (at most 32) of an IPv4 address to a slot, 0..64: one of 64 equal
+/// shares of the clients.
 #[inline]
 pub fn slot_v4(address: u32, prefix_len: u8) -> u8 {
     hash_to_slot(mask_to_prefix(u64::from(address) << 32, prefix_len.min(32)) ^ 4)
 }
 
-/// Returns the slot, 0..64, for the first `prefix_len` bits (at most 64) of an IPv6 address, given as its
-/// upper 64 bits.
+/// Hashes the first `prefix_len` bits (at most 64) of an IPv6 address, given as its upper 64 bits, to a slot,
+/// 0..64: one of 64 equal shares of the clients.
 #[inline]
 pub fn slot_v6(upper: u64, prefix_len: u8) -> u8 {
     hash_to_slot(mask_to_prefix(upper, prefix_len) ^ 6)
 }
 
-/// Returns the slot of a resolver whose query has no client subnet.
+/// Hashes a resolver's /24 or /48 to a slot (one of 64 equal shares of the clients), for a query that has no
+/// client subnet.
 #[inline]
 pub fn slot_for_resolver(address: IpAddr) -> u8 {
     match address {
@@ -37,7 +39,8 @@ pub fn slot_for_resolver(address: IpAddr) -> u8 {
 /// The number of buckets that shares divide clients into; each is 0.1%.
 pub const SHARE_BUCKETS: u16 = 1000;
 
-/// Returns the share bucket, 0..1000, for the first `prefix_len` bits of an address.
+/// Hashes the first `prefix_len` bits of an address to a bucket, 0..1000, which decides the client's side of
+/// a percentage traffic split.
 pub fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
     let key = match address {
         IpAddr::V4(v4) => mask_to_prefix(u64::from(u32::from(v4)) << 32, prefix_len.min(32)) ^ 4,
@@ -47,7 +50,8 @@ pub fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
     ((u128::from(splitmix64(!key)) * u128::from(SHARE_BUCKETS)) >> 64) as u16
 }
 
-/// Returns the share bucket of a resolver whose query has no client subnet.
+/// Hashes a resolver's network to a bucket, 0..1000, for percentage traffic splits. Used if its query has no
+/// client subnet.
 pub fn share_bucket_for_resolver(address: IpAddr) -> u16 {
     share_bucket(address, if address.is_ipv4() { RESOLVER_PREFIX_LEN_V4 } else { RESOLVER_PREFIX_LEN_V6 })
 }

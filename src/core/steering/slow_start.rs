@@ -18,7 +18,8 @@ pub struct SlowStart {
 }
 
 impl SlowStart {
-    /// Returns how many slots the recovering cluster or node has at `now`.
+    /// Returns how many slots (64 equal shares of the clients) the recovering cluster or node accepts at
+    /// `now`.
     pub fn slots_at(&self, now: Instant) -> u8 {
         let elapsed = now.saturating_duration_since(self.started_at);
         if elapsed >= self.duration {
@@ -29,7 +30,8 @@ impl SlowStart {
         INITIAL_SLOTS + u8::try_from(gained).unwrap_or(SLOTS - INITIAL_SLOTS)
     }
 
-    /// Returns when the recovering cluster or node gains its next slot, or `None` if it has them all.
+    /// Returns when the recovering cluster or node starts to accept another 64th of its clients, or `None` if
+    /// it accepts them all.
     pub fn next_step_at(&self, now: Instant) -> Option<Instant> {
         let gained = u32::from(self.slots_at(now).checked_sub(INITIAL_SLOTS)?);
         let gradual_slots = u32::from(SLOTS - INITIAL_SLOTS);
@@ -42,8 +44,9 @@ impl SlowStart {
         self.started_at.checked_add(Duration::from_nanos(nanos))
     }
 
-    /// Returns whether `slot` is among the first `slot_count` slots to be regained. All nameservers use the
-    /// same evenly spread order: by bit-reversed slot number.
+    /// Returns whether a recovering cluster or node accepts `slot` (one of 64 equal shares of the clients)
+    /// once it has regained `slot_count` slots. All nameservers use the same evenly spread order: by
+    /// bit-reversed slot number.
     pub fn is_slot_regained(slot: u8, slot_count: u8) -> bool {
         (slot << 2).reverse_bits() & 63 < slot_count
     }

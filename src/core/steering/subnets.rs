@@ -57,7 +57,8 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         }
     }
 
-    /// Assigns a list to the addresses `start..=last`, which must directly follow those of the previous call.
+    /// Assigns the cluster preference list with index `list` to the addresses `start..=last`, which must
+    /// directly follow those of the previous call.
     pub(super) fn add_range(&mut self, start: u128, last: u128, list: u32) {
         let subnet_number = |address: u128| (address >> SHIFT) as u64;
         let is_subnet_end =
@@ -82,7 +83,8 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         }
     }
 
-    /// Picks the majority list for a subnet whose ranges are complete.
+    /// Gives a /24 or /56 the cluster preference list that most of its addresses have, once all its ranges
+    /// were added. Also keeps the per-address lists if a longer policy prefix splits the subnet.
     fn finish_subnet(&mut self, subnet: u64) {
         let mut counts: Vec<(u32, u128)> = Vec::new();
         for &(first, last, list) in &self.pending_ranges {
@@ -103,14 +105,16 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         self.pending_ranges.clear();
     }
 
-    /// Starts a run at `subnet`, unless the previous run has the same list.
+    /// Records that the subnets from `subnet` on get the cluster preference list with index `list`, unless
+    /// the previous subnets already do.
     fn push_run(&mut self, subnet: u64, list: u32) {
         if self.runs.last().is_none_or(|run| run.1 != list) {
             self.runs.push((subnet, list));
         }
     }
 
-    /// Returns each run as the leading 64 bits of its first address, and its list.
+    /// Returns each run of subnets with the same cluster preference list, as the leading 64 bits of its first
+    /// address and the list's index.
     pub(super) fn keyed_runs(&self) -> impl Iterator<Item = (u64, u32)> {
         self.runs.iter().map(|&(subnet, list)| (subnet << (64 - self.prefix_len), list))
     }

@@ -244,7 +244,8 @@ pub struct OverrideMasks {
 }
 
 impl OverrideMasks {
-    /// Appends a member with its override, if any. Supports up to [`FAMILY_ADDRESSES_MAX`] members.
+    /// Records the operator override, if any, of the cluster's next address. Supports up to
+    /// [`FAMILY_ADDRESSES_MAX`] addresses.
     pub fn push(&mut self, kind: Option<OverrideKind>) {
         let bit = 1 << self.member_count;
         self.member_count += 1;
@@ -259,7 +260,8 @@ impl OverrideMasks {
         }
     }
 
-    /// Returns the mask of members that no override takes out of rotation.
+    /// Returns the mask of addresses that no override takes out of rotation: bit n is the cluster's nth
+    /// address in this family.
     pub fn eligible_members(&self) -> u128 {
         u128::MAX.checked_shr(128 - self.member_count).unwrap_or(0) & !self.withdrawn
     }

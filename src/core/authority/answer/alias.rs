@@ -15,9 +15,9 @@ use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 
-/// Writes the CNAME of a configured service, followed by the addresses if the chosen cluster has its own
-/// nodes. With a client subnet, the addresses are left to the next query because they have their own scope
-/// (RFC 7871 §7.2.1).
+/// Answers for a configured service that steers by CNAME because it may select a CDN. Writes the CNAME for
+/// the client's cluster, followed by the addresses if that cluster has its own nodes. With ECS, the addresses
+/// are left to the next query because they have their own ECS scope (RFC 7871 §7.2.1).
 #[cold]
 pub(super) fn answer_alias(
     ctx: &QueryContext<'_>,
@@ -30,8 +30,9 @@ pub(super) fn answer_alias(
     answer_service_cname(ctx, buf, service, Some(alias), cursor, rotations)
 }
 
-/// Writes the CNAME of any service. `alias` holds the targets of a configured service; for a dynamic name it
-/// is `None`, and the targets are the name's nodes.
+/// Chooses a cluster for the client and writes the service's CNAME to it at `cursor`. `alias` holds a
+/// configured service's CNAME target for each cluster. It is `None` for a name added by DNS UPDATE, whose
+/// targets are the host names that clusters published for it.
 #[inline]
 pub(super) fn answer_service_cname(
     ctx: &QueryContext<'_>,

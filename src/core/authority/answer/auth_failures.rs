@@ -181,8 +181,8 @@ struct FailureSamples {
 }
 
 impl AuthFailureTracker {
-    /// Counts a failure, and keeps it as a sample if it differs enough from those of this period. Never
-    /// blocks.
+    /// Counts a failed TSIG authentication, and keeps it as a sample for the log unless the current logging
+    /// period already has a duplicate or too many samples. Never blocks.
     #[cold]
     pub(super) fn record(&self, failure: AuthFailure) {
         self.counts[failure.cause as usize].increment_shared();

@@ -35,8 +35,8 @@ impl ResponseBody {
         ResponseBody { extended_rcode: (rcode >> 4) as u8, ..body }
     }
 
-    /// Creates a body with scope 0, for a response that is the same for all clients. Its records end at
-    /// offset `end`.
+    /// Creates a body with an ECS scope of 0, for a response that is the same for all clients. Its records
+    /// end at offset `end`.
     #[inline]
     pub(super) fn new_unsteered(end: usize, header: ResponseHeader) -> ResponseBody {
         ResponseBody {

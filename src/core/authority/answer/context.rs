@@ -32,7 +32,9 @@ pub(super) struct QueryContext<'q> {
 }
 
 impl<'q> QueryContext<'q> {
-    /// Returns the client that `route` answers for, and its ranked list, slot and scope.
+    /// Identifies the client by its ECS subnet or its resolver's address, and looks it up for the service
+    /// behind `route`. The mapping holds its clusters in order of preference, its slot (one of 64 equal
+    /// shares of the clients) and the ECS scope of the answer.
     pub(super) fn map_client(&self, route: &ServiceRoute) -> (SteeringClient, ClientMapping<'q>) {
         let plan = &self.snapshot.plan;
         let subnet = self.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
@@ -100,7 +102,8 @@ pub(super) struct SizeLimit {
 }
 
 impl SizeLimit {
-    /// Computes the limits for a response to `query` in a buffer of `buf_len` bytes.
+    /// Computes the offsets by which a response's records and its OPT record must end in a buffer of
+    /// `buf_len` bytes. Allows for the transport, the EDNS payload size and any TSIG record.
     #[inline(always)]
     pub(super) fn for_query(
         plan: &Plan,

@@ -70,7 +70,8 @@ impl Default for CounterRegistry {
 }
 
 impl CounterRegistry {
-    /// Assigns counters to the services, clusters and zones of `plan`, and stores their IDs in it.
+    /// Assigns metrics counters to the services, clusters and zones of `plan` (the compiled configuration),
+    /// and stores their IDs in it. Names that were registered before keep their counters.
     pub fn assign_counters(&mut self, plan: &mut Plan) {
         let cluster_indexes: Vec<u16> =
             plan.inventory.clusters.iter().map(|cluster| self.register_cluster(cluster)).collect();
@@ -116,8 +117,9 @@ impl CounterRegistry {
         &self.zones
     }
 
-    /// Registers a cluster and returns its index. If one run sees more than [`CLUSTERS_MAX`] distinct
-    /// clusters, the rest share the last index.
+    /// Returns the index under which a cluster's answers are counted in the metrics, assigning one if the
+    /// cluster is new. If the process sees more than [`CLUSTERS_MAX`] distinct clusters, the rest share the
+    /// last index.
     fn register_cluster(&mut self, cluster: &Cluster) -> u16 {
         let index = self.clusters.iter().position(|labels| labels.key == cluster.key).unwrap_or_else(|| {
             if self.clusters.len() < CLUSTERS_MAX {
@@ -129,8 +131,9 @@ impl CounterRegistry {
         index as u16
     }
 
-    /// Registers a service and returns its counters by cluster index, or `None` if they do not all fit.
-    /// `cluster_indexes` maps each `ClusterId` to its index in this registry.
+    /// Assigns a metrics counter of answers to each cluster that a service can select. Returns the counters
+    /// by cluster index, or `None` if too few are left. `cluster_indexes` maps each `ClusterId` to its index
+    /// in this registry.
     fn register_service(
         &mut self,
         service: &Service,
@@ -155,7 +158,8 @@ impl CounterRegistry {
         Some(service_counters)
     }
 
-    /// Registers a zone and returns its counter, or the `other` counter if all are in use.
+    /// Returns the ID of the metrics counters for the zone `name`, assigning one if the zone is new. Returns
+    /// the shared `other` ID if all are in use.
     fn register_zone(&mut self, name: &str) -> ZoneCounterId {
         match self.zones.iter().position(|zone| **zone == *name) {
             Some(index) => ZoneCounterId(index as u8),

@@ -193,14 +193,16 @@ impl QueryCounters {
         self.zones[0].record_response(0, SERVFAIL);
     }
 
-    /// Counts a deferred query that was dropped because the slow path's queue was full.
+    /// Counts a query that was dropped because the queue of the slow path, which handles expensive work such
+    /// as signing, was full.
     #[cold]
     pub fn record_slow_path_full(&self) {
         self.counts[QueryEvent::DeferredDropped].increment();
         self.slow_path_rejections.increment();
     }
 
-    /// Returns how many deferred queries were dropped because the slow path's queue was full.
+    /// Returns how many queries were dropped because the queue of the slow path, which handles expensive work
+    /// such as signing, was full.
     pub fn slow_path_rejections(&self) -> u64 {
         self.slow_path_rejections.count()
     }

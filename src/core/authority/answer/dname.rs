@@ -20,8 +20,8 @@ use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::SteeredKind;
 
-/// Answers the name that `cursor` points to, which is below `dname`. Follows further DNAMEs and CNAMEs, up to
-/// the chain limit.
+/// Answers for the owner name in `cursor`, which is below `dname`, by writing the DNAME and its synthesized
+/// CNAME (RFC 6672) and then the target's records. Follows further DNAMEs and CNAMEs, up to the chain limit.
 #[cold]
 pub(super) fn substitute_dname(
     ctx: &QueryContext<'_>,
@@ -216,8 +216,8 @@ impl AnswerSection {
         })
     }
 
-    /// Writes a record from its owner and two parts of RDATA. Returns the offset of the RDATA, or `None` if
-    /// the record does not fit.
+    /// Appends a record to the answer section, with `first` and `second` concatenated as its RDATA. Returns
+    /// the offset of the RDATA, or `None` if the record does not fit.
     fn write_record(
         &mut self,
         ctx: &QueryContext<'_>,
@@ -248,7 +248,9 @@ impl AnswerSection {
         )
     }
 
-    /// Appends a service's steered records, owned by the name at `owner_offset`.
+    /// Finishes the response with the address, HTTPS, SVCB or SRV records that a service chooses for this
+    /// client. Their owner is the name at `owner_offset` in `buf`. `rotations` holds the counters that rotate
+    /// the order of records.
     fn append_steered(
         self,
         ctx: &QueryContext<'_>,
@@ -279,8 +281,9 @@ impl AnswerSection {
         }
     }
 
-    /// Appends a template, adjusted for `name`, which must be uncompressed in the message. Also returns how
-    /// many bytes longer `name` is than the template's name.
+    /// Finishes the response with the precompiled records of template `id`, adjusting their compression
+    /// pointers for the owner `name`, which must be uncompressed in the message. Also returns how many bytes
+    /// longer `name` is than the name that the template was compiled for.
     fn append_template(
         self,
         ctx: &QueryContext<'_>,

@@ -42,7 +42,8 @@ pub(super) struct SigningParams {
 
 impl SigningParams {
     /// Returns the signing parameters for a query that has the DO bit or asks for RRSIG or NSEC records, and
-    /// `None` for other queries.
+    /// `None` for other queries. `may_sign` is whether this thread may compute signatures that are not
+    /// cached.
     #[inline]
     pub(super) fn for_query(query: &Query, now: QueryTime, may_sign: bool) -> Option<SigningParams> {
         let dnssec_ok = query.edns.as_ref().is_some_and(|edns| edns.dnssec_ok);
@@ -375,7 +376,8 @@ impl<'q> ResponseSigner<'q> {
     }
 }
 
-/// Returns whether `ttl_secs` differs from the zone's TTL for a record that is built at query time.
+/// Returns whether `ttl_secs`, the TTL of a record in a response, differs from its configured TTL. Only
+/// records that are built at query time, such as a service's addresses, can have a lower one.
 #[cold]
 fn is_ttl_lowered(snapshot: &Snapshot, name: &QueryName, rtype: u16, ttl_secs: u32) -> bool {
     original_ttl(&snapshot.plan, name, rtype).is_some_and(|zone_ttl_secs| zone_ttl_secs != ttl_secs)

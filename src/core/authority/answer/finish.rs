@@ -14,7 +14,9 @@ use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
 use crate::dns::zone::record::CLASS_IN;
 
-/// Applies the rate limit and finishes the response to an uncommon kind of query.
+/// Applies response rate limiting and, if the response may be sent, completes it with signatures, the OPT
+/// record and the header. Handles responses outside the hot path, such as errors, DNAMEs and steered HTTPS
+/// records.
 #[cold]
 #[inline(never)]
 pub(super) fn rate_limit_and_finish(
@@ -129,7 +131,8 @@ pub(super) fn finish_response<const DNSSEC: bool>(
     )
 }
 
-/// Appends the uncommon EDNS options to the OPT record at `opt`. Returns the record's new end offset.
+/// Appends the NSID, cookie, TCP keepalive, ZONEVERSION and extended error options, where they apply, to the
+/// OPT record at `opt` in `buf`. Returns the record's new end offset.
 #[cold]
 #[inline(never)]
 #[expect(
@@ -165,8 +168,8 @@ fn append_edns_options(
     opt.start + extra_options.append_to_opt(&mut buf[opt.start..opt_limit.max(opt.end)], opt.len())
 }
 
-/// Returns the label count and serial of the zone that contains the name, even for a referral, a negative
-/// response or SERVFAIL (RFC 9660 §3.2).
+/// Returns the data of the EDNS ZONEVERSION option: the label count and SOA serial of the zone that contains
+/// `name`, even for a referral, a negative response or SERVFAIL (RFC 9660 §3.2).
 fn zone_version_option(
     snapshot: &Snapshot,
     query: &Query,

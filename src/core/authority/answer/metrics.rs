@@ -19,7 +19,8 @@ impl TransportTotals {
         (0..ZONE_COUNTERS).flat_map(|zone| self.counts_by_rcode(zone)).map(|(_, count)| count).sum()
     }
 
-    /// Returns the sum of each event counter.
+    /// Returns how often each `QueryEvent` occurred on this transport, summed over its threads and indexed by
+    /// event.
     pub fn event_counts(&self) -> [u64; QueryEvent::LEN] {
         let mut counts = sum_counters(&self.0, |counters| &counters.counts);
         let scopes = [0, 1].map(|family| sum_counters(&self.0, |counters| &counters.scopes[family]));
@@ -74,7 +75,8 @@ impl QueryTotals {
         QueryTotals { by_transport: groups, thread_counters: thread_counters.to_vec() }
     }
 
-    /// Returns the nonzero counts of steered answers by counter and reason.
+    /// Returns how many steered answers were sent for each counter ID (a service and a cluster) and each
+    /// reason for choosing that cluster. Omits zero counts.
     pub fn steered_counts(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
         (0..STEERED_COUNTERS).flat_map(|index| {
             let counts = sum_counters(&self.thread_counters, |counters| &counters.steered[index]);

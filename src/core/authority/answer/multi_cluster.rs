@@ -16,8 +16,8 @@ use crate::topology::cluster::IpFamily;
 /// Maximum number of clusters in a response, which is the upper limit of `spread_answers`.
 const CLUSTERS_MAX: usize = 8;
 
-/// Writes the addresses of the chosen cluster, then one address from each of the next open clusters in the
-/// client's ranked list.
+/// Writes an A or AAAA answer that may span several clusters (`spread_answers`): the addresses of the chosen
+/// cluster, then one address from each of the client's next preferred clusters that accept it.
 #[cold]
 pub(super) fn answer_multi_cluster(
     ctx: &QueryContext<'_>,

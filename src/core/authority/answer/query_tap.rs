@@ -58,7 +58,8 @@ pub struct TapSampling {
 }
 
 impl TapSampling {
-    /// Sets each observer's sampling probability; 0 disables the observer.
+    /// Sets the probability with which each observer (dnstap, then the query log) samples a query; 0 disables
+    /// the observer.
     pub fn set_rates(&self, rates: [f64; 2]) {
         self.rates
             .iter()
@@ -126,7 +127,7 @@ pub struct TappedExchange<'o> {
 }
 
 impl TappedExchange<'_> {
-    /// Returns whether `observer` sampled this exchange.
+    /// Returns whether `observer` (dnstap or the query log) sampled this query and its response.
     pub fn is_sampled_by(&self, observer: TapObserver) -> bool {
         self.sampled_by[observer as usize]
     }
@@ -201,14 +202,15 @@ impl QueryTap {
         can_skip
     }
 
-    /// Copies the query if an observer samples it, and returns whether one did. Call this before answering in
-    /// place. If it returns `true`, the caller must then call `submit`.
+    /// Copies the query if dnstap or the query log samples it, and returns whether one did. Call this before
+    /// answering in place. If it returns `true`, the caller must then call `submit`.
     #[inline]
     pub fn capture_query(&mut self, query: &[u8]) -> bool {
         self.sampling.is_enabled.load(Ordering::Relaxed) && self.sample_and_copy(query)
     }
 
-    /// Decides which observers sample the query, and copies it if any does. Returns whether one does.
+    /// Decides whether dnstap and the query log sample the query, and copies it if either does. Returns
+    /// whether one does.
     fn sample_and_copy(&mut self, query: &[u8]) -> bool {
         self.refresh_rates();
         self.sampled_by = TapObserver::ALL.map(|observer| self.sample_next(observer));
@@ -220,7 +222,8 @@ impl QueryTap {
         is_sampled
     }
 
-    /// Decides whether `observer` samples the next query, and updates its skip count.
+    /// Decides whether `observer` (dnstap or the query log) samples the next query, and updates the number of
+    /// queries that it skips before its next sample.
     fn sample_next(&mut self, observer: TapObserver) -> bool {
         let index = observer as usize;
         if self.skip_counts[index] > 0 {
@@ -234,7 +237,8 @@ impl QueryTap {
         true
     }
 
-    /// Picks up changed sampling probabilities.
+    /// Reads the shared sampling probabilities of dnstap and the query log. For each one that changed,
+    /// redraws the number of queries to skip before the next sample.
     fn refresh_rates(&mut self) {
         for index in 0..self.rates.len() {
             let rate = self.sampling.rates[index].load(Ordering::Relaxed);
@@ -288,7 +292,8 @@ impl QueryTap {
         }
     }
 
-    /// Adds the buffered messages to the queue if they all fit. Returns whether they did.
+    /// Adds the buffered query and response bytes to the queue for dnstap and the query log, if they all fit.
+    /// Returns whether they did.
     fn push_messages(&mut self) -> bool {
         let Ok(mut chunk) = self.messages.write_chunk(self.buffer.len()) else { return false };
         let (front, rest) = chunk.as_mut_slices();

@@ -123,8 +123,8 @@ fn parse_and_respond<const DNSSEC: bool>(
     respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, None)
 }
 
-/// Answers uncommon queries, and packets that are not valid queries. `signer` is set if the query's TSIG was
-/// verified.
+/// Answers packets that the fast path does not handle, such as UPDATEs, meta-queries, TSIG-signed queries,
+/// and packets that are not valid queries. `signer` is set if the query's TSIG was verified.
 #[cold]
 #[inline(never)]
 #[expect(
@@ -272,7 +272,8 @@ fn answer_data_query<const DNSSEC: bool>(
     finish_response::<DNSSEC>(snapshot, query, name, buf, body, transport, options)
 }
 
-/// Answers the end of a CNAME chain that does not lead to a service's plain addresses.
+/// Writes the records that follow a CNAME chain, at `cursor`. Used when the chain ends in something other
+/// than a service's plain addresses, such as HTTPS records or a name below a DNAME.
 #[cold]
 fn answer_cname_target(
     ctx: &QueryContext<'_>,
@@ -439,8 +440,9 @@ fn write_cname_chain(
     ))
 }
 
-/// Returns the response to an UPDATE that the slow path has processed, or that is rejected immediately. `Err`
-/// holds the TSIG key name of an UPDATE that must go to the slow path.
+/// Decides whether a worker thread can respond to an UPDATE now. Returns the response if the slow path has
+/// already processed the UPDATE, or if it is rejected immediately. `Err` holds the TSIG key name of an UPDATE
+/// that must go to the slow path.
 #[cold]
 fn triage_update(
     plan: &Plan,
@@ -491,8 +493,8 @@ fn is_allowed_why_query(snapshot: &Snapshot, name: &QueryName, found: LookupResu
     is_unused_name && is_allowed && find_why_route(snapshot, name).is_some()
 }
 
-/// Returns the route that a `_why` query refers to: the service's A route, or AAAA if it has no A. For a
-/// service with external targets, this is the route of its CNAME.
+/// Returns the route that a `_why.<service>` TXT query asks to have explained: the service's A route, or AAAA
+/// if it has no A. For a service with external targets such as CDNs, this is the route of its CNAME.
 pub fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let plan = &*snapshot.plan;
     let route_for = |qtype| plan.route_for_lookup(plan.zones.lookup_without_first_label(name, qtype));

@@ -46,8 +46,9 @@ pub(super) fn answer_steered(
     )
 }
 
-/// Like [`answer_steered`], but for any service. It is inlined so that configured services pay nothing for
-/// the support of dynamic names.
+/// Chooses a cluster for the client and writes its A or AAAA records at `cursor`. Like [`answer_steered`],
+/// but also works for names in dynamic zones. It is inlined so that configured services pay nothing for that
+/// support.
 #[inline(always)]
 pub(super) fn answer_service_addresses(
     service: ServiceView<'_>,

@@ -42,8 +42,9 @@ struct FamilySteering<'s> {
 }
 
 impl<'s> FamilySteering<'s> {
-    /// Maps the client on `route` and chooses its cluster. `home_cluster` is set for a name generated for one
-    /// cluster.
+    /// Looks up the client and chooses its cluster for one address family (`route`) of an HTTPS, SVCB or SRV
+    /// answer. `home_cluster` is set if the queried name was generated for one cluster, which is then
+    /// preferred.
     fn new(
         ctx: &QueryContext<'s>,
         route: &'s ServiceRoute,
@@ -56,8 +57,8 @@ impl<'s> FamilySteering<'s> {
     }
 
     /// Returns a cluster's addresses for this client. For the chosen cluster, these are the A or AAAA answer.
-    /// For another cluster, they are what the client would get if it were chosen, or `None` if it is not open
-    /// to the client.
+    /// For another cluster, they are what the client would get if it were chosen, or `None` if it does not
+    /// currently accept the client.
     fn cluster_addresses(
         &self,
         snapshot: &'s Snapshot,
@@ -83,7 +84,8 @@ impl<'s> FamilySteering<'s> {
         pool.slots[node] > 0 || is_chosen && pool.slots.iter().all(|slots| *slots == 0)
     }
 
-    /// Returns whether a cluster is in the client's ranked list, up, and open for the client's slot.
+    /// Returns whether a cluster may serve this client: it is in the client's preference list, is up, and
+    /// accepts the client's slot (one of 64 equal shares of the clients).
     fn is_cluster_open(&self, snapshot: &Snapshot, id: ClusterId) -> bool {
         let pools = snapshot.pools_for_client(self.route, &self.mapping);
         self.mapping.list.clusters.contains(&id)
@@ -107,8 +109,9 @@ impl ResponseClusters {
     }
 }
 
-/// Writes the query-time answer with this ID at `cursor`. Builds HTTPS, SVCB and SRV records, and delegates
-/// the other kinds to their modules.
+/// Writes an answer that is computed per query instead of precompiled, at `cursor`. Builds HTTPS, SVCB and
+/// SRV records, and delegates the other kinds, such as service CNAMEs, ACME challenges and dynamic records,
+/// to their modules.
 #[cold]
 pub(super) fn answer_computed(
     ctx: &QueryContext<'_>,

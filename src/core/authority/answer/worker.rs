@@ -227,7 +227,8 @@ pub struct SteeringDecision {
 }
 
 impl SteeringDecision {
-    /// Records the choice of a cluster on a route.
+    /// Describes a steered answer for metrics and logs: the service, the chosen cluster, the reason, and
+    /// whether the client's location was unknown.
     #[inline(always)]
     pub(super) fn new(
         plan: &Plan,

@@ -34,15 +34,16 @@ impl NameIndex {
         (names.into_iter().flat_map(|names| names.iter()), names.map_or(0, |names| names.size()))
     }
 
-    /// Returns each footprint with its sets and their total number of names.
+    /// Iterates over the zone's node sets, grouped by footprint (service, clusters and address families,
+    /// ignoring addresses). Yields each footprint, its node sets, and the number of names that use them.
     pub fn footprints(
         &self,
     ) -> impl Iterator<Item = (&ClusterFootprint, impl Iterator<Item = &Arc<NodeSet>>, usize)> {
         self.by_footprint.iter().map(|(footprint, (sets, count))| (footprint, sets.iter(), *count))
     }
 
-    /// Returns the endpoints that a cluster wrote for the names of a service, each with the sets that contain
-    /// it.
+    /// Returns the endpoints (addresses or load balancers) that `cluster` registered by UPDATE for the names
+    /// of the service with index `service`, each with the node sets that contain it.
     pub fn service_endpoints<'i>(
         &'i self,
         service: usize,
@@ -55,7 +56,8 @@ impl NameIndex {
         matching.map(|((_, _, endpoint), sets)| (endpoint, sets.iter()))
     }
 
-    /// Returns the endpoints that are the nodes of the inventory cluster `id`.
+    /// Returns the distinct endpoints (addresses or load balancers) registered by UPDATE that form the nodes
+    /// of cluster `id`, across all services of the zone.
     pub fn cluster_endpoints<'i>(
         &'i self,
         config: &'i DynamicZoneConfig,
@@ -70,7 +72,8 @@ impl NameIndex {
         endpoints
     }
 
-    /// Returns the size of the largest pool in `family` that a cluster has written.
+    /// Returns the largest number of nodes in `family` that the records written by `cluster` put into one
+    /// inventory cluster, for comparison with the per-cluster limit.
     pub fn largest_pool_size(&self, config: &DynamicZoneConfig, cluster: &str, family: IpFamily) -> usize {
         let ids = config.inventory_clusters().into_iter().filter(|(_, key)| ***key == *cluster);
         let size = |id| {
@@ -146,7 +149,7 @@ impl NameIndex {
     }
 }
 
-/// Returns the `by_endpoint` key of each endpoint in a set.
+/// Returns the `by_endpoint` index key of each endpoint in `nodes`: service index, cluster name and endpoint.
 fn endpoint_keys(nodes: &NodeSet) -> impl Iterator<Item = (usize, Arc<str>, NodeEndpoint)> {
     nodes.endpoints.iter().map(|(cluster, endpoint)| (nodes.service, Arc::clone(cluster), endpoint.clone()))
 }

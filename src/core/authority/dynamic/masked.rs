@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use super::zone::DynamicZone;
 use crate::dns::wire::name::Name;
 
-/// Returns the masked names of a zone, each with the wildcard that would cover it. The cost is proportional
-/// to the number of parent names.
+/// Returns the host names that a wildcard would cover if records below them did not make them empty
+/// non-terminals, each with that wildcard. The cost is proportional to the number of parent names.
 pub fn find_masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
     let mut cache = HashMap::new();
     // Names such as `_tcp` are not host names (RFC 8552).

@@ -82,8 +82,8 @@ impl DynamicZones {
         }
     }
 
-    /// Applies an effective write that is among the first `journal_head` entries of the journal. Returns
-    /// whether any cluster's addresses changed.
+    /// Stores an accepted RRset write in its zone, ignoring ACME challenges. `journal_head` is a journal
+    /// position that includes the write. Returns whether any cluster's addresses changed.
     pub fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let origin = &write.key.zone;
         if let RrsetWriter::AcmeChallenge(_) = write.key.writer {
@@ -95,8 +95,8 @@ impl DynamicZones {
             .apply_write(write, journal_head)
     }
 
-    /// Describes the records that are served under `before` but not under `after`, with one message per zone,
-    /// writer and cause.
+    /// Describes the dynamic records that are served under the plan `before` but not under `after`. Returns
+    /// one message per zone, writer (a cluster or the zone's `keys`) and cause.
     pub fn describe_lost_records(&self, before: &Plan, after: &Plan) -> Vec<String> {
         let mut counts: BTreeMap<(&Name, &RrsetWriter, UnservedReason), usize> = BTreeMap::new();
         for (origin, zone) in &self.zones {
@@ -128,7 +128,7 @@ impl DynamicZones {
         counts.into_iter().map(format_warning).collect()
     }
 
-    /// Returns `plan` with the dynamic addresses as the nodes of the clusters that wrote them.
+    /// Returns `plan` with the addresses that each cluster registered by UPDATE as that cluster's nodes.
     pub fn plan_with_dynamic_nodes(&self, plan: &Arc<Plan>) -> Arc<Plan> {
         let mut changes = Vec::new();
         for served in &plan.served_zones {
@@ -155,8 +155,8 @@ impl DynamicZones {
         plan.with_nodes(changes).map_or_else(|| Arc::clone(plan), Arc::new)
     }
 
-    /// Returns a message for each cluster whose records would need more nodes than a pool can hold, if `plan`
-    /// changes how they are served.
+    /// Returns a warning for each cluster whose stored dynamic records would exceed the limit on probed nodes
+    /// per address family under `plan`. Checks only zones whose records `plan` serves differently.
     pub fn describe_pool_overflows(&self, plan: &Plan) -> Vec<String> {
         let mut warnings = Vec::new();
         for served in &plan.served_zones {

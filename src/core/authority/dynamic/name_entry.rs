@@ -120,7 +120,7 @@ impl NameEntry {
         NameEntry { writes, unsteered, steered, nodes: None, has_hidden_ipv6, child_count }
     }
 
-    /// Returns whether the name has any served records, counting a hidden AAAA RRset.
+    /// Returns whether the name has any served records. An AAAA RRset that `ipv6 = "off"` hides also counts.
     pub fn has_records(&self) -> bool {
         !self.unsteered.is_empty() || !self.steered.is_empty() || self.has_hidden_ipv6
     }
@@ -140,7 +140,7 @@ impl NameEntry {
         self.steered.iter().any(|write| write.key.rtype == rtype)
     }
 
-    /// Returns the RRsets of one writer.
+    /// Returns the RRsets that `writer` (a cluster or the zone's `keys`) stored at this name by UPDATE.
     pub fn writes_by<'h>(&'h self, writer: &RrsetWriter) -> impl Iterator<Item = &'h Arc<RrsetWrite>> {
         self.writes.iter().filter(move |write| write.key.writer == *writer)
     }

@@ -24,7 +24,7 @@ pub struct NodeEndpoint {
 }
 
 impl NodeEndpoint {
-    /// Returns the address family of the pool that contains this endpoint.
+    /// Returns the address family of this endpoint's IP address, which is a placeholder for a load balancer.
     pub fn family(&self) -> IpFamily {
         IpFamily::from_address(self.ip)
     }
@@ -35,8 +35,8 @@ impl NodeEndpoint {
         Some(NodeEndpoint { ip: *ip, target: target.clone(), host: host.clone() })
     }
 
-    /// Returns this endpoint's index among the pool members of its family. The cluster's nodes must be sorted
-    /// by endpoint.
+    /// Returns this endpoint's position among the cluster's addresses of the same family, or `None` if it is
+    /// not a node of the cluster. The cluster's nodes must be sorted by endpoint.
     pub fn member_index(&self, cluster: &Cluster) -> Option<usize> {
         let compare = |node: &Node| {
             let address = node.addresses.first().map(|address| (address.ip, &address.target, &address.host));
@@ -49,8 +49,8 @@ impl NodeEndpoint {
         index.checked_sub(cluster.nodes.partition_point(is_earlier))
     }
 
-    /// Builds the node. Its key is like `203-0-113-10`, or `203-0-113-10_app` if it is probed for the name
-    /// `app` in the zone `origin`.
+    /// Builds the cluster node for this dynamically registered endpoint. Its key is like `203-0-113-10`, or
+    /// `203-0-113-10_app` if it is probed for the name `app` in the zone `origin`.
     pub(super) fn to_node(&self, origin: &Name) -> Node {
         let mut key = match &self.target {
             // Cloud providers start the host name with the load balancer's name.
@@ -141,7 +141,8 @@ impl NodeSet {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.family() == family)
     }
 
-    /// Returns the name's endpoints in one pool of a cluster.
+    /// Returns the endpoints (addresses or load balancers) in `family` that `cluster` registered for this
+    /// name.
     pub fn pool_endpoints<'s>(
         &'s self,
         cluster: &'s Cluster,
@@ -154,7 +155,8 @@ impl NodeSet {
         matching.map(|(_, endpoint)| endpoint)
     }
 
-    /// Returns the members of a cluster's pool that the name uses, as a mask in which bit n is member n.
+    /// Returns which of the cluster's addresses in `family` this name uses, as a mask in which bit n is the
+    /// nth address.
     pub fn member_mask(&self, cluster: &Cluster, family: IpFamily) -> u128 {
         let members =
             self.pool_endpoints(cluster, family).filter_map(|endpoint| endpoint.member_index(cluster));

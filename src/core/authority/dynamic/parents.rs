@@ -14,12 +14,14 @@ use crate::dns::wire::name::Name;
 pub struct ParentNames(BTreeMap<RrsetWriter, HashTrieMapSync<Name, u32>>);
 
 impl ParentNames {
-    /// Returns the number of a writer's parent names.
+    /// Returns the number of names between the apex and the records of `writer` (a cluster or the zone's
+    /// `keys`). They count against its quota.
     pub fn count(&self, writer: &RrsetWriter) -> usize {
         self.0.get(writer).map_or(0, HashTrieMapSync::size)
     }
 
-    /// Accounts for a new RRset.
+    /// Registers the names between the apex and a new RRset's owner as parent names, which count against the
+    /// quota of whoever wrote the RRset.
     pub(super) fn add_rrset(&mut self, subject: &RrsetKey) {
         let names = self.0.entry(subject.writer.clone()).or_insert_with(HashTrieMapSync::new_sync);
         for name in ancestors_below_apex(subject) {
@@ -31,7 +33,8 @@ impl ParentNames {
         }
     }
 
-    /// Accounts for a deleted RRset.
+    /// Releases the names between the apex and a deleted RRset's owner, except those that other records of
+    /// the same writer still lie below.
     pub(super) fn remove_rrset(&mut self, subject: &RrsetKey) {
         let Some(names) = self.0.get_mut(&subject.writer) else { return };
         for name in ancestors_below_apex(subject) {
@@ -43,7 +46,8 @@ impl ParentNames {
         }
     }
 
-    /// Iterates over the parent names of all writers. A name that several writers have is repeated.
+    /// Iterates over the names between the apex and the stored records. A name is repeated for each writer (a
+    /// cluster or the zone's `keys`) that has records below it.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Name> {
         self.0.values().flat_map(|names| names.keys())
     }

@@ -95,6 +95,7 @@ impl DynamicZone {
         self.journal_head
     }
 
+    /// Sets the journal position of the zone's last change, on which its SOA serial is based.
     pub(super) fn set_journal_head(&mut self, journal_head: u64) {
         self.journal_head = journal_head;
     }
@@ -120,7 +121,8 @@ impl DynamicZone {
         &self.parents
     }
 
-    /// Returns how much each writer stores.
+    /// Returns the number of records and RDATA bytes that each writer (a cluster or the zone's `keys`) stores
+    /// in the zone.
     pub fn usage(&self) -> &BTreeMap<RrsetWriter, WriterUsage> {
         &self.usage
     }
@@ -225,8 +227,8 @@ impl DynamicZone {
         };
     }
 
-    /// Applies an effective write that is among the first `journal_head` entries of the journal. Returns
-    /// whether any cluster's addresses changed.
+    /// Stores an accepted RRset write, or deletes the RRset if the write has no records. `journal_head` is a
+    /// journal position that includes the write. Returns whether any cluster's addresses changed.
     pub fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let RrsetWrite { key: subject, rdatas, .. } = &**write;
         let mut writes =
@@ -308,8 +310,8 @@ impl DynamicZone {
         self.store_entry(name, entry);
     }
 
-    /// Removes the replaced nodes of a name, unless a later update has also replaced their `successors`.
-    /// Returns whether any cluster's addresses changed.
+    /// Stops serving the old nodes that `name` kept after an update replaced them with `successors`. Does
+    /// nothing if a later update has also replaced those. Returns whether any cluster's addresses changed.
     pub fn remove_replaced_nodes(&mut self, name: &Name, successors: &NodeSet) -> bool {
         let (Some(entry), Some(config)) = (self.entry(name.as_wire()), &self.config) else {
             return false;

@@ -112,9 +112,9 @@ pub fn initial_serial(file_serial: u32, checkpoint: Option<ZoneCheckpoint>, unix
         .fold(newer_serial(unix_secs as u32, file_serial), newer_serial)
 }
 
-/// Builds the first version since startup of a zone with generated serials. `checkpoint` is what the state
-/// directory has of the previous version. `all_up` supplies the answers for services that are down in
-/// `snapshot`.
+/// Builds the first version since startup that secondaries can transfer, for a zone whose serials the server
+/// generates. `checkpoint` is what the state directory has of the previous version. `all_up` supplies the
+/// answers for services that are down in `snapshot`.
 pub fn build_first_version(
     snapshot: &Snapshot,
     all_up: &Snapshot,
@@ -135,8 +135,9 @@ pub fn build_first_version(
     )
 }
 
-/// Builds the next version of a zone with generated serials, if its content changed or `force` is set. The
-/// serial is `unix_secs`, but always newer than that of `previous`.
+/// Builds the next version that secondaries can transfer, for a zone whose serials the server generates, if
+/// its content changed or `force` is set. The serial is `unix_secs`, but always newer than that of
+/// `previous`. `all_up` supplies the answers for services that are down in `snapshot`.
 pub fn build_next_version(
     snapshot: &Snapshot,
     all_up: &Snapshot,

@@ -58,8 +58,8 @@ impl<C> ClientAssignment<C> {
     }
 }
 
-/// Chooses the cluster for one slot of a ranked list. All simulations go through this function, which uses
-/// the same code as the query path.
+/// Chooses the cluster for one `slot` (one of 64 equal shares) of the clients whose cluster preference order
+/// is `list`. All simulations go through this function, which uses the same code as the query path.
 pub(super) fn assign_slot(
     service: ServiceView<'_>,
     (list, list_index): (&RankedList, u32),
@@ -84,12 +84,14 @@ pub(super) struct SlotAssigner<'s> {
 }
 
 impl<'s> SlotAssigner<'s> {
-    /// Creates an assigner for the clients of `route`, with the pool states of `snapshot`.
+    /// Creates an assigner that simulates which cluster each client of `route` gets, given the node health in
+    /// `snapshot`.
     pub(super) fn new(snapshot: &'s Snapshot, route: &'s ServiceRoute) -> SlotAssigner<'s> {
         SlotAssigner::from_service(snapshot.service_view(route))
     }
 
-    /// Creates an assigner for `service`, and notes whether every cluster has all or none of its slots open.
+    /// Creates an assigner that simulates which cluster each client of `service` gets. Notes whether every
+    /// cluster accepts either all clients or none, in which case one choice can be reused for many clients.
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
         let candidates = snapshot.plan.maps[usize::from(route.map)].candidates.iter();
@@ -97,8 +99,8 @@ impl<'s> SlotAssigner<'s> {
         SlotAssigner { service, is_uniform: open.all(|open| matches!(open, 0 | u64::MAX)) }
     }
 
-    /// Calls `visit` with the assignment of each slot of a list that is set in the `slots` mask (bit n is
-    /// slot n).
+    /// Calls `visit` with the cluster assignment of each slot (one of 64 equal shares) of the clients whose
+    /// preference order is `list`. Visits only the slots set in the `slots` mask (bit n is slot n).
     pub(super) fn for_each_slot(
         &self,
         (list, list_index): (&RankedList, u32),
@@ -136,7 +138,8 @@ pub(super) struct RouteAssignments {
 }
 
 impl RouteAssignments {
-    /// Assigns every list and slot of `route` that has clients.
+    /// Simulates which cluster serves each client of `route` in `snapshot`. Covers every cluster preference
+    /// list and slot (one of 64 shares of a list's clients) that has clients according to `weights`.
     pub(super) fn new(
         snapshot: &Snapshot,
         route: &ServiceRoute,
@@ -171,7 +174,8 @@ impl RouteAssignments {
         RouteAssignments { clusters, served }
     }
 
-    /// Returns the slots that a cluster serves, including those served with down nodes.
+    /// Returns the clients that a cluster serves, including those served with down nodes, as masks of slots
+    /// (64 shares of the clients) per cluster preference list.
     pub(super) fn assigned_slots(&self, cluster: ClusterId) -> &[AssignedSlots] {
         &self.served[usize::from(cluster.0)]
     }
@@ -185,8 +189,8 @@ impl RouteAssignments {
         total
     }
 
-    /// Calls `visit` for each slot of a cluster that has clients, with the slot, its answer's addresses as
-    /// concatenated bytes, and its share of all clients.
+    /// Calls `visit` for each slot (one of 64 shares of the clients) in which `cluster` has clients. Passes
+    /// the slot, its answer's addresses as concatenated bytes, and its share of all clients.
     pub(super) fn for_each_answer(
         &self,
         snapshot: &Snapshot,

@@ -79,9 +79,9 @@ impl<'s> ImpactBaseline<'s> {
         ImpactBaseline::with_cached_weights(before, locations, demand, peak_utilization, |_, _| None)
     }
 
-    /// Builds a baseline for a snapshot of another plan, with the same load per unit of demand as this one.
-    /// `ImpactBaseline::new` would scale the load to that plan's own busiest cluster, and the two would not
-    /// be comparable.
+    /// Assigns all clients of `other`, a snapshot of another plan, to clusters, with the same load per unit
+    /// of demand as this baseline. `ImpactBaseline::new` would scale the load to that plan's own busiest
+    /// cluster, and the two would not be comparable.
     pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
         let find_weights = |map: &RoutingMap, ecs| {
             let is_same = |group: &&BaselineGroup<'_>| {
@@ -104,8 +104,9 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Like [`ImpactBaseline::new`], but reuses a map's [`ClientWeights`] if `find_weights` returns one from
-    /// another baseline. Its second argument is whether the map is for queries with ECS.
+    /// Assigns all clients of a snapshot to clusters like [`ImpactBaseline::new`], but reuses a map's client
+    /// distribution ([`ClientWeights`]) if `find_weights` returns one from another baseline. The callback's
+    /// second argument is whether the map is for queries with ECS.
     fn with_cached_weights(
         before: &'s Snapshot,
         locations: &LocationTable,
@@ -242,7 +243,8 @@ impl<'s> ImpactBaseline<'s> {
         demand
     }
 
-    /// Returns the demand of a group's clients by list and slot. Counts only clients that get an answer.
+    /// Returns the demand of a service group's clients for each cluster preference list (by index) and slot
+    /// (one of 64 shares of that list's clients). Counts only clients that get an answer.
     fn compute_slot_demand(&self, group: &BaselineGroup<'_>) -> Vec<(u32, [f64; SLOTS as usize])> {
         let lists = self.before.plan.maps[usize::from(group.route.map)].policy_map.lists.iter().zip(0..);
         let assigner = SlotAssigner::new(self.before, group.route);
@@ -353,19 +355,21 @@ impl<'s> ImpactBaseline<'s> {
         score
     }
 
-    /// Returns the number of ranked lists over all groups. The time to rebalance grows with this number.
+    /// Returns the number of cluster preference lists, summed over all service groups. The time to simulate
+    /// rebalancing grows with this number.
     pub fn list_count(&self) -> usize {
         self.groups.iter().map(|group| group.weights.lists.len()).sum()
     }
 
-    /// Returns the clusters whose pools differ in `after`.
+    /// Returns the clusters whose health state was rebuilt for `after`, the snapshot after a simulated
+    /// failure, and so may differ from the baseline.
     fn changed_clusters(&self, after: &Snapshot) -> Vec<ClusterId> {
         let pools = |snapshot: &'_ Snapshot, id: &ClusterId| Arc::as_ptr(&snapshot.pools[usize::from(id.0)]);
         self.before.plan.inventory.ids().filter(|id| pools(self.before, id) != pools(after, id)).collect()
     }
 
-    /// Adds the effect of a group's `flows` to `score`, and shifts their demand between clusters in
-    /// `immediate`.
+    /// Adds the effect of a service group's `flows` (clients that a failure moves) to `score`. Also shifts
+    /// their demand in `immediate`, each cluster's demand right after the failure.
     fn accumulate_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -406,13 +410,15 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Returns the demand of all clients of a group, as a multiple of the group's `demand`.
+    /// Returns the demand of a service group's clients as a multiple of the group's configured `demand`: each
+    /// cluster's share of those clients times its relative query rate, summed.
     fn relative_group_demand(&self, group: &BaselineGroup<'_>) -> f64 {
         group.cluster_shares.iter().zip(&self.query_rates).map(|(share, rate)| share * rate).sum()
     }
 
-    /// Computes the moves of a group's clients. A failure never opens a pool, so clients at unchanged
-    /// clusters stay where they are.
+    /// Computes which of a service group's clients move to which cluster in `after`, the snapshot after a
+    /// failure. A failure never makes a cluster accept more clients, so only those at the `changed` clusters
+    /// can move.
     fn compute_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -448,7 +454,8 @@ impl<'s> ImpactBaseline<'s> {
         flows.into_values().collect()
     }
 
-    /// Builds the report of the effect on a group's clients and nodes.
+    /// Builds the report of how a simulated failure affects a service group's clients and nodes. `flows` are
+    /// the clients that move, and `changed` the clusters whose state differs in `after`.
     fn build_service_impact(
         &self,
         group: &BaselineGroup<'_>,
@@ -514,7 +521,8 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Returns the clusters of a group that stay in rotation with changed nodes.
+    /// Returns the `changed` clusters that still serve clients of a service group after the failure, each
+    /// with its nodes' client shares before and after.
     fn find_degraded_clusters(
         &self,
         group: &BaselineGroup<'_>,

@@ -57,7 +57,7 @@ pub struct AreaPopulation {
 }
 
 impl ClientLocations {
-    /// Computes the area of every geolocated address.
+    /// Builds the lookup from every geolocated address to its map area (a grid cell within one country).
     pub fn new(locations: &LocationTable) -> ClientLocations {
         let (mut areas, mut ids) = (Vec::new(), HashMap::new());
         let mut area_id = |location: &GeoLocation| -> u32 {
@@ -76,13 +76,13 @@ impl ClientLocations {
         ClientLocations { areas, area_maps }
     }
 
-    /// Returns all distinct areas.
+    /// Returns all distinct map areas (pairs of country and grid cell) of the geolocated addresses.
     pub fn areas(&self) -> &[ClientArea] {
         &self.areas
     }
 
-    /// Returns the area of `address` as an index into [`areas`](ClientLocations::areas), or `None` if it is
-    /// not a client address.
+    /// Returns the map area (country and grid cell) of `address` as an index into
+    /// [`areas`](ClientLocations::areas), or `None` if it is not a client address.
     pub fn find_area(&self, address: IpAddr) -> Option<u32> {
         let (area_id, _) = match address {
             IpAddr::V4(v4) => self.area_maps[0].get_v4(v4.into()),
@@ -91,7 +91,8 @@ impl ClientLocations {
         area_id.checked_sub(1)
     }
 
-    /// Computes the client share of each combination of area and ranked list in a map.
+    /// Computes the share of all clients for each combination of map area (a grid cell within one country)
+    /// and cluster preference order in `policy_map`.
     pub fn compute_populations(&self, policy_map: &PolicyMap) -> Vec<AreaPopulation> {
         let mut shares: HashMap<(u32, u32), ClientShare> = HashMap::new();
         let mut totals = ClientShare::default();
@@ -121,8 +122,9 @@ impl ClientLocations {
     }
 }
 
-/// Builds a prefix map from `(start key, area ID)` runs. Addresses outside `ranges` get the value 0. Starts
-/// are rounded down to `prefix_len`. If two fall in the same prefix, the later one wins.
+/// Builds a prefix map from address to map area (country and grid cell), given `(start key, area ID)` runs; a
+/// key is the leading 64 bits of an address. Addresses outside `ranges` get the value 0. Starts are rounded
+/// down to `prefix_len`, and if two fall in the same prefix, the later one wins.
 fn build_area_map(
     area_ids: impl Iterator<Item = (u64, u32)>,
     ranges: &[(u64, u64)],

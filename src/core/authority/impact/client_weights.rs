@@ -61,7 +61,9 @@ pub enum SlotSource {
 }
 
 impl ClientWeights {
-    /// Computes the client distribution of a map.
+    /// Computes the share of all geolocated clients in each cluster preference list of `policy_map`, and in
+    /// each of the 64 slots that a list's clients hash to. `slot_source` says whether the client subnet or
+    /// the resolver address is hashed.
     pub fn new(policy_map: &PolicyMap, slot_source: SlotSource, locations: &LocationTable) -> ClientWeights {
         let mut weights = ClientWeights {
             lists: vec![[ClientShare::default(); SLOTS as usize]; policy_map.lists.len()],
@@ -117,8 +119,8 @@ impl ClientShare {
     }
 }
 
-/// Adds `fraction` of the clients in `first..=last` to their slots. Each network of `prefix_len` bits hashes
-/// to one slot. Returns the number of clients added.
+/// Adds `fraction` of the clients in the address range `first..=last` to `slots`, the client counts of the 64
+/// hash buckets. Each network of `prefix_len` bits hashes to one slot. Returns the number of clients added.
 fn distribute_over_slots(
     slots: &mut [ClientShare; SLOTS as usize],
     family: IpFamily,

@@ -69,8 +69,9 @@ fn select_queries_for_routes<'s>(
     queries
 }
 
-/// Finds clients of a route whose answer currently contains one of the `failed` addresses, each from a
-/// different ranked list. `None` is a query without ECS.
+/// Finds sample clients of a route whose answer currently contains one of the `failed` addresses, each with a
+/// different cluster preference order. Each result is a client subnet (address and prefix length), or `None`
+/// for a query without ECS.
 fn find_affected_clients(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -110,7 +111,8 @@ fn find_affected_clients(
     IpFamily::ALL.into_iter().flat_map(find_subnets).map(Some).collect()
 }
 
-/// Finds client subnets of one family that satisfy `is_affected`, each from a different ranked list.
+/// Finds sample client subnets (address and prefix length) of one family that satisfy `is_affected`, each
+/// with a different cluster preference order in `policy_map`.
 fn find_client_subnets(
     policy_map: &PolicyMap,
     family: IpFamily,

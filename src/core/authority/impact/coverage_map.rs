@@ -152,7 +152,7 @@ struct AreaTotals {
 }
 
 impl AreaTotals {
-    /// Adds the clients and queries of `other`.
+    /// Adds the per-cluster client shares and the query count of `other`, another part of the world map.
     fn merge_totals(&mut self, other: &AreaTotals) {
         self.add_clients(other, 1.0);
         self.queries += other.queries;
@@ -190,8 +190,8 @@ impl CoverageMap {
         self
     }
 
-    /// Computes the coverage of one route. `recent_clients` are the addresses of recent queries for any
-    /// service.
+    /// Computes which cluster currently serves each country and world grid cell on one route, and where
+    /// queries come from. `recent_clients` are the addresses of recent queries for any service.
     pub fn new(
         snapshot: &Snapshot,
         route: &ServiceRoute,
@@ -304,7 +304,8 @@ fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
     }
 }
 
-/// Computes how the clients of one list are divided among clusters.
+/// Computes how the clients whose cluster preference order is `list` are currently divided among clusters, as
+/// fractions that add up to 1.
 fn compute_list_totals(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -334,8 +335,8 @@ fn cell_center(cell: WorldGridCell) -> [f64; 2] {
     [(north + south) / 2.0, (west + east) / 2.0]
 }
 
-/// Determines the owner of each cell from its own clients, or else from the nearest populated cell in its
-/// country.
+/// Determines which cluster serves most clients of each world grid cell, as an index into `candidates`. A
+/// cell without clients takes the result of the nearest populated cell in its country.
 fn assign_cell_owners(
     cells: &BTreeMap<WorldGridCell, (Vec<Option<Country>>, AreaTotals)>,
     candidates: &[ClusterId],

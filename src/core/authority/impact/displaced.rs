@@ -71,7 +71,8 @@ pub struct ClientGroup {
 }
 
 impl ClientGroup {
-    /// Groups the services of a plan, excluding dynamic zones.
+    /// Groups the services of a plan whose clients always get the same cluster choice, so that each group is
+    /// evaluated once. Excludes dynamic zones.
     pub fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
         let (mut groups, mut indexes) = (Vec::new(), HashMap::new());
         for route in plan
@@ -99,7 +100,8 @@ impl ClientGroup {
         groups
     }
 
-    /// Groups dynamic names. The grouping depends on health: see [`collect_name_groups`].
+    /// Groups the steered names of dynamic zones that behave alike in all `snapshots`, so that each group is
+    /// evaluated once. The grouping depends on health: see [`collect_name_groups`].
     pub fn collect_dynamic(snapshots: &[&Snapshot]) -> Vec<ClientGroup> {
         let mut groups = collect_name_groups(snapshots);
         let total: usize = groups.iter().map(|group| group.count).sum();
@@ -247,7 +249,8 @@ struct ListClients<'s> {
 }
 
 impl<'s> ListClients<'s> {
-    /// Selects the pools that apply to the clients of `list`.
+    /// Describes the clients of `service` whose cluster preference order is `list`, and selects the view of
+    /// cluster health that applies to their region.
     fn new(
         service: ServiceView<'s>,
         (list, list_index): (&'s RankedList, u32),
@@ -262,8 +265,8 @@ impl<'s> ListClients<'s> {
         }
     }
 
-    /// Returns the assignments of the clients that are not served by `home`, each with its slot mask (bit n
-    /// is slot n).
+    /// Returns where the clients go that their preferred cluster `home` does not serve. Each assignment comes
+    /// with a mask of the slots (64 equal shares of the clients) that get it, in which bit n is slot n.
     fn displaced_slots(&self, chooser: &SlotAssigner<'_>, home: ClusterId) -> Vec<(ClientAssignment, u64)> {
         let ServiceView { snapshot, route, .. } = self.service;
         let pool = self.service.cluster_state(self.pools, home).pool;
@@ -286,12 +289,14 @@ impl<'s> ListClients<'s> {
         assignments
     }
 
-    /// Returns whether the service uses any of these members of a cluster. `members` has one mask per family.
+    /// Returns whether the service uses any of the addresses of cluster `id` that are set in `members`.
+    /// `members` has one mask per family, in which bit n is the cluster's nth address.
     fn uses_any_member(&self, id: ClusterId, members: [u128; 2]) -> bool {
         members[self.service.route.family as usize] & self.service.member_mask(id) != 0
     }
 
-    /// Determines why `slot` gets `assignment` instead of healthy nodes of cluster `id`.
+    /// Determines why the clients in `slot` (one of 64 equal shares) get `assignment` instead of healthy
+    /// nodes of cluster `id`, for example an outage, an override or load.
     fn displacement_reason(
         &self,
         id: ClusterId,
@@ -332,8 +337,9 @@ impl<'s> ListClients<'s> {
         }
     }
 
-    /// Finds the best cluster that ranks before `assignment`, has working nodes, and is not avoided because
-    /// of load or path quality.
+    /// Finds the best cluster that the clients in `slot` (one of 64 equal shares) prefer to their
+    /// `assignment` but do not get, although it has working nodes, and returns it with the reason. Ignores
+    /// clusters avoided because of load or path quality.
     fn find_idle_cluster(
         &self,
         slot: u8,

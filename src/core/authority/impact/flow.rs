@@ -18,7 +18,8 @@ pub(super) struct ClientFlow {
 }
 
 impl ClientFlow {
-    /// Creates a flow between two assignments that has no clients yet.
+    /// Creates an empty tally of the clients whose cluster assignment changes from `from` to `to` in a
+    /// simulated failure.
     pub(super) fn new(from: ClientAssignment, to: ClientAssignment) -> ClientFlow {
         ClientFlow { from, to, share: ClientShare::default(), deltas: Vec::new() }
     }
@@ -33,8 +34,8 @@ impl ClientFlow {
         matches!(self.from, ClientAssignment::Healthy(_)) && !matches!(self.to, ClientAssignment::Healthy(_))
     }
 
-    /// Converts the flow to a report entry. If `is_estimated`, costs are derived from distance, and the entry
-    /// also reports the added km.
+    /// Converts this tally of clients that move between two clusters to a report entry. If `is_estimated`,
+    /// latencies are derived from distance, and the entry also reports the added km.
     pub(super) fn into_move(
         mut self,
         plan: &Plan,
@@ -63,7 +64,8 @@ impl ClientFlow {
     }
 }
 
-/// Returns how much more `to` costs than `from` according to `list`, or `None` if the list has no costs.
+/// Returns the latency in ms that clients add by moving from cluster `from` to `to`, according to their
+/// preference `list`. Returns `None` if the list has no costs, or unless both are healthy clusters in it.
 pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
     let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
     let has_costs = list.costs_ms.iter().any(|cost| *cost > 0.0);

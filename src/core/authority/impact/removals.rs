@@ -127,14 +127,15 @@ impl RemovalBaseline {
         baseline
     }
 
-    /// Returns whether `next` may serve fewer dynamic records, in which case
-    /// [`RemovalBaseline::add_dynamic_removals`] needs to read them.
+    /// Returns whether `next`, the summary of a new configuration, changes which dynamic records a zone
+    /// serves. It may then serve fewer, so [`RemovalBaseline::add_dynamic_removals`] needs to read them.
     pub fn has_changed_dynamic_filters(&self, next: &RemovalBaseline) -> bool {
         self.dynamic.iter().any(|(zone, filter)| next.dynamic.get(zone) != Some(filter))
     }
 
-    /// Adds destructive removals of dynamic records to `removals`, using the same thresholds as for services
-    /// and clusters. `next` is the baseline of the new `plan`.
+    /// Adds a message to `removals` if the new `plan` stops serving a large share of a dynamic zone's names
+    /// or of a cluster's dynamic addresses. Uses the same thresholds as for configured services and clusters.
+    /// `next` is the summary of what `plan` serves.
     pub fn add_dynamic_removals(
         &self,
         next: &RemovalBaseline,
@@ -186,7 +187,9 @@ impl RemovalBaseline {
         }
     }
 
-    /// Returns what the new `plan` removes relative to this baseline. `next` is the baseline of `plan`.
+    /// Returns the services that the new `plan` no longer answers, and which removals of services, clusters
+    /// or addresses are large enough to be destructive. `self` summarizes the old configuration, and `next`
+    /// summarizes `plan`.
     pub fn find_removals(&self, next: &RemovalBaseline, plan: &Plan) -> RemovalReport {
         let (mut services, mut is_destructive) = (Vec::new(), false);
         for (zone, names) in &self.services {
@@ -218,7 +221,7 @@ impl RemovalBaseline {
     }
 }
 
-/// Returns whether removing `removed` of a zone's `total` names is destructive.
+/// Returns whether removing `removed` of a zone's `total` names is destructive: at least a quarter of them.
 fn is_destructive_share(removed: usize, total: usize) -> bool {
     removed > 0 && removed * DESTRUCTIVE_DIVISOR >= total
 }

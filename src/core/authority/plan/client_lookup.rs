@@ -54,14 +54,15 @@ impl Plan {
         self.settings.ecs_distrust.iter().any(|network| network.contains(resolver))
     }
 
-    /// Looks up a client's ranked list, slot and scope on a route's map.
+    /// Looks up a client in a route's map. Returns its cluster preference list, its slot (one of 64 equal
+    /// shares of the clients), and the ECS scope of the answer.
     #[inline]
     pub fn map_client(&self, route: &ServiceRoute, client: &SteeringClient) -> ClientMapping<'_> {
         self.map_client_with_peer(route, client, &client.peer)
     }
 
-    /// Like [`Plan::map_client`], but borrows the query's source address, which saves a copy on the fast
-    /// path.
+    /// Looks up a client's cluster preference list and ECS scope like [`Plan::map_client`], but borrows the
+    /// query's source address `peer`, which saves a copy on the fast path.
     #[inline]
     pub fn map_client_with_peer(
         &self,
@@ -126,7 +127,8 @@ impl Plan {
             .then_some(resolver)
     }
 
-    /// Returns the address whose location determines the ranked list for a query.
+    /// Returns the address whose location determines a query's cluster preference order: that of the client
+    /// subnet, or the resolver's if the subnet is unusable or only the resolver has a known location.
     pub fn located_address(
         &self,
         route: &ServiceRoute,
@@ -137,8 +139,9 @@ impl Plan {
         self.resolver_fallback_client(route, &client).unwrap_or(client).address
     }
 
-    /// Returns the client's share bucket (0..1000) and the group of clusters that it gets first, or `None` if
-    /// no traffic share applies.
+    /// Returns where a client falls in a percentage split of traffic between clusters: its hash bucket
+    /// (0..1000), and the group of clusters that this bucket gets first. Returns `None` if no split applies
+    /// to the client.
     pub fn find_share_group(
         &self,
         route: &ServiceRoute,
@@ -165,9 +168,9 @@ impl Plan {
     }
 }
 
-/// Returns the index of a client subnet's ranked list: `subnet_list`, or the resolver's list if only the
-/// resolver has a known location. Slot, share and scope still follow the subnet, so that the clients of a
-/// large resolver stay spread over the nodes.
+/// Returns the index of the cluster preference list for a client subnet: `subnet_list`, or the list of the
+/// resolver `peer` if only the resolver has a known location. Node selection, traffic split and ECS scope
+/// still follow the subnet, so that the clients of a large resolver stay spread over the nodes.
 #[cold]
 #[inline(never)]
 fn select_located_list(policy_map: &PolicyMap, subnet_list: u32, peer: &IpAddr) -> u32 {

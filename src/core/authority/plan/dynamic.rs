@@ -57,7 +57,8 @@ pub struct DynamicService {
 }
 
 impl DynamicService {
-    /// Returns the inventory cluster that holds a writer's nodes.
+    /// Returns the inventory cluster that holds the nodes that the cluster named `writer` registers by UPDATE
+    /// for this service.
     pub fn cluster_for_writer(&self, writer: &str) -> Option<ClusterId> {
         self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
     }
@@ -85,8 +86,8 @@ pub struct WritingCluster {
 }
 
 impl DynamicZoneConfig {
-    /// Returns the writer whose records a TSIG key writes and sees, or `None` if the key cannot write to this
-    /// zone.
+    /// Returns whose records UPDATEs signed with the TSIG `key` can change and see: those of a cluster, or
+    /// those shared by the zone's `keys`. Returns `None` if the key cannot write to this zone.
     pub fn writer_for_key(&self, key: &Name) -> Option<RrsetWriter> {
         let cluster = self.clusters.iter().find(|cluster| cluster.keys.contains(key));
         let cluster = cluster.map(|cluster| RrsetWriter::Cluster(Arc::clone(&cluster.key)));
@@ -118,7 +119,8 @@ impl DynamicZoneConfig {
         best.map_or(0, |(index, _)| index)
     }
 
-    /// Returns the inventory clusters whose nodes are written into this zone, each with its writer's key.
+    /// Returns the inventory clusters whose nodes are registered by UPDATE in this zone, each with the name
+    /// of the cluster that sends those updates.
     pub fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
         self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
     }
@@ -129,8 +131,8 @@ impl DynamicZoneConfig {
         write.key.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
     }
 
-    /// Returns whether name patterns or load balancers can make records need more nodes than when they were
-    /// accepted.
+    /// Returns whether stored records may need more probed nodes under this configuration than when they were
+    /// accepted, because it has load balancers or a name pattern that probes each name separately.
     pub fn may_multiply_nodes(&self) -> bool {
         !self.load_balancers.is_empty() || self.services.iter().any(|service| service.has_probes_per_name)
     }

@@ -227,7 +227,8 @@ pub struct PoolKind {
 }
 
 impl PoolKind {
-    /// Returns the check that decides which nodes of `cluster` are up in this kind of pool.
+    /// Returns the health check that decides which nodes of `cluster` are up for the services with these
+    /// settings: their own check, or else the cluster's.
     pub fn effective_check(&self, cluster: &Cluster) -> Option<CheckId> {
         self.check.or(cluster.check)
     }
@@ -261,8 +262,8 @@ pub struct AddressAssignment {
 }
 
 impl AddressAssignment {
-    /// Assigns a cluster's addresses in `family` to slots, reusing the order from `previous_orders` if it has
-    /// one.
+    /// Computes which of a cluster's addresses in `family` each slot (one of 64 equal shares of the clients)
+    /// prefers. Reuses the order from `previous_orders` if it has one.
     pub fn new(cluster: &Cluster, family: IpFamily, previous_orders: &AssignmentCache) -> AddressAssignment {
         let (node_assignment, overrides) =
             (NodeAssignment::new_cached(cluster, family, previous_orders), OverrideMasks::default());
@@ -285,7 +286,8 @@ impl Plan {
         &self.routes[id.0 as usize]
     }
 
-    /// Returns the key under which a route's choices can be cached.
+    /// Returns a cache key for a route's cluster choices. Routes with equal keys choose the same cluster for
+    /// the same client.
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
@@ -299,7 +301,8 @@ impl Plan {
         FAMILY_DOWN_TTL_SECS.min(route.ttl_secs).min(zone_ttl_secs)
     }
 
-    /// Returns the query-time answer with this ID.
+    /// Returns the definition of an answer that is computed per query instead of precompiled, such as HTTPS
+    /// or SRV records, a service's CNAME, or an ACME challenge.
     pub fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
         &self.computed_answers[id.0 as usize]
     }
@@ -345,7 +348,8 @@ impl Plan {
         if belongs_to_parent { parent_zone().or_else(|| closest(name.clone())) } else { closest(name) }
     }
 
-    /// Returns a route's kind of pool.
+    /// Returns the settings that select a route's nodes within each cluster: health check, address family,
+    /// addresses per answer and failback mode.
     pub fn pool_kind(&self, route: &ServiceRoute) -> &PoolKind {
         &self.pool_kinds[usize::from(route.kind)]
     }
@@ -505,8 +509,8 @@ impl Plan {
     }
 }
 
-/// Completes the probe targets of external clusters. Sets the name that probes resolve, and the host that
-/// they request as clients would: the first service that may choose the cluster.
+/// Completes the probe targets of external clusters, such as CDNs. Sets the name that probes resolve, and the
+/// host that they request as clients would: the name of the first service that may choose the cluster.
 fn configure_external_targets(
     targets: &mut [ProbeTarget],
     inventory: &Inventory,
@@ -530,7 +534,8 @@ fn configure_external_targets(
     }
 }
 
-/// Groups the steering routes by map and kind of pool, and stores each route's group index in it.
+/// Groups the routes that choose a cluster, so that those with the same map and node selection settings
+/// (`PoolKind`), which are always down together, share a group. Stores each route's group index in the route.
 fn build_service_groups(
     services: &[Service],
     routes: &mut [ServiceRoute],
@@ -570,7 +575,8 @@ fn build_service_groups(
     groups.into_values().collect()
 }
 
-/// Builds the addresses that each slot gets when all nodes are down, by cluster and kind of pool.
+/// Builds the fail-open answers for when all nodes are down: the addresses for each slot (one of 64 equal
+/// shares of the clients), indexed by cluster and then by entry of `kinds`.
 fn build_serve_all_sets(
     assignments: &[[AddressAssignment; 2]],
     kinds: &[PoolKind],

@@ -32,7 +32,8 @@ impl MapSpec {
     }
 }
 
-/// Returns the map that a service needs in a family, or `None` if it has no answer in that family.
+/// Returns the policy and candidate clusters of the client-to-cluster map that a service needs in `family`,
+/// or `None` if it has no answer in that family.
 fn map_spec_for_service(
     service: &Service,
     family: IpFamily,
@@ -48,7 +49,8 @@ fn map_spec_for_service(
     (!candidates.is_empty()).then_some(MapSpec { policy: service.policy, candidates })
 }
 
-/// Returns all distinct maps that a Plan compiled from `input` needs.
+/// Returns the policy and candidate clusters of each distinct client-to-cluster map that a Plan compiled from
+/// `input` needs.
 pub fn collect_map_specs(input: &PlanInput) -> Vec<MapSpec> {
     let services = input.zones.iter().flat_map(|zone| &zone.services);
     let all_specs = services.flat_map(|service_input| {

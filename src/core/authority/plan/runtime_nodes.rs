@@ -55,7 +55,8 @@ impl Plan {
         Some(plan)
     }
 
-    /// Replaces the nodes of a cluster, and rebuilds their slot assignments and probe targets.
+    /// Replaces the nodes of a cluster, and rebuilds the assignment of clients to those nodes and their probe
+    /// targets.
     fn replace_nodes(&mut self, RuntimeNodes { cluster: id, nodes, networks }: RuntimeNodes) {
         let index = usize::from(id.0);
         self.inventory.clusters[index].nodes = nodes;
@@ -80,8 +81,9 @@ impl Plan {
         self.targets.extend(cluster_targets);
     }
 
-    /// Adds the host names of its address to a probe target: the one that probes resolve, and the one that
-    /// they request.
+    /// Sets the host names that health probes of a dynamic node use, if it has any: the load balancer name
+    /// that they resolve, and the host that they request. `networks` are the private networks that the name
+    /// may resolve to.
     fn set_probe_hostnames(&self, target: &mut ProbeTarget, networks: &Arc<[Prefix]>) {
         let node = &self.inventory.cluster(target.cluster).nodes[usize::from(target.node)];
         let Some(address) = node.addresses.iter().find(|address| address.ip == target.spec.key.address)

@@ -106,7 +106,8 @@ impl ServiceCompiler<'_> {
         SteeredKind::Binding(BindingId(self.computed_answers.len() as u32 - 1))
     }
 
-    /// Builds the names of a service that answers with addresses.
+    /// Builds the zone entries of a service that answers with addresses: A and AAAA at its own name, plus its
+    /// HTTPS, SVCB and SRV `bindings`.
     fn build_address_names(
         &mut self,
         service: &Service,
@@ -138,8 +139,8 @@ impl ServiceCompiler<'_> {
         std::iter::once(service_name).chain(binding_names).collect()
     }
 
-    /// Builds the names of a service that may have external targets: its own, and one for each cluster with
-    /// nodes.
+    /// Builds the zone entries of a service that may send clients to external targets such as CDNs: a steered
+    /// CNAME at its own name, and a generated name with addresses for each cluster that has nodes.
     fn build_alias_names(
         &mut self,
         service: &Service,

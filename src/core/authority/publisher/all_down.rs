@@ -20,7 +20,8 @@ use crate::topology::cluster::{ClusterId, IpFamily};
 const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Publisher {
-    /// Updates which groups are all down and which have just recovered, and records the changes.
+    /// Updates which service groups have all of their clusters down and which have just recovered, and
+    /// records an event for each change.
     pub(super) fn update_all_down(&mut self, now: Instant) {
         for index in 0..self.plan.groups.len() {
             let group = &self.plan.groups[index];
@@ -42,11 +43,12 @@ impl Publisher {
         }
     }
 
-    /// Returns the time until which a recovered group keeps serving its outage answers.
+    /// Returns the time until which a service group that recovered from a total outage keeps serving its
+    /// outage answers.
     ///
     /// Nodes that recover together are detected one by one, because each is probed once per interval, and the
     /// first would get all clients. Returns `None` if the group recovered for another reason: a reload, an
-    /// override, or the end of isolation.
+    /// override, or the end of this server's network isolation.
     fn recovery_deadline(&self, group: &ServiceGroup) -> Option<Instant> {
         let (plan, kind) = (&self.plan, &self.plan.pool_kinds[usize::from(group.kind)]);
         let (mut first, mut longest) = (None, Duration::ZERO);
@@ -76,8 +78,9 @@ impl Publisher {
         self.all_down = down.iter().map(Option::is_some).collect();
     }
 
-    /// For each group of a new plan, returns the minimum `value` over the old groups of its services, or
-    /// `None` if any of them had no value. `value` takes an old group index.
+    /// Carries a per-service-group value over to a new `plan`. For each new group, returns the minimum
+    /// `value` over the old groups of its services, or `None` if any of them had no value. `value` takes an
+    /// old group index.
     fn remap_group_values<T: Copy + Ord>(
         &self,
         plan: &Plan,
@@ -99,8 +102,9 @@ impl Publisher {
         plan.groups.iter().map(|group| if by_service.is_empty() { None } else { min_value(group) }).collect()
     }
 
-    /// Returns, for each address family, whether this server is isolated, so that its health checks are not
-    /// meaningful. In a fleet, the other members' votes settle a mere suspicion.
+    /// Returns, for each address family, whether this server has lost its own connectivity, so that its
+    /// health checks are not meaningful. Suspected isolation counts only without fleet peers, because their
+    /// votes otherwise settle it.
     pub(super) fn isolated_families(&self) -> [bool; 2] {
         let has_no_peers = self.fleet.quorum.peers.is_empty();
         self.isolation.map(|isolation| {
@@ -108,7 +112,8 @@ impl Publisher {
         })
     }
 
-    /// Returns, for each group, whether recovered clusters are waiting for the others. Empty if none is.
+    /// Returns, for each service group, whether it still serves outage answers after a total outage, so that
+    /// the first cluster to recover does not get all clients. Empty if none does.
     pub(super) fn recovering_groups(&self) -> Vec<bool> {
         match self.recovery_deadlines.is_empty() {
             true => Vec::new(),

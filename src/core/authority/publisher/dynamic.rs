@@ -63,7 +63,8 @@ impl Publisher {
         }
     }
 
-    /// Removes replaced addresses whose successors have been probed. The pools must be up to date.
+    /// Removes the old addresses that dynamic names kept after an update, once the new addresses have been
+    /// probed or the wait has timed out. The clusters' health state must be up to date.
     pub(super) fn finish_replacements(&mut self, now: Instant) {
         let (done, waiting): (PendingReplacements, PendingReplacements) =
             std::mem::take(&mut self.replacements).into_iter().partition(|((zone, nodes), replacement)| {
@@ -107,8 +108,9 @@ impl Publisher {
         }
     }
 
-    /// Retains a name's `old` nodes in each pool where they are up and the new nodes have not been probed
-    /// yet. Returns whether any were retained.
+    /// Keeps a dynamic name's `old` nodes in rotation after an update replaced them, in each cluster and
+    /// address family where they are up and the new nodes have not been probed yet. Returns whether any were
+    /// kept.
     fn retain_replaced_nodes(&mut self, zone: &Name, name: &Name, old: &NodeSet, now: Instant) -> bool {
         let Some(new) =
             self.find_node_set(zone, name).filter(|new| **new != *old && new.is_alias() == old.is_alias())
@@ -139,7 +141,8 @@ impl Publisher {
         true
     }
 
-    /// Returns whether each pool of a name has a node with a known health status.
+    /// Returns whether a dynamic name's `nodes` include one with a known health status in each of their
+    /// clusters and address families.
     fn is_probed(&self, zone: &Name, nodes: &NodeSet) -> bool {
         let mut pools = self.find_node_set_pools(zone, nodes).into_iter();
         pools.all(|(cluster, family, health)| {
@@ -152,7 +155,8 @@ impl Publisher {
         self.dynamic.zone(zone)?.entry(name.as_wire())?.nodes.clone()
     }
 
-    /// Returns the pools in which `nodes` has endpoints.
+    /// Returns each cluster and address family in which a dynamic name's `nodes` have endpoints, with the
+    /// health of that cluster's addresses.
     fn find_node_set_pools(&self, zone: &Name, nodes: &NodeSet) -> Vec<(&Cluster, IpFamily, &PoolHealth)> {
         let dynamic: Option<&DynamicZoneConfig> =
             self.plan.apexes.get(zone).and_then(|zone| self.plan.dynamic_config(*zone));

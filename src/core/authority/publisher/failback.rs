@@ -11,8 +11,8 @@ use crate::health::failback::{FailbackRecords, FailbackTracker, PoolName, PoolSu
 use crate::health::overrides::NodeSelector;
 use crate::topology::cluster::{Cluster, ClusterId, FailbackMode};
 
-/// Returns the name of a cluster's pool if it uses manual failback, or `None` if its clients return
-/// automatically.
+/// Returns the key (cluster, check and address family) under which manual failback of `cluster` is tracked
+/// for the services of this `kind`, or `None` if its clients return automatically after a failure.
 pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKind) -> Option<PoolName> {
     let is_manual = [cluster.failback, kind.failback].contains(&FailbackMode::Manual);
     let check = kind.effective_check(cluster).filter(|_| is_manual)?;
@@ -74,8 +74,9 @@ impl Publisher {
         self.changes.failbacks_changed |= !changed.is_empty();
     }
 
-    /// Updates the failback state from a cluster's rebuilt pools, and records a change if its clients must
-    /// now wait or may return.
+    /// Updates the manual failback state of cluster `id`. `strengths` says, for each check and address
+    /// family, whether it has enough working nodes. Records an event if its clients must now wait for an
+    /// operator or may return.
     pub(super) fn update_failback_state(
         &mut self,
         id: ClusterId,

@@ -33,7 +33,8 @@ pub(super) struct PublisherFleet {
 }
 
 impl PublisherFleet {
-    /// Recomputes the state that depends on the plan, after a reload.
+    /// Recomputes the voters' regions and which targets this nameserver probes after a reload, and discards
+    /// the per-region views of cluster health.
     pub(super) fn apply_plan(&mut self, plan: &Plan) {
         self.voter_regions = self.quorum.region_indexes(&plan.settings.vantages);
         self.fingerprints.clear();
@@ -106,8 +107,8 @@ impl Publisher {
         }
     }
 
-    /// Discards this nameserver's verdicts on targets that only other members probe. No probe result
-    /// refreshes them anymore, so they must not remain its vote.
+    /// Discards this nameserver's health verdicts on addresses that only other nameservers of the fleet
+    /// probe. No probe result refreshes them anymore, so they must not remain its vote.
     pub(super) fn clear_delegated_verdicts(&mut self, now: Instant) {
         let Publisher { health, fleet, .. } = self;
         for id in health.target_ids() {
@@ -117,7 +118,8 @@ impl Publisher {
         }
     }
 
-    /// Counts the votes on a cluster's targets and stores the results. Returns when to count again.
+    /// Counts the fleet's health votes on each probed address of a cluster, and stores the results. Returns
+    /// when to count again.
     pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
         let index = usize::from(cluster.0);
         let (targets, quorum) = (self.target_ranges[index].clone(), Arc::clone(&self.fleet.quorum));
@@ -157,8 +159,8 @@ impl Publisher {
         next
     }
 
-    /// Rebuilds a cluster's pools for each vantage region that disagrees with the majority of regions about
-    /// which nodes are up.
+    /// Rebuilds a cluster's health state and answers separately for each vantage region (a region from which
+    /// nameservers probe) that disagrees with the majority of regions about which nodes are up.
     pub(super) fn rebuild_regional_pools(&mut self, cluster: ClusterId, now: Instant) {
         let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
         let dissenting = targets
@@ -195,8 +197,9 @@ impl Publisher {
         }
     }
 
-    /// Returns the pools of all clusters for each vantage region. See
-    /// [`Snapshot::regional_pools`](crate::authority::snapshot::Snapshot::regional_pools).
+    /// Returns the health state of all clusters as each vantage region (a region from which nameservers
+    /// probe) sees it, indexed by region. A region that agrees with the majority has an empty or missing
+    /// entry. See [`Snapshot::regional_pools`](crate::authority::snapshot::Snapshot::regional_pools).
     pub(super) fn collect_regional_pools(&self) -> Vec<Vec<Arc<ClusterPools>>> {
         let regional = &self.fleet.regional_pools;
         let Some(((last, _), _)) = regional.last_key_value() else { return Vec::new() };

@@ -299,7 +299,8 @@ impl Publisher {
         (Some(snapshot), changes)
     }
 
-    /// Recounts the fleet's votes on a cluster, rebuilds its pools, and schedules its next update.
+    /// Recounts the fleet's health votes on a cluster, rebuilds its pools (the addresses in rotation for each
+    /// check and address family), and schedules its next update.
     fn rebuild_pools(&mut self, cluster: ClusterId, now: Instant) {
         let next_recount = self.count_votes(cluster, now);
         let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
@@ -397,7 +398,8 @@ impl Publisher {
         self.invalidate_overridden_clusters(before);
     }
 
-    /// Applies a reranking, unless a reload has replaced the plan it was computed for.
+    /// Applies the cluster preference orders as adjusted for load and path quality, unless a reload has
+    /// replaced the `plan` they were computed for.
     fn apply_reranking(&mut self, plan: &Arc<Plan>, reranking: Arc<RankAdjustments>) {
         if Arc::ptr_eq(plan, &self.plan) {
             self.reranking = reranking;

@@ -45,7 +45,8 @@ pub(super) struct BuiltPools {
     pub(super) strengths: Vec<(PoolName, PoolSufficiency)>,
 }
 
-/// Builds all pools of a cluster, and the status of its `targets`.
+/// Builds a cluster's pools (the addresses in rotation for each check and address family) from health
+/// verdicts and overrides, and the status of its probe `targets`.
 pub(super) fn build_cluster_pools(
     input: &PoolInputs<'_>,
     id: ClusterId,
@@ -90,7 +91,8 @@ pub(super) fn build_cluster_pools(
     BuiltPools { pools: ClusterPools { pools, targets, overrides: effective }, next_step: next, strengths }
 }
 
-/// Returns whether the target's node is in rotation in any pool that depends on the target's check.
+/// Returns whether the probe target's node is in rotation in any of the cluster's `pools` (its address sets
+/// per check and family) that depends on the target's check.
 fn is_in_rotation(plan: &Plan, cluster: &Cluster, pools: &[PoolSnapshot], target: &ProbeTarget) -> bool {
     plan.pool_kinds.iter().zip(pools).any(|(kind, pool)| {
         kind.family == target.family()
@@ -125,8 +127,9 @@ impl PoolMembers {
     }
 }
 
-/// Builds one pool of a cluster. Also returns the time of its next slow start step and, for manual failback,
-/// its name and strength.
+/// Builds one pool of a cluster: its status and answers for the check and address family of `kind`. Also
+/// returns the time of its next slow start step and, for manual failback, its name and whether it has enough
+/// working nodes.
 fn build_pool(
     input: &PoolInputs<'_>,
     id: ClusterId,
@@ -208,8 +211,8 @@ fn build_pool(
     (pool, next_step, strength)
 }
 
-/// Classifies whether a pool has failed, for manual failback. `working` is the mask of members that count as
-/// up.
+/// Classifies whether a pool (a cluster's addresses under one check and family) has enough working nodes to
+/// meet `min_nodes`, for manual failback. `working` is the mask of addresses that count as up.
 fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
     let (eligible, checked) = (health.overrides.eligible_members(), &health.check_results);
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
@@ -221,12 +224,13 @@ fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency
     }
 }
 
-/// Pairs each member's verdict with the member's mask bit.
+/// Pairs the health verdict of each address in a cluster with that address's mask bit, `1 << index`.
 fn zip_member_bits(verdicts: &[MemberVerdict]) -> impl Iterator<Item = (&MemberVerdict, u128)> {
     verdicts.iter().zip((0..FAMILY_ADDRESSES_MAX).map(|member| 1 << member))
 }
 
-/// Converts member verdicts to bitmasks, as seen by the clients of `region`.
+/// Converts the health verdicts of a cluster's addresses to bitmasks (up, unknown, draining and so on), in
+/// which bit n is address n. If `region` is set, they reflect what nameservers probing from that region see.
 fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
     let mut masks = MemberMasks::default();
     for (member, bit) in zip_member_bits(verdicts) {
@@ -254,8 +258,9 @@ fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberM
     masks
 }
 
-/// Returns the [slow starts](PoolHealth::slow_starts) in progress among the members in `up`, and when the
-/// next one gains a slot. `released_at` is when an operator released the whole pool for failback.
+/// Returns the [slow starts](PoolHealth::slow_starts) in progress among the addresses in the mask `up`, each
+/// as its mask bit and the number of slots (64ths of the clients) that it accepts so far. Also returns when
+/// the next one gains a slot. `released_at` is when an operator released all of them for failback.
 fn compute_slow_starts(
     verdicts: &[MemberVerdict],
     up: u128,

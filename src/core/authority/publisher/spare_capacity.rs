@@ -20,9 +20,9 @@ pub(super) struct SpareCapacity<'p> {
 }
 
 impl SpareCapacity<'_> {
-    /// Returns whether other clusters can take over from cluster `id` for this pool kind. At least one must
-    /// be healthy and in rotation. If nodes report load, the healthy clusters together must also have
-    /// capacity for all clients.
+    /// Returns whether other clusters can take over the clients of cluster `id`. `kind` is the index of the
+    /// pool kind (check and address family) to consider. At least one must be healthy and in rotation and, if
+    /// nodes report load, the healthy clusters together must have capacity for all clients.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
         let is_healthy = |pool: &PoolSnapshot| {
             pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing
@@ -46,8 +46,8 @@ impl SpareCapacity<'_> {
     }
 }
 
-/// Returns the clusters with a mostly failing pool. Their clients go elsewhere as long as there is spare
-/// capacity.
+/// Returns the clusters whose usable nodes all fail most of their probes, for some check and address family.
+/// Their clients go elsewhere as long as there is spare capacity.
 pub(super) fn mostly_failing_clusters(pools: &[Arc<ClusterPools>]) -> Vec<ClusterId> {
     let is_mostly_failing = |pools: &Arc<ClusterPools>| pools.pools.iter().any(|pool| pool.is_mostly_failing);
     (0..)

@@ -18,7 +18,7 @@ pub(super) struct ClusterAvailability {
     pub(super) share: f64,
 }
 
-/// Computes the availability of every cluster.
+/// Computes the fraction of each cluster's capacity that is currently in rotation, indexed by cluster ID.
 pub(super) fn compute_availability(snapshot: &Snapshot) -> Vec<ClusterAvailability> {
     let plan = &*snapshot.plan;
     // For each cluster, the pool kinds that use it, with their demand.
@@ -33,8 +33,9 @@ pub(super) fn compute_availability(snapshot: &Snapshot) -> Vec<ClusterAvailabili
 }
 
 impl ClusterAvailability {
-    /// Computes one cluster's availability. `kinds` lists the pool kinds that use the cluster, with their
-    /// demand.
+    /// Computes the fraction of a cluster's capacity that is in rotation, per node and overall. `kinds` lists
+    /// the indexes of the pool kinds (check and address family) that use the cluster, each with the demand
+    /// that weights it.
     fn new(
         plan: &Plan,
         cluster: &Cluster,

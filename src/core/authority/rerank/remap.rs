@@ -73,8 +73,8 @@ impl PlanRemap {
         self.clusters.iter().map(|old_id| old_value(old_id).unwrap_or_default()).collect()
     }
 
-    /// Reindexes per-group, per-cluster penalties for the new plan. Groups without an old group of the same
-    /// policy and family start with none.
+    /// Reindexes path quality penalties, stored by service group and cluster, for the new plan. Groups
+    /// without an old group of the same policy and family start with none.
     pub(super) fn remap_penalties<T: Copy + Default>(&self, values: &[Vec<T>]) -> Vec<Vec<T>> {
         let old_values = |old_index: &Option<usize>| {
             old_index.and_then(|index| values.get(index)).map_or(&[][..], Vec::as_slice)
@@ -106,9 +106,9 @@ impl<'p> ServiceGroupKey<'p> {
     }
 }
 
-/// Returns the matching old list for each new list. Prefers a list with the same order of the clusters that
-/// both plans have, then one with the same first three, then one with the same first cluster. `clusters` maps
-/// new cluster IDs to old ones.
+/// Returns the index of the matching `old` cluster preference list for each `new` one, after a reload.
+/// Prefers a list with the same order of the clusters that both plans have, then one with the same first
+/// three, then one with the same first cluster. `clusters` maps new cluster IDs to old ones.
 fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<ClusterId>]) -> Vec<Option<usize>> {
     let mut is_retained = Vec::new();
     for id in clusters.iter().flatten() {
@@ -141,8 +141,9 @@ fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<Cluste
     new.iter().map(find_match).collect()
 }
 
-/// Translates a reranking from an old plan to a new one. The result applies until the balancer's first step
-/// with the new plan, so clients keep their cluster if it still exists.
+/// Translates the load and path quality adjustments of cluster preference orders from an old plan to a new
+/// one. The result applies until the balancer's first step with the new plan, so clients keep their cluster
+/// if it still exists.
 pub fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
     let remap = PlanRemap::new(old, new);
     let remap_penalties = |penalties: &Vec<Vec<f32>>| match penalties.is_empty() {
@@ -194,8 +195,9 @@ pub fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> R
 }
 
 impl PlanRemap {
-    /// Builds a row that keeps each slot on the cluster it started at under the old plan. The entries are
-    /// ranks in `current_order`.
+    /// Builds the load balancer row that keeps each slot (one of 64 shares of a preference list's clients) on
+    /// the cluster it started at under the old plan. Each entry is that cluster's position in
+    /// `current_order`.
     fn remap_row(
         &self,
         reranked: &RerankedList,
@@ -221,7 +223,8 @@ impl PlanRemap {
         row
     }
 
-    /// Reindexes the balancer's per-cluster shares for the `new` plan. New clusters start with no demand.
+    /// Reindexes the load balancer's per-cluster state, such as demand and capacity, for the `new` plan. New
+    /// clusters start with no demand.
     fn remap_shares(&self, shares: &[ClusterBalance], new: &Plan) -> Vec<ClusterBalance> {
         let clusters = new.inventory.clusters.iter().zip(&self.clusters);
         let remapped = clusters.map(|(cluster, previous)| {

@@ -77,8 +77,8 @@ pub struct PoolSnapshot {
 }
 
 impl ClusterPools {
-    /// Returns the members in `family` that have a probe target matching `predicate`, as a mask in which bit
-    /// n is member n.
+    /// Returns which of the cluster's addresses in `family` have a probe target matching `predicate`, as a
+    /// mask in which bit n is the nth address.
     pub fn member_mask_where(&self, family: IpFamily, predicate: impl Fn(&TargetState) -> bool) -> u128 {
         let matching =
             self.targets.iter().filter(|state| state.target.family() == family && predicate(state));
@@ -93,7 +93,9 @@ impl ClusterPools {
 }
 
 impl PoolSnapshot {
-    /// Returns, for each node of a cluster, the maximum of `member_value` over its addresses in `family`.
+    /// Returns how many slots (64ths of the clients) each node of a cluster accepts: the maximum of
+    /// `member_value` over its addresses in `family`. `member_value` takes an index among the cluster's
+    /// addresses in that family.
     pub fn slots_per_node(
         cluster: &Cluster,
         family: IpFamily,
@@ -265,7 +267,8 @@ impl Snapshot {
         self.choose_cluster_in_pools(self.pools_for_client(route, mapping), route, mapping)
     }
 
-    /// Like [`Snapshot::choose_cluster`], given the client's pools from [`Snapshot::pools_for_client`].
+    /// Chooses the cluster that serves a client like [`Snapshot::choose_cluster`], given `pools`, the cluster
+    /// health that applies to the client, from [`Snapshot::pools_for_client`].
     ///
     /// # Errors
     /// The client gets no address.
@@ -279,8 +282,8 @@ impl Snapshot {
         self.choose_cluster_with_lookup(route, None, mapping, move |route, id| lookup_pool(pools, route, id))
     }
 
-    /// Chooses a cluster. `pool` returns a cluster's pool on this route or on that of the other family.
-    /// `nodes` is set for a dynamic name.
+    /// Chooses the cluster that serves a client. `pool` returns a cluster's availability on this route or on
+    /// that of the other address family. `nodes` is set for a name in a dynamic zone.
     #[inline(always)]
     fn choose_cluster_with_lookup(
         &self,
@@ -347,7 +350,8 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether a cluster has its own nodes, is up, and is open for the client's slot.
+    /// Returns whether a cluster can serve a client: it has its own nodes (unlike a CDN), is up, and accepts
+    /// the client's slot (one of 64 equal shares of the clients).
     pub fn accepts_client(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -359,8 +363,8 @@ impl Snapshot {
         self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(mapping.slot)
     }
 
-    /// Returns the client's clusters in their current order, best first, and the rank at which the choice
-    /// starts.
+    /// Returns the client's clusters in their current order of preference, best first, and the position at
+    /// which the choice starts. That position is 0 unless load balancing has moved the client.
     #[inline]
     pub fn current_ranking<'s>(
         &'s self,
@@ -377,7 +381,9 @@ impl Snapshot {
         }
     }
 
-    /// Like [`Snapshot::addresses_in_pools`], but looks up the client's pools.
+    /// Returns the addresses that a client gets from the chosen cluster. Like
+    /// [`Snapshot::addresses_in_pools`], but first looks up the cluster health that applies to the client's
+    /// region.
     pub fn addresses_for_client(
         &self,
         route: &ServiceRoute,
@@ -394,7 +400,8 @@ impl Snapshot {
         )
     }
 
-    /// Like [`Snapshot::addresses_in_pools`], for a client in no vantage region.
+    /// Returns the addresses that the clients in `slot` (one of 64 equal shares) get from the chosen cluster.
+    /// Like [`Snapshot::addresses_in_pools`], but uses the fleet-wide view of health instead of a region's.
     pub fn addresses_for_slot(
         &self,
         route: &ServiceRoute,
@@ -406,9 +413,9 @@ impl Snapshot {
         self.addresses_in_pools(&self.pools, route, choice, (slot, address_source, rotation))
     }
 
-    /// Returns the addresses of the chosen cluster, given the client's pools from
-    /// [`Snapshot::pools_for_client`]. Without a client subnet they change with `rotation`, unless the route
-    /// is sticky.
+    /// Returns the addresses that a client in `slot` (one of 64 equal shares) gets from the chosen cluster,
+    /// given the cluster health from [`Snapshot::pools_for_client`]. Without a client subnet they change with
+    /// `rotation`, unless the route is sticky.
     #[inline]
     pub fn addresses_in_pools<'s>(
         &'s self,
@@ -428,8 +435,9 @@ impl Snapshot {
         }
     }
 
-    /// Returns the pools of all clusters for a client: those of its vantage region, if that region sees
-    /// different nodes as up.
+    /// Returns the health state and answers of all clusters for a client, indexed by cluster ID. If the
+    /// nameservers that probe from the client's region see different nodes as up, this is their view;
+    /// otherwise it is the fleet-wide one.
     #[inline]
     pub fn pools_for_client(
         &self,
@@ -443,14 +451,16 @@ impl Snapshot {
         }
     }
 
-    /// Iterates over the default pools of all clusters, then over those of each vantage region that differs.
+    /// Iterates over the views of all clusters' health: the fleet-wide one, then that of each region whose
+    /// nameservers see different nodes as up.
     pub fn all_regional_pools(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
         let regional = self.regional_pools.iter().filter(|pools| !pools.is_empty());
         std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
     }
 
-    /// Returns the pools for the vantage region of the ranked list `list_index`, or the default pools if that
-    /// region does not differ.
+    /// Returns the health state of all clusters for the clients of the preference list `list_index`: the view
+    /// of the nameservers that probe from their region, or the fleet-wide view if that region does not
+    /// differ.
     #[cold]
     fn pools_for_list(&self, route: &ServiceRoute, list_index: u32) -> &[Arc<ClusterPools>] {
         let region = self.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(list_index);
@@ -458,22 +468,23 @@ impl Snapshot {
         region_pools.filter(|pools| !pools.is_empty()).unwrap_or(&self.pools)
     }
 
-    /// Returns a cluster's pool for a route.
+    /// Returns a cluster's status and answers under a route's health check and address family, in the
+    /// fleet-wide view.
     #[inline]
     pub fn pool(&self, cluster: ClusterId, route: &ServiceRoute) -> &PoolSnapshot {
         &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]
     }
 }
 
-/// Returns the slot whose addresses a client gets. Without a client subnet it advances with `rotation`,
-/// unless the route is sticky.
+/// Returns the slot (one of a cluster's 64 precomputed address sets) that a client gets. Without a client
+/// subnet it advances with `rotation`, unless the route is sticky.
 #[inline(always)]
 fn rotate_slot(route: &ServiceRoute, slot: u8, address_source: AddressSource, rotation: u32) -> u8 {
     let rotates = !route.sticky && !matches!(address_source, AddressSource::Subnet { .. });
     if rotates { slot.wrapping_add(rotation as u8) } else { slot }
 }
 
-/// Returns the status and open slots of a cluster's pool on a route.
+/// Returns a cluster's status on a route, and which slots (64 equal shares of the clients) it accepts.
 #[inline]
 fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: ClusterId) -> PoolAvailability {
     pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool

@@ -36,7 +36,8 @@ pub struct NameGroup {
 }
 
 impl NameGroup {
-    /// Returns the group as a service in `snapshot`.
+    /// Returns a view of this group of dynamic names in `snapshot`, so that it can be evaluated like one
+    /// configured service.
     pub fn service_view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: Some(&self.nodes) }
     }
@@ -105,7 +106,8 @@ struct ZoneNameGrouper<'s> {
     index: &'s NameIndex,
 }
 
-/// Returns a grouper for each dynamic zone of the first Snapshot.
+/// Returns, for each dynamic zone of the first Snapshot, a helper that groups the zone's names by the health
+/// of their clusters in all `snapshots`.
 fn zone_groupers<'s>(snapshots: &'s [&'s Snapshot]) -> impl Iterator<Item = ZoneNameGrouper<'s>> {
     snapshots.first().into_iter().flat_map(move |first| {
         (0..first.plan.served_zones.len() as u32).filter_map(move |zone| {
@@ -163,8 +165,8 @@ impl<'s> ZoneNameGrouper<'s> {
         found
     }
 
-    /// Returns whether an endpoint is impaired for any client, or did not become a node because its pool is
-    /// full.
+    /// Returns whether a dynamic endpoint of cluster `id` is not fully healthy for some client in any of the
+    /// snapshots, or did not become a node because the cluster has too many addresses.
     fn is_impaired(&self, service: &DynamicService, id: ClusterId, endpoint: &NodeEndpoint) -> bool {
         let member = endpoint.member_index(self.snapshots[0].plan.inventory.cluster(id));
         let (Some(member), Some(route)) = (member, self.service_route(service, endpoint.family())) else {
@@ -176,7 +178,8 @@ impl<'s> ZoneNameGrouper<'s> {
         })
     }
 
-    /// Merges sets that have the same footprint, and the same state in each of its pools.
+    /// Merges the dynamic names that use these node `sets` into groups that behave alike: the same service,
+    /// clusters and address families, and the same health state in each of those clusters.
     fn merge_by_state(
         &self,
         sets: &BTreeSet<&'s Arc<NodeSet>>,
@@ -204,7 +207,7 @@ impl<'s> ZoneNameGrouper<'s> {
         merged
     }
 
-    /// Builds one group for each address family that the names have.
+    /// Builds one `NameGroup` for each address family in which these equivalent dynamic names have nodes.
     fn build_groups(&self, merged_names: &EquivalentNames<'_>, is_impaired: bool) -> Vec<NameGroup> {
         let service = &self.config.services[merged_names.nodes.service];
         let families = IpFamily::ALL.into_iter().filter(|family| merged_names.nodes.has_family(*family));

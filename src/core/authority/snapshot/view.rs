@@ -115,8 +115,8 @@ impl<'s> ServiceView<'s> {
         if self.nodes.is_some_and(NodeSet::is_alias) { "CNAME" } else { self.route.rtype_name() }
     }
 
-    /// Returns whether a cluster in the service's ranked lists has nodes for it. A cluster whose nodes arrive
-    /// at run time is in these lists even while it has none.
+    /// Returns whether a candidate cluster currently has nodes for this service. A cluster whose nodes arrive
+    /// at run time is in the clients' preference lists even while it has none.
     pub fn has_nodes(&self, id: ClusterId) -> bool {
         let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
         match self.nodes {
@@ -125,13 +125,15 @@ impl<'s> ServiceView<'s> {
         }
     }
 
-    /// Returns the members of a cluster's pool that the service uses, as a mask in which bit n is member n.
+    /// Returns which of a cluster's addresses the service uses, as a mask in which bit n is the nth address
+    /// of the route's family. A configured service uses all of them.
     pub fn member_mask(&self, id: ClusterId) -> u128 {
         let cluster = self.snapshot.plan.inventory.cluster(id);
         self.nodes.map_or(u128::MAX, |nodes| nodes.member_mask(cluster, self.route.family))
     }
 
-    /// Returns the state of a cluster, given the client's pools from [`Snapshot::pools_for_client`].
+    /// Returns whether a cluster is up for this service, which clients it accepts, and its failback state.
+    /// `pools` is the cluster health that applies to the client, from [`Snapshot::pools_for_client`].
     pub fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
         let pool_snapshot = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
         let (pool, failback_pending, is_mostly_failing, is_forced_up) =
@@ -161,7 +163,8 @@ impl<'s> ServiceView<'s> {
         self.choose_cluster_in_pools(self.snapshot.pools_for_client(self.route, mapping), mapping)
     }
 
-    /// Like [`ServiceView::choose_cluster`], given the client's pools.
+    /// Chooses the cluster that serves a client like [`ServiceView::choose_cluster`], given `pools`, the
+    /// cluster health that applies to the client's region.
     ///
     /// # Errors
     /// The client gets no address.
@@ -181,7 +184,8 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Returns the addresses of the chosen cluster, like [`Snapshot::addresses_in_pools`]. `client` holds the
-    /// slot, the address source and the rotation. A dynamic name's addresses are written to `buffer`.
+    /// client's slot (one of 64 equal shares), whether it is identified by subnet or resolver, and the
+    /// round-robin counter. A dynamic name's addresses are written to `buffer`.
     #[inline(always)]
     pub fn select_addresses<'b>(
         self,
@@ -251,7 +255,9 @@ impl<'s> ServiceView<'s> {
         )
     }
 
-    /// Returns the mask of members that serve a slot of a dynamic name, and the health of their pool.
+    /// Selects the addresses of the chosen cluster that a dynamic name returns to the clients in `slot` (one
+    /// of 64 equal shares). Returns them as a mask in which bit n is the cluster's nth address, with the
+    /// health of the cluster's addresses.
     fn serving_members<'p>(
         &self,
         pools: &'p [Arc<ClusterPools>],

@@ -130,8 +130,8 @@ pub fn build_rrset_edits(update: &UpdateMessage, writes: Vec<RrsetWrite>) -> Vec
 }
 
 impl WriterZoneView<'_> {
-    /// Returns the writer's RRsets at a name, loading them on first use. At the apex, includes those of the
-    /// master file.
+    /// Returns the working copy of the RRsets that the UPDATE's sender owns at `name`, loading them on first
+    /// use. At the apex, includes those of the master file.
     fn rrsets_mut(&mut self, name: &Name) -> &mut RrsetsByType {
         self.names.entry(name.clone()).or_insert_with(|| {
             let writes =

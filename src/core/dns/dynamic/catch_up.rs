@@ -29,12 +29,14 @@ pub struct CatchUpState {
 }
 
 impl CatchUpState {
-    /// Starts waiting. Peers that have not connected after `connect_timeout` are considered down.
+    /// Starts the wait at startup for fleet peers to send their dynamic records. Peers that have not
+    /// connected after `connect_timeout` are considered down.
     pub fn new(connect_timeout: Duration) -> CatchUpState {
         CatchUpState { connect_timeout: Some(connect_timeout) }
     }
 
-    /// Returns whether the server must wait, `uptime` after startup. `peers` lists all other known servers.
+    /// Returns whether the server must still wait for dynamic records from its peers, `uptime` after startup.
+    /// `peers` lists all other known servers.
     ///
     /// After startup, it waits for all peers as long as they keep sending. Later, it waits only while a
     /// reconnected peer is sending a backlog.

@@ -15,12 +15,13 @@ const SEQUENCE_MAX: u64 = u64::MAX >> 1;
 pub struct EncodedDot(u32, u64);
 
 impl EncodedDot {
-    /// Encodes a dot.
+    /// Converts a dot (the unique ID of a journal entry: replica and sequence number) to its JSON form.
     pub fn new(dot: Dot) -> EncodedDot {
         EncodedDot(dot.actor().bits(), dot.sequence().get())
     }
 
-    /// Decodes the dot. Returns `None` if it is invalid.
+    /// Converts the JSON form back to a dot (the unique ID of a journal entry). Returns `None` if its replica
+    /// ID or sequence number is invalid.
     pub fn decode(self) -> Option<Dot> {
         Some(Dot::from((Identifier::try_from(self.0).ok()?, validate_sequence(self.1)?)))
     }
@@ -31,12 +32,14 @@ impl EncodedDot {
 pub struct EncodedDots(Vec<(u32, Vec<(u64, u64)>)>);
 
 impl EncodedDots {
-    /// Encodes a set.
+    /// Encodes a set of dots (unique IDs of journal entries) for JSON, as runs of sequence numbers per
+    /// replica.
     pub fn new(dots: &CausalContext) -> EncodedDots {
         EncodedDots::from_ranges(dot_ranges(dots))
     }
 
-    /// Encodes the `count` longest ranges of a set.
+    /// Encodes only the `count` longest runs of consecutive dots (unique IDs of journal entries) in `dots`,
+    /// to limit the size.
     pub fn from_longest_ranges(dots: &CausalContext, count: usize) -> EncodedDots {
         let mut ranges: Vec<_> = dot_ranges(dots).collect();
         if ranges.len() > count {
@@ -49,7 +52,8 @@ impl EncodedDots {
         EncodedDots::from_ranges(ranges.into_iter())
     }
 
-    /// Encodes `ranges` as gap and run lengths. They must be disjoint, and sorted by replica and sequence.
+    /// Encodes `ranges` of dots (unique IDs of journal entries) as gap and run lengths. They must be
+    /// disjoint, and sorted by replica and sequence.
     fn from_ranges(ranges: impl Iterator<Item = RangeInclusive<Dot>>) -> EncodedDots {
         let (mut encoded, mut end) = (Vec::<(u32, Vec<(u64, u64)>)>::new(), 0);
         for range in ranges {
@@ -64,12 +68,13 @@ impl EncodedDots {
         EncodedDots(encoded)
     }
 
-    /// Returns whether the set has no dots.
+    /// Returns whether the set has no dots (unique IDs of journal entries).
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Decodes the set. Returns `None` if the encoding is invalid.
+    /// Decodes the run lengths into a set of dots (unique IDs of journal entries). Returns `None` if the
+    /// encoding is invalid.
     pub fn decode(&self) -> Option<CausalContext> {
         let mut decoded = Vec::new();
         for (id, runs) in &self.0 {
@@ -87,7 +92,8 @@ impl EncodedDots {
     }
 }
 
-/// Returns the runs of consecutive dots in a set, in ascending order.
+/// Returns the runs of consecutive dots (journal entry IDs: replica and sequence number) in a set, in
+/// ascending order.
 pub fn dot_ranges(dots: &CausalContext) -> impl Iterator<Item = RangeInclusive<Dot>> {
     dots.intervals().flat_map(|(id, intervals)| {
         intervals.map(move |(first, last)| Dot::from((id, first))..=Dot::from((id, last.unwrap_or(first))))

@@ -94,8 +94,8 @@ impl JournalDraft {
         builder.finish()
     }
 
-    /// Adds the writes from a legacy release that outrank the current RRsets to the draft, and returns their
-    /// delta.
+    /// Adds the RRsets from a peer with a legacy release (whole RRsets, last writer wins) to the draft,
+    /// skipping those that do not win over the current ones. Returns the resulting journal delta.
     pub fn stage_legacy_writes(
         &mut self,
         journal: &RecordJournal,
@@ -124,8 +124,9 @@ impl JournalDraft {
     }
 }
 
-/// Returns the dots of entries that are no longer needed: ACME challenges that ended long before `now_ms`,
-/// TTL entries of empty RRsets and, under legacy rules, the oldest deletions beyond the limit.
+/// Returns the IDs (dots) of journal entries that are no longer needed: ACME challenges that ended long
+/// before `now_ms`, TTL entries of empty RRsets and, under legacy (last writer wins) rules, the oldest
+/// deletions beyond the limit.
 pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
     let (mut dots, mut deletions) = (Vec::new(), Vec::new());
     for write in journal.rrsets() {
@@ -150,7 +151,8 @@ pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u6
     dots
 }
 
-/// Builds the delta that deletes the entries with these dots.
+/// Builds the journal delta that deletes the entries with these IDs (`dots`). `dot_issuer` issues the ID that
+/// marks the deletion.
 pub fn build_deletion_delta(dot_issuer: &mut DotIssuer, dots: Vec<Dot>) -> JournalDelta {
     DeltaBuilder { deleted: dots, ..DeltaBuilder::new(dot_issuer, &Arc::default()) }.finish()
 }
@@ -162,7 +164,8 @@ struct EntryChanges {
     deleted: Vec<Dot>,
 }
 
-/// Computes the changes that replace all of `set` with `write`, under legacy rules.
+/// Computes the journal entries to add and delete in order to replace all of `set` with `write`. Used while a
+/// server in the fleet runs a legacy release, which replicates only whole RRsets.
 fn replace_rrset(set: &ReplicatedRrset, write: RrsetWrite) -> EntryChanges {
     let deleted =
         set.entries().filter(|(_, entry)| entry.legacy_origin().is_none()).map(|(dot, _)| dot).collect();
@@ -238,7 +241,7 @@ struct DeltaBuilder<'r> {
 }
 
 impl<'r> DeltaBuilder<'r> {
-    /// Starts an empty delta by `author`, whose dots `dot_issuer` will issue.
+    /// Starts an empty journal delta by `author`. `dot_issuer` will issue the unique IDs (dots) of its entries.
     fn new(dot_issuer: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
         DeltaBuilder {
             dot_issuer,
@@ -247,7 +250,8 @@ impl<'r> DeltaBuilder<'r> {
         }
     }
 
-    /// Issues dots for the added entries, applies `change` to `set`, and records it in the delta.
+    /// Issues a unique ID (dot) for each added entry, applies `change` to the RRset `set`, and records it in
+    /// the delta.
     fn apply_changes(&mut self, set: &mut ReplicatedRrset, change: EntryChanges) {
         let mut added = DotFun::default();
         for entry in change.added {
@@ -259,7 +263,8 @@ impl<'r> DeltaBuilder<'r> {
         self.deleted.extend(change.deleted);
     }
 
-    /// Returns the delta. If it deletes anything, one new dot is issued and deleted to mark the deletion.
+    /// Returns the finished journal delta. If it deletes anything, one new entry ID (dot) is issued and
+    /// deleted to mark the deletion.
     fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
             self.deleted.push(self.dot_issuer.issue_dot());

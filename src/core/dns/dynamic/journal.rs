@@ -65,12 +65,13 @@ impl RecordJournal {
         self.head_offset.saturating_add(self.context.dot_count())
     }
 
-    /// Raises the head to at least `head`.
+    /// Raises the journal's head, the change counter on which SOA serials are based, to at least `head`.
     pub fn raise_head(&mut self, head: u64) {
         self.head_offset += head.saturating_sub(self.head());
     }
 
-    /// Returns the dots that this server has seen.
+    /// Returns the causal context: the IDs (dots) of all journal entries that this server has seen, including
+    /// deleted ones.
     pub fn context(&self) -> &CausalContext {
         &self.context
     }
@@ -91,7 +92,8 @@ impl RecordJournal {
         hasher.finish() ^ self.entries_digest
     }
 
-    /// Returns the digest that a legacy release would have if it served the same RRsets.
+    /// Returns the digest that a server with a legacy release (which replicates whole RRsets) would have if
+    /// it served the same RRsets.
     pub fn legacy_digest(&mut self) -> u64 {
         let compute = || self.resolved.values().fold(0, |digest, write| digest ^ legacy_hash(write));
         *self.legacy_digest.get_or_insert_with(compute)
@@ -118,12 +120,14 @@ impl RecordJournal {
         later.map(|(revision, write)| (*revision, write))
     }
 
-    /// Returns the unresolved entries of the RRset for `key`.
+    /// Returns the journal entries of the RRset for `key`, before conflicts between concurrent writes are
+    /// resolved.
     pub(super) fn replicated_rrset(&self, key: &RrsetKey) -> Option<&ReplicatedRrset> {
         self.sets.get(key).map(|(set, _)| set)
     }
 
-    /// Applies a delta and returns its effect.
+    /// Merges the added and deleted entries of `delta` into the journal. Returns the part of the delta that
+    /// was new, and the RRsets that changed.
     pub fn apply(&mut self, delta: &JournalDelta) -> AppliedDelta {
         let head = self.head();
         let mut applied = AppliedDelta::default();
@@ -175,8 +179,9 @@ impl RecordJournal {
         applied
     }
 
-    /// Resolves an RRset that was last published at `revision`, and records any change in `applied`. Returns
-    /// its new revision, or `None` if it has no entries.
+    /// Resolves the conflicts among an RRset's entries into the records to serve, and records any change in
+    /// `applied`. `revision` is the revision of its last change. Returns its new revision, or `None` if it
+    /// has no entries.
     fn publish_rrset(
         &mut self,
         set: &ReplicatedRrset,
@@ -204,7 +209,8 @@ impl RecordJournal {
         Some(self.revision)
     }
 
-    /// Returns what a peer with this context and digest is missing.
+    /// Returns the additions and deletions that a peer is missing, given the entry IDs that it has seen
+    /// (`context`) and the `digest` of its journal.
     pub fn delta_for_peer(&self, context: &CausalContext, digest: u64) -> JournalDelta {
         if digest == self.digest() {
             return JournalDelta::default();
@@ -224,7 +230,7 @@ impl RecordJournal {
         self.delta_for_dots(&self.context)
     }
 
-    /// Returns a delta that adds the live entries among `dots` and deletes the rest.
+    /// Returns a delta that adds the entries with the IDs in `dots` that still exist, and deletes the rest.
     fn delta_for_dots(&self, dots: &CausalContext) -> JournalDelta {
         let entry = |(dot, write): (&Dot, &Arc<RrsetWrite>)| {
             Some((*dot, self.replicated_rrset(&write.key)?.get(*dot)?.clone()))
@@ -244,7 +250,8 @@ struct TouchedRrsets<'d> {
 }
 
 impl<'d> TouchedRrsets<'d> {
-    /// Returns the new entries of an RRset, and marks it as affected.
+    /// Returns the entries that the delta being applied adds to the RRset `key`, and marks that RRset as
+    /// affected.
     fn additions_mut(&mut self, key: &'d RrsetKey) -> &mut DotFun<RrsetEntry> {
         let position = *self.positions.entry(key).or_insert_with(|| {
             self.sets.push((key, DotFun::default()));
@@ -273,7 +280,7 @@ struct LogSegment {
 }
 
 impl LogSegment {
-    /// Returns the combined size of the segment's two sets of dots.
+    /// Returns the size in bytes of this part of the deletion log: its sets of new and deleted entry IDs.
     fn size_bytes(&self) -> usize {
         self.new_dots.size() + self.deleted.size()
     }
@@ -291,7 +298,8 @@ impl Default for DeletionLog {
 }
 
 impl DeletionLog {
-    /// Logs a delta's deletions together with its new dots, and evicts the oldest segments beyond the size
+    /// Logs the entry IDs that a delta `deleted` together with those that it introduced (`new_dots`), so that
+    /// peers that missed the delta can be sent its deletions. Evicts the oldest segments beyond the size
     /// limit.
     fn push(&mut self, new_dots: &CausalContext, deleted: &CausalContext) {
         if deleted.is_empty() {
@@ -316,8 +324,8 @@ impl DeletionLog {
         }
     }
 
-    /// Returns the deletions that a peer without the `missing` dots may have missed, or `None` if the log
-    /// does not reach back that far.
+    /// Returns the IDs of deleted journal entries that a peer may still have, given the entry IDs that it has
+    /// not seen (`missing`). Returns `None` if the log does not reach back that far.
     fn missed_deletions(&self, missing: &CausalContext) -> Option<CausalContext> {
         let missed = self.segments.iter().filter(|segment| segment.new_dots.any_dot_in(missing));
         (!self.evicted.any_dot_in(missing)).then(|| {
@@ -335,8 +343,8 @@ fn hash_dot(hasher: &mut SipHasher13, dot: Dot) {
     hasher.write(&dot.sequence().get().to_be_bytes());
 }
 
-/// Returns an entry's contribution to the digest. It omits the lease, which each server tracks by its own
-/// clock.
+/// Hashes a journal entry and its unique ID (`dot`) for the digest that servers compare to detect
+/// differences. Omits the lease, which each server tracks by its own clock.
 fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     let mut hasher = SipHasher13::new();
     hash_dot(&mut hasher, dot);
@@ -347,7 +355,8 @@ fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     hasher.finish()
 }
 
-/// Returns an RRset's contribution to the legacy digest, or 0 for a deletion.
+/// Hashes an RRset for the digest that legacy releases (which replicate whole RRsets) compare to detect
+/// differences. Returns 0 for a deletion.
 fn legacy_hash(write: &RrsetWrite) -> u64 {
     let RrsetWrite { key: RrsetKey { owner, rtype, .. }, rdatas, author, .. } = write;
     let Some(first) = rdatas.first() else { return 0 };

@@ -73,7 +73,8 @@ struct EncodedRrset {
     origin: Option<(u64, Arc<str>)>,
 }
 
-/// Encodes a delta as newline-terminated lines.
+/// Encodes a delta (an atomic set of record additions and deletions) as newline-terminated JSON lines, for
+/// storage or replication.
 pub fn encode_delta(delta: &JournalDelta) -> impl Iterator<Item = String> {
     let mut chunks: Vec<_> = chunk_entries(delta).collect();
     if !delta.is_empty() && chunks.last().is_none_or(|(by, _)| **by != delta.author) {
@@ -107,7 +108,8 @@ pub fn encode_snapshot(snapshot: &JournalDelta) -> impl Iterator<Item = String> 
     [deletions].into_iter().chain(additions).flat_map(|delta| encode_delta(&delta).collect::<Vec<_>>())
 }
 
-/// Splits a delta's entries into chunks that fit on one line, each with its author.
+/// Splits the entries that a delta adds into chunks that fit on one JSON line, each with the author of its
+/// change.
 fn chunk_entries(delta: &JournalDelta) -> impl Iterator<Item = (&Arc<ChangeAuthor>, &[(Dot, RrsetEntry)])> {
     let changes = delta.added.chunk_by(|(_, a), (_, b)| a.write.author == b.write.author);
     changes.flat_map(|change| change.chunks(ENTRIES_MAX)).map(|chunk| (&chunk[0].1.write.author, chunk))
@@ -124,7 +126,8 @@ pub struct DeltaDecoder {
 }
 
 impl DeltaDecoder {
-    /// Decodes a line, and returns the delta that it completes, if any.
+    /// Decodes one JSON line of a delta (an atomic set of record changes). Returns the delta if this is its
+    /// last line.
     ///
     /// # Errors
     /// Fails if the line is invalid, in which case it is skipped.
@@ -142,22 +145,23 @@ impl DeltaDecoder {
         }))
     }
 
-    /// Returns the entries of an incomplete delta.
+    /// Returns the records decoded so far for a delta (an atomic set of changes) whose last line never
+    /// arrived.
     pub fn into_incomplete(self) -> JournalDelta {
         self.pending
     }
 }
 
-/// Encodes writes as newline-terminated legacy lines. The writes of one change share a line unless it would
-/// exceed `bytes_max`.
+/// Encodes writes as newline-terminated JSON lines in the legacy format of older releases, which holds entire
+/// RRsets. The writes of one change share a line unless it would exceed `bytes_max`.
 pub fn encode_legacy(writes: &[Arc<RrsetWrite>], bytes_max: usize) -> impl Iterator<Item = String> {
     writes
         .chunk_by(|a, b| a.author == b.author)
         .flat_map(move |change| encode_legacy_change(change, bytes_max))
 }
 
-/// Encodes the writes of one change, splitting them until each line fits in `bytes_max` or holds a single
-/// write.
+/// Encodes the RRset writes of one change as JSON lines for older releases, splitting them until each line
+/// fits in `bytes_max` or holds a single write.
 fn encode_legacy_change(change: &[Arc<RrsetWrite>], bytes_max: usize) -> Vec<String> {
     // Legacy releases ignore a line with an RRset over their limits, which a merged RRset can exceed.
     let truncate_to_limits = |write: &Arc<RrsetWrite>| {
@@ -180,7 +184,8 @@ fn encode_legacy_change(change: &[Arc<RrsetWrite>], bytes_max: usize) -> Vec<Str
     [encode_legacy_change(first, bytes_max), encode_legacy_change(second, bytes_max)].concat()
 }
 
-/// Parses a legacy line into its writes. Returns `None` if the line is invalid.
+/// Parses a JSON line in the legacy format of older releases into the entire RRsets that it writes. Returns
+/// `None` if the line is invalid.
 pub fn parse_legacy(line: &[u8]) -> Option<Vec<RrsetWrite>> {
     let LegacyLine { by, sets } = serde_json::from_slice(line).ok()?;
     let is_within_limits = |write: &RrsetWrite| {
@@ -190,7 +195,8 @@ pub fn parse_legacy(line: &[u8]) -> Option<Vec<RrsetWrite>> {
 }
 
 impl EncodedRrset {
-    /// Encodes a write with its RDATA in hex, and without a dot, version or origin.
+    /// Converts an RRset write to its JSON form, with the RDATA in hex. Leaves the replication metadata
+    /// (`dot`, `version` and `origin`) unset.
     fn from_write(write: &RrsetWrite) -> EncodedRrset {
         let RrsetKey { zone, owner, rtype, writer } = &write.key;
         EncodedRrset {
@@ -212,7 +218,8 @@ impl EncodedRrset {
         }
     }
 
-    /// Encodes an entry with its dot. A legacy entry has no version, and has its origin only if that differs
+    /// Converts a replicated entry and its dot (unique change ID) to their JSON form. A legacy entry (an
+    /// entire RRset from an older release) has no version, and names its original author only if that differs
     /// from the write's clock and server.
     fn from_entry(dot: Dot, entry: &RrsetEntry) -> EncodedRrset {
         let origin =
@@ -225,7 +232,8 @@ impl EncodedRrset {
         }
     }
 
-    /// Decodes a write by the author `by`. Returns `None` if it is malformed or cannot be served.
+    /// Converts this JSON form back into an RRset write made by `by`. Returns `None` if it is malformed or
+    /// cannot be served.
     fn into_write(self, by: &Arc<ChangeAuthor>) -> Option<RrsetWrite> {
         let writer = match (self.cluster, self.proof) {
             (Some(cluster), _) => RrsetWriter::Cluster(cluster),
@@ -240,8 +248,9 @@ impl EncodedRrset {
             .filter(is_servable)
     }
 
-    /// Decodes an entry and its dot; an entry without a version is a legacy entry. Returns `None` if the dot
-    /// is missing or the dot or write is invalid.
+    /// Converts this JSON form back into a replicated entry made by `by`, and its dot (unique change ID).
+    /// Without a version, it is a legacy entry (an entire RRset from an older release). Returns `None` if the
+    /// dot is missing or the dot or write is invalid.
     fn into_entry(mut self, by: &Arc<ChangeAuthor>) -> Option<(Dot, RrsetEntry)> {
         let kind = match (self.version, self.origin.take()) {
             (Some(version), _) => RrsetEntryKind::Record { version },
@@ -254,7 +263,8 @@ impl EncodedRrset {
     }
 }
 
-/// Returns whether a write is valid enough to build answers from.
+/// Returns whether answers can be built from an RRset write: its owner is in its zone, its RDATA is within
+/// the size limit, and any A or AAAA records are well-formed.
 fn is_servable(write: &RrsetWrite) -> bool {
     let RrsetWrite { key, rdatas, .. } = write;
     key.owner.is_within(&key.zone)

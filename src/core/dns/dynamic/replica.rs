@@ -24,14 +24,16 @@ pub struct DotIssuer {
 }
 
 impl DotIssuer {
-    /// Creates a new identity from random bits.
+    /// Creates an issuer of dots (unique IDs of replicated changes) with a new identity, which is derived
+    /// from `random`.
     pub fn new(random: u64) -> DotIssuer {
         let id = Identifier::new(random as u8, (random >> 8) as u16 & 0xfff);
         DotIssuer { next: Dot::mint(id, (random >> 37 << COUNTER_BITS) + 1) }
     }
 
-    /// Resumes the identity that `dot` belongs to, after its last dot in `context`. Returns `None` if the
-    /// context has none of its dots.
+    /// Continues issuing dots (unique change IDs) under the identity that issued `dot`, after that identity's
+    /// last dot in `context`, the set of dots seen so far. Returns `None` if the context has none of its
+    /// dots.
     pub fn resume(dot: Dot, context: &CausalContext) -> Option<DotIssuer> {
         let last = dot_ranges(context)
             .map(|range| *range.end())
@@ -40,8 +42,12 @@ impl DotIssuer {
         Some(DotIssuer { next: last.successor() })
     }
 
-    /// Chooses the identity for a run, before its first change. Pass `previous` only if the journal is intact
-    /// and not a copy, and `context` includes the contexts of all other servers in the fleet.
+    /// Chooses the identity under which this run issues dots (unique change IDs), before its first change.
+    /// Reuses `previous` if `context`, the set of dots seen, has reached its limit of ranges and has no later
+    /// dot from it; otherwise derives a new identity from `random`.
+    ///
+    /// Pass `previous` only if the journal is intact and not a copy, and `context` includes the contexts of
+    /// all other servers in the fleet.
     pub fn resume_or_create(previous: Option<DotIssuer>, context: &CausalContext, random: u64) -> DotIssuer {
         let is_unused = |previous: &DotIssuer| DotIssuer::resume(previous.next, context) == Some(*previous);
         let previous =
@@ -49,17 +55,18 @@ impl DotIssuer {
         previous.unwrap_or_else(|| DotIssuer::new(random))
     }
 
-    /// Returns the dot that will be issued next.
+    /// Returns the dot (unique ID of a replicated change) that will be issued next, without using it up.
     pub fn peek_dot(&self) -> Dot {
         self.next
     }
 
-    /// Returns whether both have the same identity, regardless of their positions.
+    /// Returns whether both issue dots (unique change IDs) under the same identity, regardless of how many
+    /// each has issued.
     pub fn has_same_identity(&self, other: &DotIssuer) -> bool {
         dot_identity(self.next) == dot_identity(other.next)
     }
 
-    /// Issues the next dot.
+    /// Returns a new dot (unique ID of a replicated change) and advances the counter.
     pub fn issue_dot(&mut self) -> Dot {
         let dot = self.next;
         self.next = dot.successor();
@@ -67,8 +74,8 @@ impl DotIssuer {
     }
 }
 
-/// Returns the set with the gaps between each identity's dots filled in, so that it has one range per
-/// identity.
+/// Returns a set of dots (unique change IDs) with the gaps between each issuer's dots filled in, so that it
+/// has one range per issuer.
 pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     let filled = dots.intervals().map(|(id, intervals)| {
         let mut spans: Vec<(NonZeroU64, Option<NonZeroU64>)> = Vec::new();
@@ -85,7 +92,8 @@ pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     CausalContext::from_intervals(filled).unwrap_or_else(|_| dots.clone())
 }
 
-/// Returns the identity that issued a dot: its identifier and the random bits of its sequence number.
+/// Returns the identity of the issuer of a dot (unique change ID): its identifier and the random bits of its
+/// sequence number.
 fn dot_identity(dot: Dot) -> (Identifier, u64) {
     (dot.actor(), dot.sequence().get() >> COUNTER_BITS)
 }

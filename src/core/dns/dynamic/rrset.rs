@@ -48,12 +48,14 @@ pub enum RrsetEntryKind {
 }
 
 impl RrsetEntry {
-    /// Creates the entry for an entire RRset that was written under legacy rules.
+    /// Wraps a write from an older release, which replaces an entire RRset instead of adding single records,
+    /// as a replicated entry.
     pub fn from_legacy_write(write: Arc<RrsetWrite>) -> RrsetEntry {
         RrsetEntry { kind: RrsetEntryKind::Legacy { origin: Arc::clone(&write.author) }, write }
     }
 
-    /// Returns the logical clock, or 0 for a legacy entry.
+    /// Returns the logical clock that orders this entry after those its author had seen in the RRset, or 0
+    /// for a legacy entry (an entire RRset from an older release).
     pub fn version(&self) -> u64 {
         match self.kind {
             RrsetEntryKind::Record { version } => version,
@@ -61,7 +63,8 @@ impl RrsetEntry {
         }
     }
 
-    /// Returns the origin of a legacy entry, or `None` for other entries.
+    /// Returns who originally wrote this entry if it is a legacy entry (an entire RRset from an older
+    /// release), or `None` otherwise.
     pub fn legacy_origin(&self) -> Option<&Arc<ChangeAuthor>> {
         match &self.kind {
             RrsetEntryKind::Record { .. } => None,
@@ -77,18 +80,20 @@ pub(super) struct ReplicatedRrset {
 }
 
 impl ReplicatedRrset {
-    /// Iterates over all entries with their dots, including legacy entries.
+    /// Iterates over all stored entries, each with its dot (the unique ID of its addition). Includes legacy
+    /// entries, which hold entire RRsets from older releases.
     pub(super) fn entries(&self) -> impl Iterator<Item = (Dot, &RrsetEntry)> {
         self.entries.iter()
     }
 
-    /// Returns the entry that was added with `dot`, if the RRset has it.
+    /// Returns the entry whose addition has the unique ID `dot`, if the RRset has it.
     pub(super) fn get(&self, dot: Dot) -> Option<&RrsetEntry> {
         self.entries.get(&dot)
     }
 
-    /// Adds entries that are not in `seen`, removes those in `deleted`, and drops superseded legacy entries.
-    /// Returns the removed dots.
+    /// Merges replicated changes into the RRset, and returns the dots (unique IDs) of the entries that this
+    /// removes. Adds the entries of `added` whose dots are not already in `seen`, removes those in `deleted`,
+    /// and drops superseded legacy entries (entire RRsets from older releases).
     pub(super) fn join(
         &mut self,
         seen: &CausalContext,
@@ -111,12 +116,13 @@ impl ReplicatedRrset {
         removed
     }
 
-    /// Iterates over the entries that have a legacy origin, with their dots.
+    /// Iterates over the legacy entries (entire RRsets from older releases), each with its dot (unique ID).
     pub(super) fn legacy_entries(&self) -> impl Iterator<Item = (Dot, &RrsetEntry)> {
         self.entries().filter(|(_, entry)| entry.legacy_origin().is_some())
     }
 
-    /// Returns the records of `entry` that no other entry has deleted.
+    /// Returns the RDATA of the records in `entry` that are not deleted. A record of a legacy entry (an
+    /// entire RRset from an older release) counts as deleted if another legacy entry lacks it.
     pub(super) fn live_records<'s>(&'s self, entry: &'s RrsetEntry) -> impl Iterator<Item = &'s [u8]> {
         let is_live = |rdata: &&_| {
             entry.legacy_origin().is_none()
@@ -125,11 +131,11 @@ impl ReplicatedRrset {
         entry.write.rdatas.iter().filter(is_live).map(|rdata| &**rdata)
     }
 
-    /// Returns the RRset to serve, or `None` if there are no entries.
+    /// Merges the replicated entries into the RRset to serve. Returns `None` if there are no entries.
     ///
-    /// It contains the records of all entries but at most one CNAME, chosen by highest version and then
-    /// highest dot. Its TTL comes from the highest version; if concurrent changes disagree, the lowest TTL
-    /// wins.
+    /// The result contains the records of all entries but at most one CNAME, chosen by highest version
+    /// (logical clock) and then highest dot (unique ID). Its TTL comes from the highest version; if
+    /// concurrent changes disagree, the lowest TTL wins.
     pub(super) fn resolve(&self) -> Option<Arc<RrsetWrite>> {
         let (_, latest) = self.entries().max_by_key(|(_, entry)| entry.write.rank())?;
         if self.entries.len() == 1 {
@@ -167,8 +173,9 @@ impl ReplicatedRrset {
     }
 }
 
-/// Returns whether the first legacy entry makes the second redundant. This is a strict partial order, so all
-/// servers keep the same entries.
+/// Returns whether the first legacy entry (an entire RRset from an older release) makes the second redundant:
+/// it stems from a later write, or from the same write and has a subset of its records. This is a strict
+/// partial order, so all servers keep the same entries.
 fn supersedes((new_dot, new): (Dot, &RrsetEntry), (old_dot, old): (Dot, &RrsetEntry)) -> bool {
     let [new_rank, old_rank] =
         [new, old].map(|entry| entry.legacy_origin().map(|author| (author.clock, &*author.server)));

@@ -28,7 +28,8 @@ pub enum RrsetWriter {
 }
 
 impl RrsetWriter {
-    /// Returns the key of the writing cluster, or `None` for other writers.
+    /// Returns the key of the cluster that submitted the records, or `None` if they came from a dynamic
+    /// zone's own TSIG keys or an ACME client.
     pub fn cluster(&self) -> Option<&Arc<str>> {
         match self {
             RrsetWriter::Cluster(key) => Some(key),
@@ -92,7 +93,8 @@ pub struct RrsetWrite {
 }
 
 impl RrsetWrite {
-    /// Creates the write that adds an ACME challenge at `owner`, or removes it if `lease` is `None`.
+    /// Creates the write that adds an ACME challenge's TXT record at `owner` until `lease` expires, or
+    /// removes it if `lease` is `None`.
     pub fn from_acme_challenge(
         owner: Name,
         rdata: &[u8],
@@ -116,15 +118,16 @@ impl RrsetWrite {
         RrsetWrite { key, ttl_secs: 0, rdatas: Vec::new(), lease: None, author: Arc::clone(author) }
     }
 
-    /// Converts the lease from the sender's clock to this server's, given both clocks as Unix time in
-    /// milliseconds.
+    /// Converts the expiry time of an ACME challenge, if this write has one, from the sender's clock to this
+    /// server's. Takes both clocks' readings as Unix time in milliseconds.
     pub fn convert_lease(&mut self, sender_ms: u64, now_ms: u64) {
         if let Some(lease) = &mut self.lease {
             lease.until_ms = lease.until_ms.saturating_add(now_ms).saturating_sub(sender_ms);
         }
     }
 
-    /// Returns a key that orders writes by time. Under legacy rules, the write with the higher rank wins.
+    /// Returns a key that orders writes by time: the author's clock, then its nameserver's name. Under the
+    /// rules of older releases, the write with the higher key wins.
     pub fn rank(&self) -> (u64, &str) {
         (self.author.clock, &self.author.server)
     }

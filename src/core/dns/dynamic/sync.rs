@@ -90,7 +90,8 @@ pub struct DeltaTransfer {
 }
 
 impl DeltaTransfer {
-    /// Encodes deltas from a journal that has the given digest.
+    /// Encodes deltas (atomic sets of record changes) for sending to a peer. `digest` is the hash of the
+    /// sending journal's state, and `now_ms` is the sender's Unix time.
     pub fn new<'d>(
         deltas: impl IntoIterator<Item = &'d JournalDelta>,
         digest: u64,
@@ -118,7 +119,8 @@ impl DeltaTransfer {
         DeltaTransfer { first_page, bytes }
     }
 
-    /// Returns all pages in order, each with at most `page_bytes`.
+    /// Splits the encoded changes into pages of at most `page_bytes` for sending, and returns each page's
+    /// header and bytes in order.
     pub fn pages(&self, page_bytes: usize) -> impl Iterator<Item = (SyncPage, &[u8])> {
         (0..self.bytes.len().max(1))
             .step_by(page_bytes)
@@ -137,8 +139,9 @@ impl DeltaTransfer {
 pub struct ReceivedTransfer(DeltaTransfer);
 
 impl ReceivedTransfer {
-    /// Decodes the deltas and converts their leases to the local clock, which reads `now_ms`. Returns `None`
-    /// if any line is invalid.
+    /// Decodes the deltas (atomic sets of record changes) received from a peer, and converts the expiry times
+    /// of their ACME challenges to the local clock, which reads `now_ms`. Returns `None` if any line is
+    /// invalid.
     pub fn decode(&self, now_ms: u64) -> Option<Vec<JournalDelta>> {
         let (mut decoder, mut deltas) = (DeltaDecoder::default(), Vec::<JournalDelta>::new());
         for line in self.0.bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -201,12 +204,14 @@ impl SyncSession {
         self.is_synced
     }
 
-    /// Returns whether the first pull since the connection last failed is still delivering records.
+    /// Returns whether this server is still downloading dynamic records that it missed, in its first pull
+    /// from the peer since the connection last failed.
     pub fn has_backlog(&self) -> bool {
         !self.is_synced && self.pulled.as_ref().is_some_and(|transfer| transfer.first_page.has_records)
     }
 
-    /// Returns the request that starts a pull or continues the current one.
+    /// Returns the request that asks the peer for the changes that `journal` lacks, or for their next page if
+    /// such a pull is in progress.
     pub fn next_pull_request(&mut self, journal: &RecordJournal) -> SyncRequest {
         if let Some(DeltaTransfer { first_page, bytes }) = &self.pulled {
             return SyncRequest::Fetch { transfer: first_page.transfer, offset: bytes.len() };
@@ -228,7 +233,8 @@ impl SyncSession {
         receive_page(&mut self.pulled, page, body)
     }
 
-    /// Records that a pulled transfer has been applied.
+    /// Records that the changes pulled from the peer have been applied. The session now counts as synced,
+    /// unless a request failed during the pull.
     pub fn finish_pull(&mut self) {
         self.is_synced = !self.is_interrupted;
     }
@@ -238,14 +244,16 @@ impl SyncSession {
         (self.is_interrupted, self.is_synced) = (true, false);
     }
 
-    /// Starts the reply to the peer's pull, and returns its first page.
+    /// Starts answering the peer's request for the changes that it lacks: keeps `transfer` for later fetches,
+    /// and returns its first page.
     pub fn start_pull_reply(&mut self, transfer: DeltaTransfer) -> (SyncReply, Vec<u8>) {
         let id = transfer.first_page.transfer;
         self.outgoing = Some(transfer);
         self.handle_fetch(id, 0)
     }
 
-    /// Returns the reply to [`SyncRequest::Fetch`] and its body.
+    /// Answers the peer's request for the page at `offset` of the outgoing transfer with the ID `transfer`.
+    /// Returns the reply and its body, or `Restart` if that page is not available.
     pub fn handle_fetch(&mut self, transfer: u64, offset: usize) -> (SyncReply, Vec<u8>) {
         let outgoing = self.outgoing.as_ref().filter(|outgoing| outgoing.first_page.transfer == transfer);
         let Some((page, body)) = outgoing.and_then(|outgoing| outgoing.page_at(offset, self.page_bytes))
@@ -257,7 +265,8 @@ impl SyncSession {
         (SyncReply::Page(page), body)
     }
 
-    /// Handles [`SyncRequest::Push`].
+    /// Adds a page of changes that the peer sent unasked ([`SyncRequest::Push`]) to the transfer being
+    /// received, and returns that transfer's progress.
     pub fn receive_pushed(&mut self, page: SyncPage, body: &[u8]) -> TransferProgress {
         receive_page(&mut self.pushed, page, body)
     }

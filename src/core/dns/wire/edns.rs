@@ -52,7 +52,7 @@ impl RequestedOptions {
     const KEEPALIVE: u8 = 4;
     const ZONE_VERSION: u8 = 8;
 
-    /// Returns whether the query has none of the uncommon options.
+    /// Returns whether the query has none of the NSID, COOKIE, TCP keepalive and zone version options.
     #[inline]
     pub fn is_empty(self) -> bool {
         self.0 == 0

@@ -115,7 +115,8 @@ impl QueryName {
         (self.words[offset / 8] >> (offset % 8 * 8)) as u8
     }
 
-    /// Returns whether the first label is `_why`.
+    /// Returns whether the first label is `_why`, which asks for an explanation of the answer for the rest of
+    /// the name.
     #[inline]
     pub fn has_why_label(&self) -> bool {
         self.words[0] & 0xff_ffff_ffff == u64::from_le_bytes(*b"\x04_why\0\0\0")

@@ -30,8 +30,8 @@ pub struct Query {
 }
 
 impl Query {
-    /// Returns whether the query qualifies for the fast path: only a question and at most an OPT record
-    /// without uncommon options.
+    /// Returns whether the query qualifies for the fast path: it has no TSIG record, and no NSID, COOKIE, TCP
+    /// keepalive or zone version option.
     #[inline]
     pub fn is_plain(&self) -> bool {
         self.tsig_offset == 0 && self.edns.as_ref().is_none_or(|edns| edns.requested.is_empty())

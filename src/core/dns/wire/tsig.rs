@@ -227,7 +227,8 @@ pub struct TsigClaim {
     pub time_secs: u64,
 }
 
-/// Parses the TSIG record that starts at `offset` and ends `message`. Returns `None` if it is malformed.
+/// Reads the key name, algorithm and signing time, without verifying them, from the TSIG record that starts
+/// at `offset` and ends `message`. Returns `None` if it is malformed.
 pub fn parse_claim(message: &[u8], offset: usize) -> Option<TsigClaim> {
     let TsigRecord { key, algorithm, time_secs, .. } = TsigRecord::parse(message, offset)?;
     Some(TsigClaim { key, algorithm, time_secs })

@@ -282,7 +282,8 @@ impl<'t> ZoneCompiler<'t> {
         self.zones.sets.push(TypeAnswer { rtype, answer });
     }
 
-    /// Starts an answer template for `node`, with wildcard scope if its name is a wildcard.
+    /// Starts building a precompiled response for queries for `node`'s name or, if that is a wildcard, for
+    /// the names that it matches.
     fn start_template(&mut self, node: &TreeNode) -> TemplateBuilder<'_> {
         let kind = if node.name.is_wildcard() { TemplateScope::Wildcard } else { TemplateScope::Exact };
         TemplateBuilder::new(&mut self.zones.templates, node.zone, &node.name, kind)
@@ -400,8 +401,9 @@ impl<'t> ZoneCompiler<'t> {
         Ok(NodeAnswer::Template(builder.finish(code as u8, true, false)?))
     }
 
-    /// Compiles the DS answer for a chain that ends at the apex of a child zone, where the data belongs to
-    /// the parent (RFC 4035 §3.1.4.1).
+    /// Compiles the answer to a DS query for `node` if its CNAME chain, `links`, ends at the apex of a child
+    /// zone, where the data belongs to the parent (RFC 4035 §3.1.4.1). `first` is the precompiled answer with
+    /// only the first CNAME.
     fn compile_cname_ds(
         &mut self,
         node: &'t TreeNode,
@@ -445,8 +447,9 @@ impl<'t> ZoneCompiler<'t> {
         Ok(())
     }
 
-    /// Compiles a CNAME chain whose end is resolved at query time. Returns `None` if no compression pointer
-    /// can reach the last target, `owner`.
+    /// Compiles the CNAME chain `links` from `node`, whose `end` (a steered name or a DNAME) is resolved at
+    /// query time. `first` is the precompiled answer with only the first CNAME. Returns `None` if no
+    /// compression pointer can reach the last target, `owner`.
     fn compile_partial_chain(
         &mut self,
         node: &TreeNode,

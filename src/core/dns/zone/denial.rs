@@ -213,7 +213,8 @@ impl DenialChain {
         denial
     }
 
-    /// Returns the cache slot for the signed record `id`, or for the SOA's signatures if `id` is `None`.
+    /// Returns the cell that caches the signed form of the NSEC or NSEC3 record `id`, or the SOA's signatures
+    /// if `id` is `None`.
     #[inline]
     pub fn cache_slot(&self, id: Option<NsecId>) -> &ArcSwapOption<PresignedRecord> {
         id.map_or(&self.signed_soa, |NsecId(id)| &self.signed_records[id as usize])
@@ -322,8 +323,8 @@ impl DenialChain {
     }
 }
 
-/// Returns, for each zone, the nodes that its chain may need: its own, and the apexes of child zones that we
-/// also serve.
+/// Returns, for each zone, the indexes of the tree nodes that its NSEC or NSEC3 chain may need: its own, and
+/// the apexes of child zones that we also serve.
 pub(super) fn chain_members_by_zone(tree: &NameTree) -> Vec<Vec<u32>> {
     let mut members = vec![Vec::new(); tree.zones.len()];
     for (node, id) in tree.nodes.iter().zip(0u32..) {

@@ -100,7 +100,8 @@ pub(super) enum NodeAnswer {
 }
 
 impl NodeAnswer {
-    /// Wraps the route of steered addresses, or a service binding, as a node's answer.
+    /// Converts the ID of an answer that is chosen per client at query time (A and AAAA, or records such as
+    /// SVCB, HTTPS and SRV) into the form stored for a name.
     pub(super) fn from_steered(kind: SteeredKind) -> NodeAnswer {
         match kind {
             SteeredKind::Addresses(route) => NodeAnswer::Steered(route),
@@ -275,7 +276,8 @@ impl CompiledZones {
         })
     }
 
-    /// Returns the nodes whose tag matches the upper half of `hash`. There is almost always at most one.
+    /// Returns the indexes of the nodes that may hold the name with this hash: those whose hash table entry
+    /// matches the upper half of `hash`. There is almost always at most one.
     #[inline]
     fn candidate_nodes(&self, hash: u64) -> impl Iterator<Item = u32> {
         let tag = (hash >> 32) as u32;
@@ -292,7 +294,8 @@ impl CompiledZones {
         })
     }
 
-    /// Finds the node that most likely has the name with this hash. This is the first prefetch step.
+    /// Finds the node that most likely has the name with this hash. This is the first of three steps that
+    /// load a query's data into the CPU cache before its lookup.
     #[inline]
     pub fn prefetch_slot(&self, hash: u64) -> PrefetchHint {
         PrefetchHint {
@@ -301,7 +304,8 @@ impl CompiledZones {
         }
     }
 
-    /// Stores the node's answer for `qtype` in `hint`. This is the second prefetch step.
+    /// Reads the node that `hint` refers to, and stores its answer for `qtype` in `hint`. This is the second
+    /// of three steps that load a query's data into the CPU cache before its lookup.
     #[inline]
     pub fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
         if let Some(node) = self.nodes.get(hint.node as usize) {
@@ -334,7 +338,7 @@ impl CompiledZones {
         self.find_node(name).is_some()
     }
 
-    /// Returns the template with this ID.
+    /// Returns the precompiled wire-format response with this ID.
     #[inline]
     pub fn template(&self, id: TemplateId) -> &ResponseTemplate {
         self.templates.get(id)
@@ -345,13 +349,14 @@ impl CompiledZones {
         self.negative[zone as usize][usize::from(!exists)]
     }
 
-    /// Returns all templates.
+    /// Returns the store of all precompiled wire-format responses.
     #[inline]
     pub fn templates(&self) -> &TemplateStore {
         &self.templates
     }
 
-    /// Returns the partial CNAME chain with this ID.
+    /// Returns the CNAME chain with this ID, whose CNAMEs are precompiled but whose end (a steered name or a
+    /// DNAME) is resolved at query time.
     #[inline]
     pub fn alias(&self, id: AliasId) -> &PartialChain {
         &self.aliases[id.0 as usize]

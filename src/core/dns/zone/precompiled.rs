@@ -74,7 +74,7 @@ pub struct TemplateStore {
 }
 
 impl TemplateStore {
-    /// Returns the template with this ID.
+    /// Returns the precompiled wire-format response with this ID.
     #[inline]
     pub fn get(&self, id: TemplateId) -> &ResponseTemplate {
         &self.templates[id.0 as usize]
@@ -153,7 +153,8 @@ pub struct TemplateBuilder<'t> {
 pub struct AnswerTooLargeError;
 
 impl<'t> TemplateBuilder<'t> {
-    /// Starts a template for the query name `name` in the zone with index `zone`.
+    /// Starts a precompiled response for the query name `name` in the zone with index `zone`. `scope` says
+    /// whether it answers only that name, the names that match it as a wildcard, or its whole subtree.
     pub fn new(
         store: &'t mut TemplateStore,
         zone: u32,
@@ -236,7 +237,9 @@ impl<'t> TemplateBuilder<'t> {
         self.is_query_name(owner) || self.compressor.find_offset(owner.as_wire()).is_some()
     }
 
-    /// Adds the finished template to the [`TemplateStore`].
+    /// Adds the finished response to the [`TemplateStore`] and returns its ID, or fails if it is too large.
+    /// `authoritative` sets AA, and `has_required_glue` means that the additional section must not be
+    /// omitted.
     pub fn finish(
         mut self,
         rcode: u8,
@@ -278,7 +281,8 @@ impl<'t> TemplateBuilder<'t> {
         Ok(id)
     }
 
-    /// Returns whether `name` always stands for the full query name in this template.
+    /// Returns whether `name` can be written as a pointer to the question: it is the name that this response
+    /// is built for, and the response does not also serve the subtree below it.
     fn is_query_name(&self, name: &Name) -> bool {
         self.scope != TemplateScope::Subtree && *name == self.name
     }
@@ -306,7 +310,8 @@ impl<'t> TemplateBuilder<'t> {
         self.body.extend(rest);
     }
 
-    /// Writes a compressed name, and records a fixup if its pointer can shift.
+    /// Writes a compressed name. If the response also serves longer query names, records where its
+    /// compression pointer is, so that it can be adjusted at query time.
     fn write_compressed_name(&mut self, name: &[u8]) {
         let body_offset = QNAME_OFFSET + self.name.as_wire().len() + QUESTION_FIXED_LEN;
         let pointer = self.compressor.write_name(name, &mut self.body, body_offset, POINTER_MAX);

@@ -44,7 +44,7 @@ pub struct SteeredName {
 }
 
 impl SteeredName {
-    /// Returns the owner, the TTL and the steered types.
+    /// Returns the owner name, the TTL in seconds, and the record types whose answers are chosen per client.
     pub fn owner_ttl_and_types(&self) -> (Name, u32, Vec<u16>) {
         let types = self.types.iter().map(|(rtype, _)| *rtype).chain(self.alias.map(|_| rtype::CNAME));
         (self.owner.clone(), self.ttl_secs, types.collect())

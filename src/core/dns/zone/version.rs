@@ -47,9 +47,9 @@ pub struct ZoneCheckpoint {
 const SERIAL_JUMP_MAX: u64 = 1 << 30;
 
 impl ZoneCheckpoint {
-    /// Returns the first serial after a restart, for a zone that follows health, by adding the seconds since
-    /// the checkpoint. The serial increases at most once per second, so the result is newer than any
-    /// secondary's, even if the checkpoint comes from an old backup.
+    /// Returns the first SOA serial after a restart, for a zone whose records change with node health, by
+    /// adding the seconds since this checkpoint. The serial increases at most once per second, so the result
+    /// is newer than any secondary's, even if the checkpoint comes from an old backup.
     pub fn serial_after_restart(&self, unix_secs: u64) -> u32 {
         let elapsed_secs = self.assigned_unix_secs.map_or(0, |assigned| unix_secs.saturating_sub(assigned));
         self.serial.wrapping_add(elapsed_secs.clamp(1, SERIAL_JUMP_MAX) as u32)
@@ -167,8 +167,8 @@ impl ZoneVersion {
         self.dynamic_version
     }
 
-    /// Returns the tainted serial if it is not older than this version's. Secondaries that have that serial
-    /// ignore this version.
+    /// Returns the serial under which a previous run published different records, if it is not older than
+    /// this version's. Secondaries that have that serial ignore this version.
     pub fn shadowing_serial(&self) -> Option<u32> {
         self.tainted_serial.filter(|tainted_serial| !is_newer_serial(self.serial, *tainted_serial))
     }

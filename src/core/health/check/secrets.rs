@@ -21,8 +21,8 @@ pub struct CheckSecrets {
 }
 
 impl CheckSecrets {
-    /// Returns `setting` with [`KEY_PLACEHOLDER`] replaced by the key. If there is no key, the placeholder is
-    /// left as ordinary text.
+    /// Returns a health check's `setting` with [`KEY_PLACEHOLDER`] replaced by the secret from its
+    /// `key_file`. If there is no key, the placeholder is left as ordinary text.
     pub fn substitute_key(&self, setting: &str) -> String {
         self.key.as_ref().map_or_else(|| setting.into(), |key| setting.replace(KEY_PLACEHOLDER, key))
     }

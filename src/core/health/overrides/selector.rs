@@ -22,7 +22,7 @@ pub enum NodeSelector {
 }
 
 impl NodeSelector {
-    /// Parses a selector.
+    /// Parses `cluster`, `cluster/node` or `region:name`, in which `*` matches any characters.
     ///
     /// # Errors
     /// Returns a message that lists the valid forms.
@@ -119,8 +119,8 @@ fn matches_cluster_name(pattern: &str, cluster: &Cluster) -> bool {
         || cluster.writer.as_ref().is_some_and(|writer| glob_match(pattern, writer))
 }
 
-/// Returns whether `pattern` matches a node's key or, for a node that is probed for one dynamic name, its
-/// machine name.
+/// Returns whether the glob `pattern` matches a node's key. A node that is probed for just one name of a
+/// dynamic zone has the key `<machine>_<name>`, and also matches by its machine name.
 fn matches_node_name(pattern: &str, node: &Node) -> bool {
     glob_match(pattern, &node.key)
         || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| glob_match(pattern, machine))

@@ -89,8 +89,8 @@ pub fn compute_path_quality(
 }
 
 impl PathQuality {
-    /// Computes the quality of a cluster's targets in one address family, before the common increase is
-    /// subtracted. Returns `None` if there are no targets.
+    /// Combines the latency and loss statistics of a cluster's probed addresses in one address family. The
+    /// increase that all clusters share is not yet subtracted. Returns `None` if `targets` is empty.
     fn from_targets(targets: &[&RecentPathStats]) -> Option<PathQuality> {
         let mut times: Vec<(f32, f32)> =
             targets.iter().map(|target| (target.median_latency_ms(), target.baseline.latency_ms)).collect();
@@ -113,7 +113,8 @@ impl PathQuality {
         })
     }
 
-    /// Subtracts the latency and loss common to all clusters. `probes` is the number of probes that
+    /// Computes this cluster's own latency increase by subtracting the extra latency and loss that all
+    /// clusters share, which this server's network causes. `probes` is the number of probes that
     /// `common_loss` is based on.
     ///
     /// Only the significant part of the excess loss counts: the lower bound of Newcombe's interval for a

@@ -27,8 +27,9 @@ pub enum IsolationLevel {
 }
 
 impl ProbeScheduler {
-    /// Returns the isolation level for each family of node addresses. An address may be probed over the other
-    /// family (`probe`).
+    /// Returns, for IPv4 and IPv6 node addresses, how likely it is that their probes fail because this server
+    /// has lost its own connectivity. Takes into account that an address may be probed over the other family
+    /// (the `probe` setting).
     pub(super) fn isolation_levels(&self) -> [IsolationLevel; 2] {
         let by_probe_family = IpFamily::ALL.map(|family| self.family_isolation_level(family));
         let mut by_address_family = [IsolationLevel::None; 2];
@@ -43,7 +44,8 @@ impl ProbeScheduler {
         by_address_family
     }
 
-    /// Returns the isolation level of the probes that are sent over an address family.
+    /// Returns how likely it is that this server has lost its own connectivity in `family`, judging by the
+    /// probes sent over that family.
     fn family_isolation_level(&self, family: IpFamily) -> IsolationLevel {
         if self.detectors[family as usize].since.is_some() {
             return IsolationLevel::Confirmed;

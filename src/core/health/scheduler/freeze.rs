@@ -13,7 +13,8 @@ use crate::health::verdict::Verdict;
 use crate::topology::cluster::IpFamily;
 
 impl ProbeScheduler {
-    /// Returns whether this server is isolated or any canary is not up.
+    /// Returns whether this server may be cut off by its own network: that has been detected, or any canary
+    /// (a reference address that tests connectivity) is not up.
     pub(super) fn may_be_isolated(&self) -> bool {
         let is_up = |serial: &u64| self.targets[serial].timer.tracker().verdict() == Verdict::Up;
         self.detectors.iter().any(|detector| detector.since.is_some()) || !self.canaries.iter().all(is_up)
@@ -135,7 +136,8 @@ impl ProbeScheduler {
         others.for_each(|scheduled| scheduled.send_error = None);
     }
 
-    /// Counts the canaries of an address family that are down or suspect, out of those with a known verdict.
+    /// Counts the canaries (reference addresses that test this server's connectivity) of an address family
+    /// that are down or suspect, out of those with a known verdict.
     fn count_failing_canaries(&self, family: IpFamily) -> TargetFraction {
         let canaries = self.canaries.iter().map(|serial| &self.targets[serial]);
         let canaries = canaries.filter(|scheduled| scheduled.is_probed_over(family));
@@ -171,9 +173,9 @@ impl ProbeScheduler {
         recently_failed
     }
 
-    /// Counts the targets whose probes fail, out of those in an address family that count as up or did until
-    /// recently. Targets that respond again are part of the total: once most do, a few failed ones do not
-    /// indicate isolation.
+    /// Counts the probed addresses whose probes fail, out of those in `family` that count as up (perhaps only
+    /// because their verdict is frozen) or did until recently. Addresses that respond again are part of the
+    /// total: once most do, a few failed ones do not indicate that this server is cut off.
     pub(super) fn count_masked_failures(&self, family: IpFamily, now: Instant) -> TargetFraction {
         let up = self.family_targets(family).filter(|scheduled| match scheduled.effective_verdict() {
             Verdict::Up | Verdict::Suspect { .. } => true,
@@ -230,9 +232,10 @@ impl ProbeScheduler {
         }
     }
 
-    /// Thaws the verdicts of an address family's targets that respond, or that have had enough time to.
-    /// `recovering_for` is the time since the canaries, or nearly all targets, started to respond again.
-    /// Returns whether any verdicts remain frozen.
+    /// Releases the health verdicts of `family` that were frozen while this server was cut off, for addresses
+    /// that respond or have had enough time to. `recovering_for` is the time since the canaries (reference
+    /// addresses), or nearly all probed addresses, started to respond again. Returns whether any verdicts
+    /// remain frozen.
     pub(super) fn thaw_verdicts(&mut self, family: IpFamily, recovering_for: Duration) -> bool {
         // Probes that could not be sent did not fail, so no target needs time to recover.
         let is_certain = self.detectors[family as usize].is_certain;

@@ -66,8 +66,9 @@ impl ScheduledTarget {
         !matches!(self.spec.check.kind, CheckKind::Exec(_))
     }
 
-    /// Returns the verdict that responses use: the frozen one, the provisional one for a target without
-    /// results, or else the tracked one.
+    /// Returns the health verdict that DNS responses use. This is up if probes say so; otherwise the verdict
+    /// frozen while this server is cut off, a provisional one until the first probe result, or else the
+    /// verdict from probes.
     pub(super) fn effective_verdict(&self) -> Verdict {
         match (self.timer.tracker().verdict(), self.frozen, self.provisional) {
             (Verdict::Up, ..) => Verdict::Up,

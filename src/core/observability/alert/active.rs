@@ -43,7 +43,7 @@ counters! {
 pub type ReceiverCounters = [Counter; NotificationCount::LEN];
 
 impl ActiveAlerts {
-    /// Replaces the active alerts and their stages.
+    /// Replaces the active alerts, each with its stage: pending, inhibited, firing or ending.
     pub fn set_stages(&self, stages: Vec<(Alert, AlertStage)>) {
         *lock_ignore_poison(&self.stages) = stages;
     }
@@ -53,12 +53,13 @@ impl ActiveAlerts {
         Arc::clone(lock_ignore_poison(&self.receivers).entry(Arc::clone(name)).or_default())
     }
 
-    /// Returns the active alerts with their stages.
+    /// Returns the active alerts, each with its stage: pending, inhibited, firing or ending.
     pub fn stages(&self) -> Vec<(Alert, AlertStage)> {
         lock_ignore_poison(&self.stages).clone()
     }
 
-    /// Replaces the conditions that are not derived from a snapshot.
+    /// Replaces the server-wide alert conditions, which cannot be derived from a snapshot of the
+    /// configuration and node health.
     pub fn set_external_conditions(&self, conditions: Vec<AlertCondition>) {
         *lock_ignore_poison(&self.external_conditions) = conditions;
     }

@@ -10,7 +10,8 @@ use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
 use crate::topology::cluster::IpFamily;
 
-/// Returns a condition for each zone and family with names that leave some viewers without a healthy address.
+/// Returns an alert condition for each dynamic zone and address family with names that leave some clients
+/// without a healthy address.
 pub(super) fn names_down_conditions(
     snapshot: &Snapshot,
     analyzer: &ViewerImpactAnalyzer<'_>,
@@ -83,8 +84,8 @@ pub(super) fn incomplete_ipv6_conditions(
     by_zone.into_iter().map(condition).collect()
 }
 
-/// Formats the names in `groups` as the subject of a sentence. Also returns the matching verb, "has" or
-/// "have".
+/// Formats the domain names in `groups` as the subject of an alert's sentence, such as "app.example.com and 2
+/// more names". Also returns the matching verb, "has" or "have".
 pub(super) fn format_names_subject<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> (String, &'static str) {

@@ -163,8 +163,8 @@ pub fn stale_measurement_conditions(
     stale.into_iter().map(condition).collect()
 }
 
-/// Returns a condition if probes and verdicts are delayed by `lag`, or `None` while the delay is within the
-/// margin of the one-TTL detection bound.
+/// Returns an alert condition if health probes and their verdicts are running `lag` late, or `None` if the
+/// delay is small enough that a failed node is still removed within one TTL.
 pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCondition> {
     let summary = format!(
         "probes and verdicts are {:.1} s late: dead nodes may stay in the answers for longer than one TTL",
@@ -184,7 +184,8 @@ pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition 
     )
 }
 
-/// Builds the condition for expectations that the active configuration violates.
+/// Builds the alert condition for expectations (the operator's assertions about answers) that the active
+/// configuration violates.
 pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertCondition {
     config_error_condition(AlertKind::ExpectationBroken, "what serves breaks an expectation", errors)
 }
@@ -236,7 +237,8 @@ struct ClusterOutage {
     since: Option<Instant>,
 }
 
-/// Returns the outage of a pool that is down or short of nodes, or `None` if there is nothing to report.
+/// Describes the outage of a pool (a cluster's nodes in one address family under one check) that is down or
+/// has fewer than `min_nodes` up. Returns `None` if there is nothing to alert on.
 fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
     let (cluster, check) = (&pool.cluster.key, pool.check_key());
     let family = pool.family.name();
@@ -273,7 +275,8 @@ fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
     }
 }
 
-/// Returns the clusters that can serve a group, each with the check and family under which it is evaluated.
+/// Returns the clusters that can answer for a group of services, each with the health check and address
+/// family under which it is evaluated.
 fn candidate_keys<'s>(
     snapshot: &'s Snapshot,
     group: &'s ServiceGroup,
@@ -286,8 +289,8 @@ fn candidate_keys<'s>(
         .filter_map(|id| Some((*id, kind.effective_check(inventory.cluster(*id))?, kind.family)))
 }
 
-/// Returns whether an `AllDown` alert covers this pool, because it is a candidate of a service group that is
-/// entirely down.
+/// Returns whether an `AllDown` alert already covers this pool (a cluster's nodes in one address family under
+/// one check), because it is used by services that have no healthy node in any cluster.
 fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> bool {
     let mut down = snapshot.plan.groups.iter().zip(&snapshot.all_down).filter(|(_, down)| **down);
     down.any(|(group, _)| candidate_keys(snapshot, group).any(|key| key == pool.key()))

@@ -176,7 +176,8 @@ impl AlertManager {
         reported.map(|alert| Alert::from_condition(&alert.condition)).collect()
     }
 
-    /// Returns all tracked alerts, reported or not, with their stages.
+    /// Returns all tracked alerts, reported or not, each with its stage: pending, inhibited, firing or
+    /// ending.
     pub fn stages(&self) -> Vec<(Alert, AlertStage)> {
         let stage = |alert: &TrackedAlert| match alert.phase {
             AlertPhase::Reported { cleared_at: None, .. } => AlertStage::Firing,
@@ -356,7 +357,8 @@ impl AlertManager {
         notifications
     }
 
-    /// Counts the reported alerts of each group, and the affected nodes or clusters of each scope.
+    /// Computes the counts for notification summaries: the reported alerts in each notification group and, by
+    /// alert kind, the affected nodes or clusters in each cluster and region.
     fn compute_summary_counts(&self) -> SummaryCounts {
         let mut counts = SummaryCounts::default();
         let mut counted = BTreeSet::new();
@@ -417,8 +419,8 @@ impl AlertManager {
     }
 }
 
-/// Returns the scope by which a condition is grouped: its region during a regional outage, otherwise its
-/// cluster.
+/// Returns what a condition's alert is grouped by in notifications: its region if that has an outage of the
+/// same kind, otherwise its cluster. Returns `None` if it concerns no cluster.
 fn grouping_scope(
     condition: &AlertCondition,
     regional_outages: &BTreeSet<(AlertKind, Arc<str>)>,

@@ -71,8 +71,9 @@ pub(super) type UnavailableNode<'s> = (Option<Instant>, &'s Node);
 /// A cluster, with the check and the family under which it is evaluated.
 pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
 
-/// Returns the clusters that services choose among, including fallbacks, each with its check and family.
-/// Single-cluster names (`expose`) make no choice and are not included.
+/// Returns the clusters that services choose among, including fallbacks, each with its health check and
+/// address family. Names that always point to a single cluster (the `expose` setting) make no choice and are
+/// not included.
 fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
     let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
     let steering = plan.routes.iter().filter(|route| route.is_steering());
@@ -148,32 +149,33 @@ impl<'s> PoolEvaluation<'s> {
         })
     }
 
-    /// Returns when a member went down, ignoring overrides, or `None` if it is not down.
+    /// Returns when the node address `member` went down, ignoring operator overrides, or `None` if it is not
+    /// down.
     pub(super) fn down_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
         self.matching_since(self.check, member.index, &|state| state.effective_verdict == Verdict::Down)
     }
 
-    /// Returns when a member went down, or started to fail partially while staying in rotation. Returns
-    /// `None` if neither applies.
+    /// Returns when the node address `member` went down, or started to fail some of its probes while staying
+    /// in rotation. Returns `None` if neither applies.
     pub(super) fn failing_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
         self.matching_since(self.check, member.index, &is_failing)
     }
 
-    /// Returns the layers in which a member is down or partially failing, lowest first. A simple check is its
-    /// own only layer.
+    /// Returns the state of each component of a composite health check under which the node address `member`
+    /// is down or partially failing, lowest protocol layer first. A simple check is its own only component.
     pub(super) fn failing_layers(&self, member: &PoolMember<'_>) -> impl Iterator<Item = &'s TargetState> {
         let layers = leaf_checks(&self.plan.checks, self.check).into_iter();
         let states = layers.filter_map(|layer| self.target_states.get(&(layer, member.index)).copied());
         states.filter(|states| is_failing(states))
     }
 
-    /// Returns the check's verdict for a member, or `None` if nothing probes it.
+    /// Returns the health check's verdict on the node address `member`, or `None` if nothing probes it.
     pub(super) fn verdict(&self, member: &PoolMember<'_>) -> Option<Verdict> {
         self.combined_verdict(self.check, member.index)
     }
 
-    /// Returns the verdict of `check` for the member with this index, recursively combining the layers of a
-    /// composite check.
+    /// Returns the verdict of `check` on the node address with the index `member`, recursively combining the
+    /// components of a composite check. Returns `None` if any of them does not probe it.
     fn combined_verdict(&self, check: CheckId, member: u8) -> Option<Verdict> {
         let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
             return Some(self.target_states.get(&(check, member))?.effective_verdict);
@@ -213,8 +215,8 @@ impl<'s> PoolEvaluation<'s> {
         self.cluster.nodes.iter().filter(has_family).count()
     }
 
-    /// Given all members of one node, returns that node if every member is down, unknown or removed by an
-    /// override.
+    /// Takes all addresses of one node, and returns that node and since when it has been unavailable if every
+    /// address is down, unknown or removed by an override.
     fn check_unavailable(&self, members: &[PoolMember<'s>]) -> Option<UnavailableNode<'s>> {
         let first = members.first()?;
         if first.is_withdrawn() {
@@ -231,9 +233,9 @@ impl<'s> PoolEvaluation<'s> {
         Some((since.into_iter().max(), first.node))
     }
 
-    /// Returns when the verdict of `check` for a member started to satisfy `predicate`, or `None` if it does
-    /// not. For a composite check, this is when enough layers satisfied it to leave fewer than the required
-    /// number.
+    /// Returns when the health of the node address with the index `member` under `check` started to satisfy
+    /// `predicate`, or `None` if it does not. For a composite check, this is when enough components satisfied
+    /// it to leave fewer than the required number.
     fn matching_since(
         &self,
         check: CheckId,

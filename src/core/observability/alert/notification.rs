@@ -184,7 +184,8 @@ struct CountPhrases {
 }
 
 impl CountPhrases {
-    /// Returns the phrases for a count of `kind` alerts. The default wording is for clusters that are down.
+    /// Returns the words for a summary that counts alerts of `kind`, such as "nodes", "down" and, once
+    /// resolved, "back". The default wording is for clusters that are down.
     fn for_kind(kind: AlertKind) -> CountPhrases {
         let [plural_noun, firing_state, resolved_state] = match kind {
             AlertKind::CertificateLastDays => {

@@ -11,7 +11,8 @@ use crate::health::overrides::EffectiveOverride;
 use crate::steering::service::ServiceId;
 use crate::topology::cluster::OverrideKind;
 
-/// Returns the overrides of all nodes in a group's clusters, or `None` if any node has no override.
+/// Returns the operator override (`drain`, `down` or `up`) of every node that can answer for a group of
+/// services, or `None` if any node has no override.
 fn overrides_covering_group<'s>(
     snapshot: &'s Snapshot,
     group: &ServiceGroup,

@@ -37,8 +37,9 @@ impl NotificationQueue {
         self.pending.remove(index).into_iter().collect()
     }
 
-    /// Returns the name of the oldest group whose firing and final resolved notifications are both still
-    /// queued. A firing notification at the head of the queue does not count, because it may be in flight.
+    /// Returns the name of the oldest group of alerts that fired and fully resolved while both notifications
+    /// are still queued. A firing notification at the head of the queue does not count, because it may be in
+    /// flight.
     fn find_obsolete_group(&self) -> Option<Arc<str>> {
         let resolutions =
             self.pending.iter().filter(|queued| queued.event == AlertEvent::Resolved && queued.firing == 0);

@@ -185,7 +185,8 @@ impl MailTls {
     pub const ALL: [(&str, MailTls); 3] =
         [("starttls", MailTls::StartTls), ("tls", MailTls::Tls), ("none", MailTls::None)];
 
-    /// Returns the standard port for this mode.
+    /// Returns the standard SMTP port for this mode: 587 for STARTTLS, 465 for implicit TLS, and 25 without
+    /// TLS.
     pub fn default_port(self) -> u16 {
         match self {
             MailTls::StartTls => 587,

@@ -79,15 +79,16 @@ impl RejectionMonitor {
         self.0.insert(source, streak);
     }
 
-    /// Records an accepted UPDATE of `names`. It ends the key's streak, unless it is just another batch of a
-    /// client that keeps retrying.
+    /// Records an accepted UPDATE of `names`. It ends the sender's streak of rejected UPDATEs, unless it is
+    /// an unrelated batch from a client that keeps retrying the rejected one.
     pub fn record_accepted(&mut self, source: &UpdateSource, names: &BTreeSet<Name>) {
         if let Some(streak) = self.0.get_mut(source) {
             streak.is_resolved |= !streak.is_interleaved || !streak.names.is_disjoint(names);
         }
     }
 
-    /// Returns a condition for each key that is still being rejected, and discards expired streaks.
+    /// Returns an alert condition for each TSIG key whose UPDATEs are still being rejected repeatedly, and
+    /// forgets keys that have had no rejection for a long time.
     pub fn conditions(&mut self, now: Instant) -> Vec<AlertCondition> {
         let quiet = |streak: &RejectionStreak| now.saturating_duration_since(streak.last_rejected);
         self.0.retain(|_, streak| quiet(streak) < MAX_QUIET_PERIOD);

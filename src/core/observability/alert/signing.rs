@@ -18,7 +18,7 @@ pub struct SigningFault {
     pub description: Arc<str>,
 }
 
-/// Returns a condition for each fault.
+/// Returns an alert condition for each DNSSEC signing problem in `faults`, labeled with its zone.
 pub fn signing_conditions(faults: &[SigningFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
         identity: AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },

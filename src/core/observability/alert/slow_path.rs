@@ -19,8 +19,8 @@ pub struct SlowPathMonitor {
 }
 
 impl SlowPathMonitor {
-    /// Records the total number of queries rejected since startup. Returns the condition while queries are
-    /// being rejected.
+    /// Records how many queries the slow path (on-demand signing, explanations and UPDATEs) has rejected
+    /// since startup because of overload. Returns an alert condition until that count has not grown for 5 s.
     pub fn update(&mut self, rejected: u64, now: Instant, unix_time: Duration) -> Option<AlertCondition> {
         if self.last_rejected.replace(rejected).is_some_and(|before| rejected > before) {
             self.overload = Some((self.overload.map_or(unix_time, |(since, _)| since), now));

@@ -144,7 +144,8 @@ impl ProblemSummary {
         ProblemSummary { viewers, headline, problems }
     }
 
-    /// Joins the viewer status and the headline into one line.
+    /// Joins the sentence about whether clients are being served and the headline about the most severe
+    /// problem into one status line.
     pub fn one_line_summary(&self) -> String {
         let sentences = [&*self.viewers, &*self.headline];
         sentences.into_iter().filter(|sentence| !sentence.is_empty()).collect::<Vec<_>>().join(". ")
@@ -239,8 +240,8 @@ impl SummaryContext<'_> {
         format!("Viewers{qualifier} {}", worst.description())
     }
 
-    /// Returns the names of the services with no healthy node, among the groups whose index `include_group`
-    /// accepts.
+    /// Returns the names of the services with no healthy node, each with its address family if only one is
+    /// down. Considers only the service groups whose index in the plan `include_group` accepts.
     fn down_services(&self, include_group: impl Fn(usize) -> bool) -> BTreeSet<AffectedName> {
         let plan = &self.snapshot.plan;
         let mut families: BTreeMap<u32, [Option<bool>; 2]> = BTreeMap::new();

@@ -35,7 +35,8 @@ impl AlertTiming {
         if kind.is_urgent() { Duration::ZERO } else { self.hold }
     }
 
-    /// Returns how long a notification of this kind waits for more alerts of its group.
+    /// Returns how long a notification of this kind is delayed so that related alerts can be sent with it.
+    /// The delay is capped for urgent kinds.
     pub(super) fn group_wait_for(&self, kind: AlertKind) -> Duration {
         if kind.is_urgent() { self.group_wait.min(MAX_URGENT_GROUP_WAIT) } else { self.group_wait }
     }

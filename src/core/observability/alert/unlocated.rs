@@ -37,7 +37,8 @@ pub struct UnlocatedMonitor {
 }
 
 impl UnlocatedMonitor {
-    /// Records the current counts. Returns the condition while most recent answers had no location.
+    /// Records the running totals of steered answers and of those for clients with no known location. Returns
+    /// an alert condition while most recent answers were for such clients.
     pub fn update(
         &mut self,
         counts: AnswerCounts,

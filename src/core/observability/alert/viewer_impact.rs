@@ -99,7 +99,8 @@ impl ViewerImpact {
         }
     }
 
-    /// Returns whether only those viewers are affected that a rule keeps away from the healthy clusters.
+    /// Returns whether healthy clusters exist, but a steering policy rule keeps the affected viewers (end
+    /// users) away from them.
     pub(super) fn is_caused_by_rule(self) -> bool {
         matches!(self, ViewerImpact::SomeDownNodes | ViewerImpact::SomeUnanswered)
     }
@@ -140,7 +141,8 @@ pub struct ViewerImpactAnalyzer<'s> {
 }
 
 impl<'s> ViewerImpactAnalyzer<'s> {
-    /// Creates an analyzer for a snapshot, and evaluates its dynamic names.
+    /// Creates an analyzer of how the failures in `snapshot` affect viewers (end users), and determines which
+    /// names in dynamic zones leave some of them without a healthy address.
     pub fn new(snapshot: &'s Snapshot) -> ViewerImpactAnalyzer<'s> {
         let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
         let nodes = clusters.flat_map(|(cluster, pools)| {
@@ -176,7 +178,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         self.group_impacts()[group_index]
     }
 
-    /// Returns all dynamic names.
+    /// Returns all steered names in dynamic zones, grouped so that the names of a group send their clients to
+    /// the same clusters in one address family.
     pub(super) fn dynamic_names(&self) -> &[NameGroup] {
         &self.dynamic_names
     }
@@ -186,7 +189,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         self.names_down.iter()
     }
 
-    /// Returns the dynamic names that use `node` and that its cluster `id` can no longer serve.
+    /// Returns the groups of names in dynamic zones that use `node`, and for which its cluster `id` is no
+    /// longer up or fails most of its probes.
     pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Vec<NameGroup> {
         let snapshot = self.snapshot;
         let endpoint =
@@ -256,7 +260,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0)
     }
 
-    /// Returns the impact on viewers of the condition identified by `key`.
+    /// Returns how the alert condition identified by `key` affects viewers (end users), such as being
+    /// rerouted or sent to nodes that are down.
     pub fn condition_impact(&self, key: &AlertKey) -> ViewerImpact {
         let label = |label| key.label(label).map_or("", |value| value);
         match key.kind {
@@ -341,7 +346,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     }
 }
 
-/// Computes the impact on the viewers of a service group.
+/// Computes how current node failures affect the viewers (end users) of the plan's service group at
+/// `group_index`, a set of services that are always down together.
 fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact {
     let plan = &snapshot.plan;
     let group = &plan.groups[group_index];
@@ -356,7 +362,8 @@ fn compute_group_impact(snapshot: &Snapshot, group_index: usize) -> ViewerImpact
     outage_impact(&services).unwrap_or_else(|| forced_up_impact(snapshot, group))
 }
 
-/// Computes [`outage_impact`] for a group of dynamic names.
+/// Returns what happens to the viewers (end users) of a group of names in a dynamic zone who have no usable
+/// cluster, or `None` if all have one. See [`outage_impact`].
 fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
     let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
@@ -367,8 +374,9 @@ fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewer
     if is_served { None } else { outage_impact(&[service]) }
 }
 
-/// Returns the impact on viewers that have no usable cluster, or `None` if there are no such viewers. All
-/// `services` must have the same ranked lists and pools.
+/// Returns the worst outcome for viewers (end users) of `services` who have no usable cluster, or `None` if
+/// there are no such viewers. All `services` must have the same cluster preference orders and the same nodes
+/// and health checks in each cluster.
 fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     let first = services.first()?;
     let snapshot = first.snapshot;

@@ -42,8 +42,8 @@ pub(super) struct ClientPartition {
 }
 
 impl ClientSet {
-    /// Builds one client set per matcher, in a single pass over all locations. Criteria other than prefixes
-    /// match only public addresses.
+    /// Builds the set of client addresses that each matcher selects, in a single pass over all locations.
+    /// Criteria other than prefixes, such as a country, match only public addresses.
     pub(super) fn from_matchers(matchers: &[&ClientMatch], locations: &LocationTable) -> Vec<ClientSet> {
         let mut sets = vec![ClientSet::default(); matchers.len()];
         let geo_matchers: Vec<usize> =
@@ -83,7 +83,8 @@ impl ClientSet {
         self.0.iter().all(Vec::is_empty)
     }
 
-    /// Splits the set by the ranked lists of a policy map.
+    /// Groups the set's clients by the cluster preference order that `map` gives them. Returns each group's
+    /// fraction of the set, and an example address.
     pub(super) fn partition_by_list(&self, map: &PolicyMap) -> Vec<ClientPartition> {
         // By list and family: the number of clients, the size of their largest range, and a key in that
         // range.
@@ -123,8 +124,8 @@ impl ClientSet {
 /// The maximum number of networks to try when searching for an example client.
 const MAX_NETWORKS_SEARCHED: usize = 20_000;
 
-/// Returns the key of a client in `first..=last` that hashes into one of the traffic-split `parts`, or
-/// `first` if none is found.
+/// Finds an example client in `first..=last` that hashes into one of the traffic-split buckets `parts`, or
+/// returns `first` if none is found. Addresses are given as keys: their leading 64 bits, left-aligned.
 fn find_example_key(
     map: &PolicyMap,
     family: IpFamily,
@@ -147,8 +148,8 @@ fn find_example_key(
     }
 }
 
-/// Rounds ranges to whole client subnets, keeping each subnet that is more than half covered. Policies do the
-/// same, because each client subnet gets one ranked list.
+/// Rounds address ranges to whole client subnets (/24 or /56), keeping each subnet that is more than half
+/// covered. Policies do the same, because each client subnet gets one cluster preference order.
 fn round_to_subnets(ranges: &[ClientKeyRange], family: IpFamily) -> Vec<ClientKeyRange> {
     let half_subnet = 1 << (63 - u32::from(ecs_prefix_len(family)));
     let subnet_end = |key: u64| last_key_in_prefix(key, ecs_prefix_len(family));

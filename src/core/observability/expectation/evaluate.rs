@@ -47,8 +47,9 @@ pub enum ExpectationResult {
     Inconclusive(String),
 }
 
-/// Evaluates all expectations, and returns their results in order. `locations` is required only if one of
-/// them [depends on geolocation](Expectation::needs_geolocation).
+/// Tests the operator's expectations (which answer certain clients must get while certain nodes are down)
+/// against `plan`, and returns their results in order. `locations` is required only if one of them [depends
+/// on geolocation](Expectation::needs_geolocation).
 pub fn evaluate_expectations(
     plan: &Arc<Plan>,
     expectations: &[&Expectation],
@@ -110,7 +111,8 @@ impl ExpectationEvaluator<'_> {
         )
     }
 
-    /// Evaluates one expectation for its clients, against a snapshot in which its nodes are down.
+    /// Checks whether the clients in `client_set` get the answer that `expectation` requires. `snapshot` must
+    /// already have the nodes down that the expectation assumes to be down.
     fn evaluate(
         &self,
         expectation: &Expectation,
@@ -172,8 +174,8 @@ impl ExpectationEvaluator<'_> {
         }
     }
 
-    /// Computes the answer for each ranked list in a client set. Load is ignored, so all slots of a list get
-    /// the same choice.
+    /// Computes which cluster the clients in `client_set` get, with one outcome for each cluster preference
+    /// order among them. Load is ignored, so all clients with the same order get the same choice.
     fn outcomes_for_client_set(
         &self,
         route: &ServiceRoute,

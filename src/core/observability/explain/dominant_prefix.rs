@@ -31,8 +31,9 @@ struct SubnetPart<'v> {
     address_count: u128,
 }
 
-/// Finds the largest part of the client's subnet whose own cluster order matches the order in `map`. `rank`
-/// ranks the clusters for one address.
+/// Finds the addresses that determined the answer for the client's /24 or /56, which gets one answer even if
+/// it spans several locations. They are the largest part of the subnet whose own cluster order matches the
+/// order in `map`. `rank` ranks the clusters for one address.
 pub(super) fn find_dominant_part<'v>(
     vicinity: &'v SubnetLocations,
     client: &SteeringClient,
@@ -74,8 +75,8 @@ pub(super) fn find_dominant_part<'v>(
 /// The maximum number of parts to rank: as many as a /24 has addresses.
 const MAX_PARTS_RANKED: usize = 256;
 
-/// Splits a subnet wherever the location changes or a `dividing` prefix starts or ends, and merges equivalent
-/// pieces.
+/// Splits a subnet wherever the location changes or a `dividing` prefix starts or ends. Pieces with the same
+/// location and the same innermost `dividing` prefix count as one part.
 fn split_subnet<'v>(
     vicinity: &'v SubnetLocations,
     subnet: Prefix,

@@ -49,8 +49,8 @@ pub struct ExplainedCluster {
 }
 
 impl ExplainedCluster {
-    /// Returns the cost to display: this client's if known, because it matches the displayed distance,
-    /// otherwise the list's.
+    /// Returns the cluster's cost to display, in ms. That is this client's own cost if known, because it
+    /// matches the displayed distance, or else the mean for all clients with the same cluster order.
     pub(super) fn display_cost_ms(&self) -> f32 {
         self.client_ms.unwrap_or(self.cost_ms)
     }
@@ -68,8 +68,8 @@ pub struct ExplainedPath {
 }
 
 impl ExplainedPath {
-    /// Returns the penalty that the current measurement calls for, in ms. The actual penalty follows it with
-    /// damping.
+    /// Returns the ms that the latest latency measurement of this network path would add to the cluster's
+    /// ranking cost. The actual penalty follows this value with damping.
     pub(super) fn target_penalty_ms(&self) -> f32 {
         undamped_penalty_ms(self.measure.rise_ms, self.quality)
     }
@@ -119,22 +119,23 @@ pub struct ExplainedNode {
 }
 
 impl ExplainedNode {
-    /// Returns whether nameservers disagree about the address.
+    /// Returns whether the nameservers disagree about this address's health.
     pub(super) fn has_split_vote(&self) -> bool {
         let mut votes = self.votes.values();
         let first = votes.next();
         votes.any(|vote| Some(vote) != first)
     }
 
-    /// Formats the votes: `ns1 up, ns2 down`.
+    /// Formats each nameserver's vote on this address's health: `ns1 up, ns2 down`.
     pub(super) fn format_votes(&self) -> String {
         let votes = self.votes.iter().map(|(name, vote)| format!("{name} {vote}"));
         votes.collect::<Vec<_>>().join(", ")
     }
 }
 
-/// Describes each cluster in the client's ranked list, best first. `ranking` is the client's own ranking if
-/// its location is known, and `path_for` looks up a cluster's path measurement.
+/// Describes each cluster in the client's preference order, best first, with its cost, health and nodes.
+/// `ranking` is the client's own ranking if its location is known, and `path_for` looks up the measurement of
+/// the network path to a cluster.
 pub(super) fn explain_ranked_list(
     service: ServiceView<'_>,
     placement: &ClientMapping<'_>,
@@ -190,7 +191,8 @@ pub(super) fn explain_ranked_list(
     clusters.iter().map(explain_cluster).collect()
 }
 
-/// Describes each address that `service` uses in cluster `id`, with one entry per layer of its check.
+/// Describes the health of each address that `service` uses in cluster `id`. If the health check is composed
+/// of several checks, each address gets one entry per check.
 fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ExplainedNode> {
     let (ServiceView { snapshot, route, .. }, members) = (service, service.member_mask(id));
     let plan = &*snapshot.plan;

@@ -45,7 +45,8 @@ struct TargetOutageTracker {
 }
 
 impl OutageTracker {
-    /// Records how target failures were detected, for use with the snapshots that show them.
+    /// Stores when each failed probe target last passed and first failed its check, so that these times can
+    /// be added to its outage once a snapshot shows it as down. Discards stale entries.
     pub fn record_failures(&mut self, failures: Vec<(Arc<ProbeSpec>, FailureTimeline)>, now: Instant) {
         self.failures
             .retain(|_, failure| now.saturating_duration_since(failure.detected_at) < FAILURE_RETENTION);
@@ -83,8 +84,9 @@ impl OutageTracker {
         self.clusters.iter().flatten().filter_map(|tracker| tracker.outage.as_ref())
     }
 
-    /// Carries the trackers over to the targets of a new plan, including renamed targets. Returns the outages
-    /// of removed targets, marked as ended.
+    /// Carries the outage state of each probe target (an address under one health check) over a reload, from
+    /// `last` to `snapshot`, even if the target was renamed. Returns the outages of removed targets, marked
+    /// as ended.
     fn remap_targets(
         &mut self,
         last: Option<&Snapshot>,

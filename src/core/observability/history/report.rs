@@ -208,8 +208,8 @@ fn split_into_episodes<T>(mut observations: ServerObservations<'_, T>) -> Vec<Se
     episodes
 }
 
-/// Returns the end of an episode, clamped to the period, and whether the episode really ended then, as
-/// opposed to the log or the period ending.
+/// Returns the end of an episode (observations that overlap in time), clamped to the report's period. The
+/// flag says whether the episode really ended then, as opposed to the log or the period ending.
 fn episode_end<T>(episode: &ServerObservations<'_, T>, period: ReportPeriod) -> (WallTime, bool) {
     let (until_ms, has_ended) = episode
         .iter()
@@ -219,7 +219,7 @@ fn episode_end<T>(episode: &ServerObservations<'_, T>, period: ReportPeriod) -> 
     (WallTime(until_ms.min(period.until_ms)), has_ended && until_ms <= period.until_ms)
 }
 
-/// Returns the names of the servers that observed an episode.
+/// Returns the names of the servers that logged any of the overlapping observations in `episode`.
 fn episode_servers<T>(episode: &ServerObservations<'_, T>) -> BTreeSet<String> {
     episode.iter().map(|(_, server, _)| (*server).to_owned()).collect()
 }
@@ -241,8 +241,8 @@ fn collect_node_failures(timelines: &[(&str, ServerTimeline<'_>)], period: Repor
     failures
 }
 
-/// Summarizes one episode of a node's outages. Each duration is measured within a single server's log, so
-/// that clock skew does not distort it.
+/// Merges the overlapping outages that servers logged for one node into a single failure for the incident
+/// report. Each duration is measured within a single server's log, so that clock skew does not distort it.
 fn summarize_node_failure(
     episode: &ServerObservations<'_, &TargetOutage>,
     period: ReportPeriod,

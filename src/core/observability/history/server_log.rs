@@ -146,7 +146,8 @@ impl<'l> ServerTimeline<'l> {
         timeline
     }
 
-    /// Records a gap if there is one between the previous entry and `entry`.
+    /// Records a gap in the history if the time before `entry` is not reliably covered: the log begins late,
+    /// entries were dropped, the server restarted or went silent, or its clock was set back.
     fn detect_gap(&mut self, entry: &HistoryEntry) {
         let Some(last) = self.last_entry else {
             let why = "the history begins later: the server did not run, or older entries are deleted";
@@ -213,7 +214,8 @@ impl<'l> ServerTimeline<'l> {
         }
     }
 
-    /// Updates a traffic shift from a `state` that was logged at `ms`.
+    /// Starts, updates or ends the timeline's interval for a traffic shift (clients that do not get their
+    /// preferred cluster), from a `state` that was logged at Unix time `ms`.
     fn apply_shift_state(&mut self, state: &'l TrafficShiftState, ms: u64) {
         let new_interval = || {
             let value = TrafficShiftSummary { state: state.clone(), countries: Vec::new() };

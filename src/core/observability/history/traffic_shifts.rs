@@ -66,7 +66,8 @@ struct PoolSummary {
 }
 
 impl PoolSummary {
-    /// Returns a summary of each pool of a cluster.
+    /// Summarizes each of a cluster's pools (its addresses in one family under one health check), keeping
+    /// only the state that can shift clients to other clusters.
     fn for_cluster<'p>(plan: &'p Plan, cluster: &'p ClusterPools) -> impl Iterator<Item = PoolSummary> {
         let is_overridden = cluster.overrides.iter().any(Option::is_some);
         plan.pool_kinds.iter().zip(&cluster.pools).map(move |(kind, live)| PoolSummary {
@@ -126,7 +127,8 @@ impl TrafficShiftTracker {
         self.rebuild_audiences(snapshot);
     }
 
-    /// Regroups the dynamic names, and finds the pools that are failing open.
+    /// Rebuilds the groups of dynamic names whose clients choose the same clusters. Also finds the pools that
+    /// are failing open, meaning that their nodes are served although they are down.
     fn rebuild_audiences(&mut self, snapshot: &Snapshot) {
         self.audiences.truncate(self.configured_audience_count);
         self.audiences.extend(ClientGroup::collect_dynamic(&[snapshot]));
@@ -204,7 +206,8 @@ impl TrafficShiftTracker {
     }
 }
 
-/// Builds the key that identifies the shift of the `displaced` clients of an audience.
+/// Builds the key that identifies a traffic shift across snapshots: the services of `audience`, the cluster
+/// that its `displaced` clients prefer, why they do not get it, and what they get instead.
 fn traffic_shift_key(
     snapshot: &Snapshot,
     audience: &ClientGroup,

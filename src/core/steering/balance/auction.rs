@@ -71,8 +71,9 @@ struct MoveBid {
     to_rank: u8,
 }
 
-/// Sheds clients until every cluster is within its limit or cannot shed more. `prices_ms` holds each
-/// cluster's price from the previous step and is updated in place.
+/// Moves clients away from overloaded clusters until every cluster is within its load limit or cannot shed
+/// more. It does so by raising their prices, which are added to their latency costs. `prices_ms` holds each
+/// cluster's price from the previous balancing step and is updated in place.
 pub(super) fn run_auction(
     input: &BalanceInput<'_>,
     config: &BalanceConfig,
@@ -109,7 +110,8 @@ pub(super) fn run_auction(
 }
 
 impl LoadAuction<'_> {
-    /// Moves slot groups whose cluster has closed to their best choice, at the previous step's prices.
+    /// Moves the groups of clients whose cluster no longer accepts them to their cheapest alternative,
+    /// counting the congestion prices of the previous balancing step.
     fn reassign_forced(&mut self) {
         for group_index in 0..self.state.groups.len() as u32 {
             let group = self.state.groups[group_index as usize];
@@ -124,13 +126,15 @@ impl LoadAuction<'_> {
         }
     }
 
-    /// Returns the cost of `rank` for a slot group, including the cluster's price.
+    /// Returns the cost in ms of sending a group of clients to the cluster at position `rank` in their
+    /// preference list, including that cluster's congestion price.
     fn cost_with_price(&self, group: &SlotGroup, rank: u8) -> f64 {
         let list = &self.input.lists()[group.list as usize];
         self.state.cost_with_stickiness(list, group, rank) + self.prices_ms[list.cluster_at(rank)]
     }
 
-    /// Returns the cheapest open rank other than `excluded`, and its cost including the price.
+    /// Finds the cheapest cluster that accepts a group of clients, other than the one at position `excluded`
+    /// in their preference list. Returns its position, and its cost in ms including its congestion price.
     fn best_alternative(&self, group: &SlotGroup, excluded: u8) -> Option<(u8, f64)> {
         let list = &self.input.lists()[group.list as usize];
         let mut best: Option<(u8, f64)> = None;
@@ -149,9 +153,10 @@ impl LoadAuction<'_> {
         best
     }
 
-    /// Returns the load that a cluster may carry at `price_ms`. The limit rises from the middle watermark at
-    /// price 0 to the high watermark at [`HIGH_WATERMARK_PRICE_MS`]. Beyond that price, it is as high as a
-    /// shortage of total capacity requires.
+    /// Returns the load that a cluster may carry when its congestion price (a surcharge on its latency cost)
+    /// is `price_ms`. The limit rises from the middle watermark at price 0 to the high watermark at
+    /// [`HIGH_WATERMARK_PRICE_MS`]. Beyond that price, it is as high as a shortage of total capacity
+    /// requires.
     fn load_limit(&mut self, cluster: usize, price_ms: f64) -> f64 {
         let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
         let watermark = watermarks.middle()
@@ -169,7 +174,9 @@ impl LoadAuction<'_> {
         (watermark * capacity).max(fair * (1.0 + FAIR_SHARE_SLACK) * capacity + self.max_slot_demand)
     }
 
-    /// Returns the price that a cluster's current load justifies; infinite from the high watermark up.
+    /// Returns the highest congestion price (a surcharge on latency cost) that a cluster's current load
+    /// justifies: 0 up to the middle watermark, then rising linearly, and infinite from the high watermark
+    /// up.
     fn justified_price_ms(&self, cluster: usize) -> f64 {
         let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
         let utilization = self.state.load[cluster] / capacity;
@@ -240,7 +247,8 @@ impl LoadAuction<'_> {
         self.prices_ms[cluster] = raised.max(justified);
     }
 
-    /// Takes a cluster's existing bids, and adds new ones for the slot groups that have arrived since.
+    /// Removes and returns a cluster's queue of bids, each a proposal to move a group of its clients
+    /// elsewhere. Adds unevaluated bids for the groups that have arrived since the last call.
     fn take_bids(&mut self, cluster: usize) -> BinaryHeap<MoveBid> {
         let mut bids = std::mem::take(&mut self.bids[cluster]);
         let arrivals = &mut self.state.arrivals[cluster];
@@ -253,8 +261,10 @@ impl LoadAuction<'_> {
         bids
     }
 
-    /// Re-evaluates a bid. Prices only rise, so its loss can only have grown. Returns `None` if the bid is no
-    /// longer valid, or if another bid is now better; in that case the bid is pushed back onto `others`.
+    /// Recomputes where the clients in `bid`, a proposal to move them out of `cluster`, would go and how much
+    /// that would add to their cost. Cluster prices only rise, so that amount can only have grown. Returns
+    /// `None` if the bid is no longer valid, or if another bid is now better; in that case the bid is pushed
+    /// back onto `others`.
     fn reevaluate_bid(
         &mut self,
         cluster: usize,
@@ -283,7 +293,8 @@ impl LoadAuction<'_> {
 }
 
 impl MoveBid {
-    /// Returns the extra cost of leaving a cluster whose price is `price_ms`.
+    /// Returns how many ms this move would add to the clients' cost, if the cluster that they leave has a
+    /// congestion price of `price_ms`.
     fn loss_ms(&self, price_ms: f64) -> f64 {
         self.break_even_ms - price_ms
     }

@@ -74,15 +74,17 @@ impl LoadBalancer {
         self.restored_demand = saved;
     }
 
-    /// Returns the current table.
+    /// Returns the result of the latest balancing step: the table of which cluster each share of the clients
+    /// tries first.
     pub fn table(&self) -> &BalanceTable {
         &self.table
     }
 
-    /// Advances time by `elapsed` and rebalances. Call about once a second.
+    /// Advances time by `elapsed` and redistributes clients among clusters according to load and capacity.
+    /// Call about once a second.
     ///
-    /// Lists and clusters must keep their indices from step to step. If their number changes, the balancer
-    /// starts over, unless it was [migrated](LoadBalancer::migrate) first.
+    /// The preference lists and clusters in `input` must keep their indices from step to step. If their
+    /// number changes, the balancer starts over, unless it was [migrated](LoadBalancer::migrate) first.
     pub fn step(&mut self, input: &BalanceInput<'_>, elapsed: Duration) -> BalanceSummary {
         if self.placements.len() != input.lists().len() || self.prices_ms.len() != input.clusters().len() {
             self.reset(input);
@@ -122,8 +124,9 @@ impl LoadBalancer {
     }
 
     /// Switches to a new input after a reload, keeping the learned state. `lists` and `clusters` give the old
-    /// counterpart of each new list and cluster, or `None` if it has none. Only clients whose cluster is gone
-    /// move, and they go home. Clients that were at home stay at home.
+    /// counterpart of each new preference list and cluster, or `None` if it has none. Only clients whose
+    /// cluster is gone move, and they go to their first-choice cluster. Clients that were at their first
+    /// choice get their new list's first choice.
     pub fn migrate(
         &mut self,
         config: BalanceConfig,
@@ -181,7 +184,7 @@ impl LoadBalancer {
         };
     }
 
-    /// Resets the state, with all clients at home.
+    /// Resets the balancer's state, with all clients at their first-choice cluster.
     fn reset(&mut self, input: &BalanceInput<'_>) {
         self.demand = DemandEstimator::new(input, &self.config, self.now_ms);
         self.placements = input.lists().iter().map(|_| None).collect();
@@ -190,7 +193,8 @@ impl LoadBalancer {
         self.table = BalanceTable::new(input.lists().len());
     }
 
-    /// Applies the moves of this step to the placements and the table. Returns how many slots moved.
+    /// Writes the client moves that this balancing step decided on to the lasting placements and the output
+    /// table. Returns how many slots (64ths of a preference list's clients) moved.
     fn commit_moves(&mut self, input: &BalanceInput<'_>) -> usize {
         let mut moved = 0;
         let mut changed_lists = Vec::new();
@@ -232,7 +236,8 @@ impl LoadBalancer {
         moved
     }
 
-    /// Summarizes the result of a step in which `moved` slots moved.
+    /// Summarizes the result of a balancing step in which `moved` slots (64ths of a preference list's
+    /// clients) changed clusters.
     fn summarize(&self, input: &BalanceInput<'_>, moved: usize) -> BalanceSummary {
         let state = &self.state;
         let cluster_summary =
@@ -288,8 +293,9 @@ impl LoadBalancer {
     }
 }
 
-/// Returns the rank that serves a group's slots without a table entry: the first open rank from home on, by
-/// current cost. Returns `None` if the group did not start at home.
+/// Returns the position in a group's preference list to which plain failover sends its clients, without help
+/// from the balancer. That is the first cluster that accepts them, in order of current cost, starting at
+/// their first choice. Returns `None` if the group did not start this step at its first choice.
 fn failover_rank(input: &BalanceInput<'_>, group: &SlotGroup) -> Option<u8> {
     let list = &input.lists()[group.list as usize];
     let is_open =

@@ -67,8 +67,8 @@ enum LoadEvidence {
 }
 
 impl DemandEstimator {
-    /// Creates an estimator without reports at `now_ms`. Each cluster's home clients are taken to demand the
-    /// assumed fraction of its capacity.
+    /// Creates an estimator that has no load reports yet at `now_ms`. The clients whose first choice is a
+    /// given cluster are taken to demand the configured `assumed_utilization` of its capacity.
     pub(super) fn new(input: &BalanceInput<'_>, config: &BalanceConfig, now_ms: u64) -> DemandEstimator {
         let assumed = assumed_rates(input, config);
         let history = ReportHistory { applied_ms: now_ms, ..ReportHistory::default() };
@@ -81,8 +81,8 @@ impl DemandEstimator {
         }
     }
 
-    /// Restores the demand of each cluster's home clients, as learned by an earlier run. `saved` is indexed
-    /// by cluster.
+    /// Restores the demand that an earlier run learned. `saved` is indexed by cluster, and holds the demand
+    /// of the clients whose first choice is that cluster.
     pub(super) fn restore(
         &mut self,
         input: &BalanceInput<'_>,
@@ -104,9 +104,9 @@ impl DemandEstimator {
         }
     }
 
-    /// Returns this estimate translated to the renumbered lists and clusters of `input`. `old_list` gives a
-    /// list's old index and the factor by which the demand per unit of its weight changed. `old_clusters`
-    /// gives each cluster's old index.
+    /// Returns this demand estimate translated to the preference lists and clusters of `input`, which a
+    /// reload has renumbered. `old_list` gives a list's old index and the factor by which the demand per unit
+    /// of its weight changed. `old_clusters` gives each cluster's old index.
     pub(super) fn migrate(
         &self,
         input: &BalanceInput<'_>,
@@ -127,13 +127,15 @@ impl DemandEstimator {
         demand
     }
 
-    /// Returns the demand of one slot of a list with this `weight`, in capacity units.
+    /// Returns the estimated demand, in capacity units, of one slot (a 64th) of the clients that share
+    /// preference list `list`. `weight` is that list's part of all clients.
     pub(super) fn slot_demand(&self, list: usize, weight: f64) -> f64 {
         self.rates[list] * weight / f64::from(SLOTS)
     }
 
-    /// Returns the fraction of a list's demand that reports have confirmed, 0.0 to 1.0. Demand that is only
-    /// assumed never moves clients away from a cluster that reports its load.
+    /// Returns the fraction, 0.0 to 1.0, of the estimated demand of `list`'s clients that load reports have
+    /// confirmed. `index` is the list's index in the input. Demand that is only assumed never moves clients
+    /// away from a cluster that reports its load.
     pub(super) fn confirmed_fraction(&self, index: usize, list: &WeightedList<'_>) -> f64 {
         match list.clusters().first() {
             Some(home) if self.is_load_known(usize::from(home.0)) => 1.0,
@@ -141,13 +143,14 @@ impl DemandEstimator {
         }
     }
 
-    /// Returns whether a cluster's load is known from reports. Only then may it shed clients that the
-    /// unbalanced order sends to it.
+    /// Returns whether a cluster's load is known from reports. Only then may it shed the clients that it
+    /// would get without load balancing.
     pub(super) fn is_load_known(&self, cluster: usize) -> bool {
         self.report_history[cluster].since_last_report.is_some()
     }
 
-    /// Updates the rates from the latest reports. `elapsed` is the time since the previous call.
+    /// Corrects the estimated demand of each preference list's clients by comparing the load that clusters
+    /// report with the load expected from `placements`. `elapsed` is the time since the previous call.
     pub(super) fn update_from_reports(
         &mut self,
         input: &BalanceInput<'_>,
@@ -233,9 +236,10 @@ impl DemandEstimator {
     }
 }
 
-/// Returns each list's rate to assume without reports. Operators size clusters for their nearest clients, so
-/// all lists with the same first cluster together demand the assumed fraction of its full capacity, even
-/// while part of it is down. The rates therefore do not depend on when the balancer starts.
+/// Returns the demand per unit of client weight to assume for each preference list while there are no load
+/// reports. Operators size clusters for their nearest clients, so all lists with the same first cluster
+/// together demand the assumed fraction of its full capacity, even while part of it is down. The rates
+/// therefore do not depend on when the balancer starts.
 fn assumed_rates(input: &BalanceInput<'_>, config: &BalanceConfig) -> Vec<f64> {
     let mut home_weight = vec![0.0; input.clusters().len()];
     for list in input.lists().iter().filter(|list| !list.clusters().is_empty()) {

@@ -49,8 +49,9 @@ pub struct UtilizationReport {
 }
 
 impl<'a> BalanceInput<'a> {
-    /// Returns `None` if a list refers to a cluster that is not in `clusters`. [`ClusterId`]s are indices
-    /// into `clusters`.
+    /// Creates the input of a load balancing step from the clients' preference `lists` and the clusters'
+    /// capacities. [`ClusterId`]s are indices into `clusters`. Returns `None` if a list refers to a cluster
+    /// that is not in `clusters`.
     pub fn new(
         lists: &'a [WeightedList<'a>],
         clusters: &'a [ClusterCapacity<'a>],
@@ -60,7 +61,8 @@ impl<'a> BalanceInput<'a> {
         lists.iter().all(is_valid).then_some(BalanceInput { lists, clusters })
     }
 
-    /// Returns the lists. The balance table has one row for each.
+    /// Returns the cluster preference lists whose clients are to be balanced. The balance table has one row
+    /// for each.
     pub fn lists(&self) -> &'a [WeightedList<'a>] {
         self.lists
     }
@@ -72,9 +74,9 @@ impl<'a> BalanceInput<'a> {
 }
 
 impl<'a> WeightedList<'a> {
-    /// Creates a list from `clusters`, best first, and their ascending `costs_ms`. `weight` is the list's
-    /// part of all clients, at least 0, in any unit common to all lists. `pool_kind` selects the pools that
-    /// serve these clients.
+    /// Creates a preference list from `clusters`, best first, and their ascending `costs_ms`. `weight` is the
+    /// list's part of all clients, at least 0, in any unit common to all lists. `pool_kind` is the index of
+    /// the combination of address family, health check and answer size that applies to these clients.
     ///
     /// Returns `None` if the arguments are inconsistent.
     pub fn new(
@@ -93,8 +95,9 @@ impl<'a> WeightedList<'a> {
         Some(WeightedList { clusters, costs_ms, order: None, weight, pool_kind })
     }
 
-    /// Returns the list with current costs, indexed by rank. `order` holds the ranks sorted by these costs,
-    /// cheapest first. The clients' home cluster does not change.
+    /// Replaces the list's static costs with the current `costs_ms`, indexed by position in the list. `order`
+    /// holds the positions sorted by these costs, cheapest first. The first cluster in the list still counts
+    /// as the clients' home.
     ///
     /// Returns `None` if the arguments are inconsistent.
     pub fn with_current_costs(self, costs_ms: &'a [f32], order: &'a [u8]) -> Option<WeightedList<'a>> {
@@ -112,7 +115,7 @@ impl<'a> WeightedList<'a> {
         self.clusters
     }
 
-    /// Returns the ranks sorted by current cost, cheapest first.
+    /// Returns the positions of the list's clusters, sorted by current cost, cheapest first.
     #[inline]
     pub(super) fn ranks_by_cost(&self) -> impl Iterator<Item = u8> + use<'a> {
         let order = self.order;
@@ -124,12 +127,13 @@ impl<'a> WeightedList<'a> {
         self.order.is_none()
     }
 
-    /// Returns the weight of the list's clients.
+    /// Returns the list's part of all clients, in a unit common to all lists.
     pub fn weight(&self) -> f64 {
         self.weight
     }
 
-    /// Returns the kind of pool that serves the list's clients.
+    /// Returns the index of the pool kind (a combination of address family, health check and answer size)
+    /// that serves the list's clients.
     pub fn pool_kind(&self) -> usize {
         self.pool_kind
     }
@@ -147,7 +151,8 @@ impl<'a> WeightedList<'a> {
 
 impl<'a> ClusterCapacity<'a> {
     /// Creates a cluster with a `capacity` in any unit common to all clusters. `open_slots` has one mask per
-    /// pool kind (bit n is slot n), 0 if the cluster takes no clients. `report` is the latest load report.
+    /// pool kind (address family, health check and answer size): bit n is set if the cluster accepts the nth
+    /// of 64 equal shares of the clients. `report` is the latest load report.
     ///
     /// Returns `None` if the capacity is not a positive number.
     pub fn new(
@@ -179,13 +184,15 @@ impl<'a> ClusterCapacity<'a> {
         self.nominal_capacity
     }
 
-    /// Returns the mask of open slots for a pool kind.
+    /// Returns a mask of the slots (64 equal shares of the clients) that the cluster accepts for `pool_kind`,
+    /// the index of a combination of address family, health check and answer size.
     #[inline]
     pub fn open_slots(&self, pool_kind: usize) -> u64 {
         self.open_slots.get(pool_kind).copied().unwrap_or(0)
     }
 
-    /// Returns the number of pool kinds that the cluster has.
+    /// Returns the number of pool kinds (combinations of address family, health check and answer size) that
+    /// the cluster has.
     pub(super) fn pool_kind_count(&self) -> usize {
         self.open_slots.len()
     }

@@ -14,11 +14,11 @@ struct CandidateMove {
     to_rank: u8,
 }
 
-/// Moves slots to clusters with a lower current cost, as far as capacity allows, largest gain first.
+/// Moves clients to clusters with a lower current cost, as far as capacity allows, largest gain first.
 ///
-/// A cluster accepts slots up to its low watermark. Slots that return home may fill it to the middle
-/// watermark if they were not shed. A cluster whose load is unknown accepts, without limit, the clients that
-/// the unbalanced order sends to it.
+/// A cluster accepts clients up to its low watermark. Clients that return to their first choice may fill it
+/// to the middle watermark, unless it had shed them because of load. A cluster whose load is unknown accepts,
+/// without limit, the clients that it would get without load balancing.
 pub(super) fn move_to_cheaper_clusters(
     input: &BalanceInput<'_>,
     config: &BalanceConfig,

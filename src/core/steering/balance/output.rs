@@ -15,34 +15,40 @@ pub struct BalanceTable {
 }
 
 impl BalanceTable {
-    /// Creates a table in which all slots start at rank 0.
+    /// Creates a table for `list_count` preference lists in which all clients try their first-choice cluster
+    /// first.
     pub(super) fn new(list_count: usize) -> BalanceTable {
         BalanceTable { rows: vec![None; list_count] }
     }
 
-    /// Returns a list's start ranks, or `None` if all its slots start at rank 0.
+    /// Returns the position in preference list `list` at which cluster selection starts for each slot (a 64th
+    /// of its clients), or `None` if all start at the top.
     pub fn start_ranks(&self, list: usize) -> Option<&Arc<StartRanks>> {
         self.rows.get(list)?.as_ref()
     }
 
-    /// Returns the rank at which cluster selection starts for a slot of a list.
+    /// Returns the position in preference list `list` at which cluster selection starts for `slot` (one of 64
+    /// equal shares of its clients). It is 0 unless the balancer has moved the slot.
     #[inline]
     pub fn start_rank(&self, list: usize, slot: u8) -> u8 {
         self.start_ranks(list).map_or(0, |ranks| ranks[usize::from(slot % SLOTS)])
     }
 
-    /// Returns the number of lists that have slots away from rank 0.
+    /// Returns the number of preference lists in which the balancer has moved some clients away from the
+    /// first cluster.
     pub fn count_modified_lists(&self) -> usize {
         self.rows.iter().flatten().count()
     }
 
-    /// Sets a list's start ranks.
+    /// Sets the position in preference list `list` at which cluster selection starts for each slot (a 64th of
+    /// its clients).
     pub(super) fn set_start_ranks(&mut self, list: usize, ranks: &StartRanks) {
         self.rows[list] = share_if_modified(ranks);
     }
 }
 
-/// Copies start ranks into an `Arc`, or returns `None` if all slots start at rank 0.
+/// Copies `ranks`, the position in a preference list at which each 64th of its clients starts, into an `Arc`.
+/// Returns `None` if all are 0, so that nothing needs to be stored.
 pub fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
     let is_default = ranks.iter().all(|&rank| rank == 0);
     (!is_default).then(|| Arc::new(*ranks))

@@ -24,7 +24,8 @@ pub struct LoadWatermarks {
 }
 
 impl LoadWatermarks {
-    /// Returns `None` unless 0 < low <= high <= 1.
+    /// Creates the utilization thresholds for load balancing, as fractions of a cluster's capacity. Returns
+    /// `None` unless 0 < low <= high <= 1.
     pub fn new(low: f64, high: f64) -> Option<LoadWatermarks> {
         (0.0 < low && low <= high && high <= 1.0).then_some(LoadWatermarks { low, high })
     }

@@ -8,7 +8,8 @@ use super::input::ClusterCapacity;
 pub(super) struct SlotClasses(Vec<Vec<u64>>);
 
 impl SlotClasses {
-    /// Computes the classes from the clusters' open slots.
+    /// Partitions the 64 slots (equal shares of the clients) into classes whose slots are all accepted by the
+    /// same clusters. Each pool kind (address family, health check and answer size) gets its own partition.
     pub(super) fn new(clusters: &[ClusterCapacity<'_>]) -> SlotClasses {
         let kind_count = clusters.iter().map(ClusterCapacity::pool_kind_count).max().unwrap_or(0);
         let partition = |kind: usize| {
@@ -25,7 +26,8 @@ impl SlotClasses {
         SlotClasses((0..kind_count).map(partition).collect())
     }
 
-    /// Returns the slot mask of each class for a pool kind.
+    /// Returns one bit mask for each class of slots (64ths of the clients) that the same clusters accept.
+    /// `kind` is the index of a combination of address family, health check and answer size.
     pub(super) fn masks_for_kind(&self, kind: usize) -> &[u64] {
         self.0.get(kind).map_or(&[u64::MAX], |classes| classes)
     }

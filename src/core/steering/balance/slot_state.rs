@@ -24,7 +24,7 @@ pub(super) struct SlotPlacement {
 }
 
 impl SlotPlacement {
-    /// Creates a placement with all slots at rank 0 and no past moves.
+    /// Creates a placement with all clients at their first-choice cluster and no past moves.
     pub(super) fn new() -> SlotPlacement {
         SlotPlacement {
             ranks: [0; SLOT_COUNT],
@@ -35,8 +35,9 @@ impl SlotPlacement {
         }
     }
 
-    /// Returns the placement for a changed list. `new_rank` maps each old rank, and returns `None` if the
-    /// cluster is gone; its slots then go home.
+    /// Returns the placement of clients after their cluster preference list has changed. `new_rank` maps each
+    /// old position in the list to the new one, or to `None` if the cluster is gone; its clients then go to
+    /// the first cluster.
     pub(super) fn remap_ranks(&self, new_rank: impl Fn(u8) -> Option<u8>) -> SlotPlacement {
         let ranks = self.ranks.map(|ranks| new_rank(ranks).unwrap_or(0));
         let mut previous = self.previous_ranks;
@@ -48,7 +49,8 @@ impl SlotPlacement {
         SlotPlacement { ranks, previous_ranks: previous, shed_slots: self.shed_slots & !home, ..self.clone() }
     }
 
-    /// Moves the slots in the mask `slots` to `to_rank`.
+    /// Moves the slots (64ths of the clients) in the mask `slots` to the cluster at position `to_rank` in
+    /// their preference list.
     pub(super) fn move_slots(&mut self, slots: u64, to_rank: u8, now_ms: u64) {
         for slot in set_bit_positions(slots) {
             self.previous_ranks[slot] = self.ranks[slot];
@@ -58,7 +60,8 @@ impl SlotPlacement {
         self.last_move_ms = now_ms;
     }
 
-    /// Splits the slots in `mask` by rank, and returns each rank with its slots.
+    /// Groups the slots (64ths of the clients) in `mask` by their current cluster. Returns each such
+    /// cluster's position in the preference list, with the mask of its slots.
     pub(super) fn group_by_rank(&self, mask: u64) -> impl Iterator<Item = (u8, u64)> + '_ {
         let mut remaining = mask;
         std::iter::from_fn(move || {
@@ -69,7 +72,8 @@ impl SlotPlacement {
         })
     }
 
-    /// Returns the mask of slots at `rank`.
+    /// Returns the mask of slots (64ths of the clients) that are placed at the cluster at position `rank` in
+    /// their preference list.
     fn slots_at(&self, rank: u8) -> u64 {
         (0..SLOT_COUNT).filter(|&slot| self.ranks[slot] == rank).fold(0, |slots, slot| slots | 1 << slot)
     }
@@ -88,8 +92,9 @@ impl SlotPlacement {
         (0..SLOT_COUNT).filter(|&slot| is_held(slot)).fold(0, |slots, slot| slots | 1 << slot)
     }
 
-    /// Calls `visit(rank, slots)` with where the clients currently are, in fractional slots that add up
-    /// to 64. Clients follow a move at a constant rate over `follow_time`.
+    /// Calls `visit(rank, slots)` with where the clients currently are: a position in their cluster
+    /// preference list, and the 64ths of the clients there, which add up to 64. These may be fractional,
+    /// because clients follow a move at a constant rate over `follow_time`.
     pub(super) fn for_each_occupied_rank(
         &self,
         now_ms: u64,
@@ -114,7 +119,8 @@ impl SlotPlacement {
         }
     }
 
-    /// Returns whether the placement can be dropped: all slots have been at rank 0 for at least `quiet_time`.
+    /// Returns whether the placement can be dropped: all clients have been at their first-choice cluster for
+    /// at least `quiet_time`.
     pub(super) fn is_expired(&self, now_ms: u64, quiet_time: Duration) -> bool {
         self.ranks == [0; SLOT_COUNT] && now_ms.saturating_sub(self.last_move_ms) >= to_millis(quiet_time)
     }

@@ -44,7 +44,7 @@ pub(super) enum MoveConstraint {
 }
 
 impl SlotGroup {
-    /// Returns the group's total demand, as counted at its current cluster.
+    /// Returns the load that this group of clients puts on its current cluster, in capacity units.
     pub(super) fn demand(&self) -> f64 {
         self.slot_demand * f64::from(self.slots.count_ones())
     }
@@ -79,8 +79,9 @@ pub(super) struct StepState {
 }
 
 impl StepState {
-    /// Rebuilds the slot groups and loads from the current `placements`. Slots that cannot stay start at the
-    /// first open rank; slots without any open rank are omitted.
+    /// Prepares a balancing step: groups the clients by where `placements` puts them and where they may move,
+    /// and sums each cluster's load. Clients whose cluster no longer accepts them start at the cheapest one
+    /// that does; clients that no cluster accepts are omitted.
     pub(super) fn rebuild(
         &mut self,
         input: &BalanceInput<'_>,
@@ -128,7 +129,9 @@ impl StepState {
         }
     }
 
-    /// Adds the `slots` at `rank` of a list as groups, split by the `held` and `shed` masks.
+    /// Adds the `slots` (a mask of 64ths of `list`'s clients) that are placed at position `rank` in the list
+    /// to this balancing step. Splits them into groups by the masks `held` (moved too recently to move again)
+    /// and `shed` (moved away from their first choice because of load).
     fn add_groups(
         &mut self,
         input: &BalanceInput<'_>,
@@ -196,8 +199,8 @@ impl StepState {
         self.initial_shed_budget.clone_from(&self.shed_budget);
     }
 
-    /// Returns what is left of a cluster's shed budget, given the `fraction` of its load that it could shed
-    /// at the start of the step.
+    /// Returns the fraction of its load that a cluster may still move to other clusters, given the `fraction`
+    /// that it could move at the start of the balancing step.
     pub(super) fn remaining_shed_fraction(&self, cluster: usize, fraction: f64) -> f64 {
         let initial = self.initial_shed_budget[cluster];
         if initial > 0.0 {
@@ -207,25 +210,28 @@ impl StepState {
         }
     }
 
-    /// Returns the weight of home clients at a cluster beyond the minimum that it must retain.
+    /// Returns the weight of clients that a cluster may still shed, out of those that have it as their first
+    /// choice. It must retain a minimum fraction of them.
     fn sheddable_weight(&self, cluster: usize) -> f64 {
         self.retained_weight[cluster] - MIN_RETAINED_FRACTION * self.home_weight[cluster]
     }
 
-    /// Returns the demand of one slot of a list, as counted at `cluster`. A cluster that reports its load
-    /// counts only confirmed demand. Other clusters also count assumed demand, so they take fewer of the
-    /// clients that full clusters shed.
+    /// Returns the load that one slot (a 64th) of preference list `list`'s clients puts on `cluster`. A
+    /// cluster that reports its load counts only demand that reports have confirmed. Other clusters also
+    /// count assumed demand, so they take fewer of the clients that full clusters shed.
     pub(super) fn slot_demand_at(&self, list: u32, cluster: usize) -> f64 {
         let (estimate, confirmed) = self.slot_demands[list as usize];
         if self.is_load_known[cluster] { confirmed } else { estimate }
     }
 
-    /// Returns the demand of the largest slot.
+    /// Returns the estimated demand of the largest slot (a 64th of one preference list's clients), in
+    /// capacity units. Load moves in whole slots.
     pub(super) fn max_slot_demand(&self) -> f64 {
         self.slot_demands.iter().map(|(estimate, _)| *estimate).fold(0.0, f64::max)
     }
 
-    /// Returns how many slots of a group may be shed, in this step or later ones.
+    /// Returns how many of a group's slots (64ths of a preference list's clients) may be moved away to
+    /// relieve their cluster, in this balancing step or later ones.
     pub(super) fn sheddable_slots(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> u32 {
         let list = &input.lists()[group.list as usize];
         let slot_count = group.slots.count_ones();
@@ -238,7 +244,8 @@ impl StepState {
         }
     }
 
-    /// Returns how many slots of a group may be shed in this step.
+    /// Returns how many of a group's slots (64ths of a preference list's clients) may be moved away in this
+    /// balancing step, given the limit on how fast their cluster may shed load.
     pub(super) fn sheddable_slots_now(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> u32 {
         let sheddable = self.sheddable_slots(input, group);
         if group.constraint != MoveConstraint::Free || group.rank != group.initial_rank || sheddable == 0 {
@@ -253,8 +260,8 @@ impl StepState {
         count_fitting_slots(sheddable, budget, group.slot_demand).max(u32::from(is_budget_full))
     }
 
-    /// Returns the fraction of a group that may eventually be shed, if all groups at its cluster are shed
-    /// evenly.
+    /// Returns the fraction of a group of clients that may eventually be moved away to relieve their cluster,
+    /// if all groups at that cluster are shed evenly.
     pub(super) fn sheddable_fraction(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> f64 {
         let cluster = input.lists()[group.list as usize].cluster_at(group.rank);
         match group.constraint {
@@ -268,8 +275,9 @@ impl StepState {
         }
     }
 
-    /// Moves up to `count` slots of a group to `to_rank`, splitting the group if needed. Returns the index of
-    /// the group that holds the moved slots.
+    /// Moves up to `count` slots (64ths of a preference list's clients) of a group to the cluster at position
+    /// `to_rank` in that list, splitting the group if needed. Returns the index of the group that holds the
+    /// moved slots.
     pub(super) fn move_slots(
         &mut self,
         input: &BalanceInput<'_>,
@@ -318,8 +326,9 @@ impl StepState {
         moved_index
     }
 
-    /// Returns the cost of `rank` for a group, without prices. Moving anywhere but to the first open rank
-    /// costs slightly more, unless the group's cluster is closed.
+    /// Returns the cost in ms of the cluster at position `rank` in `list` for a group of clients, without
+    /// congestion prices. Moving anywhere but to the first cluster that accepts them costs slightly more,
+    /// unless their own cluster no longer accepts them.
     pub(super) fn cost_with_stickiness(&self, list: &WeightedList<'_>, group: &SlotGroup, rank: u8) -> f64 {
         let stickiness =
             if rank == group.initial_rank || rank == group.first_open_rank { 0.0 } else { STICKINESS_MS };

@@ -22,7 +22,8 @@ pub(super) struct RttBaseline {
     pub(super) default_correction: RttCorrection,
 }
 
-/// Computes the corrections for all countries, grid cells and carriers that have residuals.
+/// Computes how many ms to add to the distance-based RTT estimate for each cluster, for every measured
+/// country, grid cell and carrier. `residuals` are the networks' minimum RTTs minus that estimate.
 pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
     let mut all = std::mem::take(&mut residuals.residuals);
     let region = |residual: &RttResidual| residuals.region(residual.network);
@@ -68,8 +69,9 @@ pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
     }
 }
 
-/// Adds corrections for the routes where a carrier differs from its neighbors. `differences` are its
-/// residuals minus their cells' corrections, sorted by cluster. A route needs at least `quorum` networks.
+/// Adds an RTT correction for each cluster that a carrier reaches faster or slower than other networks in the
+/// same places. `differences` are its networks' deviations from the distance-based estimate, minus their grid
+/// cells' corrections, sorted by cluster. At least `quorum` networks must have measured a cluster.
 fn add_carrier_corrections(
     carrier: NetworkGroup,
     differences: &[RttResidual],

@@ -24,8 +24,9 @@ const MAX_UNAFFECTED_FRACTION: f64 = 2.0 / 3.0;
 /// A prior for "no load", so that the only carrier at a cluster does not form a majority.
 const NO_LOAD_PRIOR: WeightedMs = (0.0, 2.0);
 
-/// Estimates the current extra delay of each country, grid cell and carrier route. A cell gets an explicit 0
-/// if its country's delay does not affect it.
+/// Estimates how much slower than usual each country, grid cell and carrier currently reaches each cluster.
+/// `excesses` say how far each RTT sample is above its network's minimum. A cell gets an explicit 0 if its
+/// country's delay does not affect it.
 pub(super) fn estimate_recent_delays(excesses: ExcessDelays, residuals: &RttResiduals) -> RttCorrections {
     let ExcessDelays { mut past, mut recent, window_start: recent_from } = excesses;
     subtract_queuing_delay(&mut recent, &mut past, residuals);
@@ -54,8 +55,9 @@ pub(super) fn estimate_recent_delays(excesses: ExcessDelays, residuals: &RttResi
     delays
 }
 
-/// Subtracts from each recent excess its carrier's usual queuing delay, as in a mobile network. Uses the
-/// lower quartile of past samples, since evenings with a detour may make up half of them.
+/// Subtracts the carrier's usual queuing delay, as in a mobile network, from each `recent` excess (a sample's
+/// RTT above its network's minimum). Uses the lower quartile of `past` samples, since evenings with a detour
+/// may make up half of them.
 fn subtract_queuing_delay(recent: &mut [ExcessDelay], past: &mut [ExcessDelay], residuals: &RttResiduals) {
     let carrier = |excess: &ExcessDelay| residuals.region(excess.network).carrier_group();
     past.sort_unstable_by_key(carrier);
@@ -66,8 +68,9 @@ fn subtract_queuing_delay(recent: &mut [ExcessDelay], past: &mut [ExcessDelay], 
     recent.iter_mut().for_each(|excess| excess.ms -= queuing_ms.get(&carrier(excess)).unwrap_or(&0.0));
 }
 
-/// Subtracts from each excess the delay that many carriers see at that cluster at the same time. Each carrier
-/// has equal weight; if the carrier is unknown, each grid cell does.
+/// Subtracts from each excess (a sample's RTT above its network's minimum) the delay that many carriers see
+/// at that cluster at the same time, which is due to load and not to the route. Each carrier has equal
+/// weight; if the carrier is unknown, each grid cell does.
 fn subtract_cluster_load(recent: &mut [ExcessDelay], residuals: &RttResiduals) {
     let slice = |excess: &ExcessDelay| (excess.cluster, excess.timestamp / TIME_SLICE_SECS);
     let observer = |excess: &ExcessDelay| {
@@ -95,8 +98,9 @@ struct DelayEstimator<'v> {
 }
 
 impl DelayEstimator<'_> {
-    /// Returns the extra delay of each route that enough networks of a group have measured. `grouping` maps a
-    /// network to its group.
+    /// Estimates how much slower than usual each group of networks reaches each cluster, where enough of its
+    /// networks have measured that route. `grouping` maps a network to its group: a country, grid cell or
+    /// carrier.
     fn route_delays(
         &self,
         recent: &mut [ExcessDelay],

@@ -97,8 +97,8 @@ pub(super) struct RttCorrection {
 pub(super) struct RttCorrections(pub(super) BTreeMap<(NetworkGroup, ClusterId), RttCorrection>);
 
 impl RttCorrections {
-    /// Returns the carrier-independent correction for a region: that of its grid cell, or else that of its
-    /// country.
+    /// Returns the carrier-independent correction to the distance-based RTT estimate from `region` to
+    /// `cluster`: that of the region's grid cell, or else that of its country.
     pub(super) fn regional_correction(
         &self,
         region: NetworkRegion,
@@ -110,7 +110,8 @@ impl RttCorrections {
             .copied()
     }
 
-    /// Returns one group's correction for each cluster that has one.
+    /// Returns the corrections to the distance-based RTT estimate for one country, grid cell or carrier, for
+    /// each cluster that has one.
     pub(super) fn iter_group(&self, group: NetworkGroup) -> impl Iterator<Item = (ClusterId, RttCorrection)> {
         let all = self.0.range((group, ClusterId(0))..=(group, ClusterId(u16::MAX)));
         all.map(|((_, cluster), correction)| (*cluster, *correction))

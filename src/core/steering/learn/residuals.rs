@@ -97,8 +97,9 @@ impl ClusterDistances<'_> {
 }
 
 impl RttResiduals {
-    /// Computes the residuals and excess delays of all usable networks, and counts the rejected networks and
-    /// clusters in `stats`.
+    /// Computes the residuals (minimum RTT minus the distance-based estimate) and excess delays (a sample's
+    /// RTT minus that minimum) of all usable networks. Records in `stats` what it rejects: networks without a
+    /// location or with impossibly low RTTs, and clusters behind a proxy.
     pub(super) fn new(
         samples: CollectedSamples,
         locations: &LocationTable,
@@ -174,7 +175,8 @@ impl RttResiduals {
         self.regions[network_index as usize]
     }
 
-    /// Returns how many networks of a group must have measured a route.
+    /// Returns how many networks of a country, grid cell or carrier must have measured the RTT to a cluster
+    /// for the result to count. A small carrier needs no more networks than it has.
     pub(super) fn min_networks(&self, group: NetworkGroup) -> usize {
         self.carrier_sizes.get(&group).map_or(MIN_NETWORKS, |size| MIN_NETWORKS.min(*size))
     }

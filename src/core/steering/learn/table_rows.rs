@@ -10,8 +10,9 @@ use crate::steering::rules::{RttRow, RttSource};
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::vector::UnitVector;
 
-/// Builds a row for each cluster and each grid cell of every country with usable samples. Carrier rows
-/// follow, those based on the most networks first.
+/// Builds the rows of the learned RTT table, each the distance-based estimate plus the long-term `baseline`
+/// correction and the current `delays`. There is a row for each located cluster and each populated grid cell
+/// of every country with usable samples. Carrier rows follow, those based on the most networks first.
 pub(super) fn build_rows(
     baseline: &RttBaseline,
     delays: &RttCorrections,

@@ -93,8 +93,8 @@ pub fn find_by_name(text: &str) -> Vec<&'static DataCenterCity> {
     }
 }
 
-/// Infers a city from a cluster key. Matches any city for keys like `can`, `can2` or `guangzhou-b`, and hubs
-/// also for keys like `edge-ams-2`.
+/// Infers a city from a cluster's name in the configuration. Matches any known city for keys like `can`,
+/// `can2` or `guangzhou-b`, and major data center cities also for keys like `edge-ams-2`.
 pub fn find_by_cluster_key(key: &str) -> Option<&'static DataCenterCity> {
     let unique_match = |name: &str| <[_; 1]>::try_from(find_by_name(name)).ok().map(|[city]| city);
     let first_word = key.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
@@ -105,8 +105,8 @@ pub fn find_by_cluster_key(key: &str) -> Option<&'static DataCenterCity> {
         .or_else(|| unique_match(first_word))
 }
 
-/// Finds the hub that a data center name refers to: `fra1`, `edge-ams-2`, `us-east-1`, or `eqiad` (some
-/// operators prefix the airport code with two letters).
+/// Finds the major data center city that a name refers to: `fra1`, `edge-ams-2`, `us-east-1`, or `eqiad`
+/// (some operators prefix the airport code with two letters).
 pub fn find_hub_in_name(name: &str) -> Option<&'static DataCenterCity> {
     let name = name.to_ascii_lowercase();
     let by_word = |name: &str| {
@@ -132,7 +132,8 @@ pub fn find_hub_in_name(name: &str) -> Option<&'static DataCenterCity> {
     by_region().or_else(by_substring).or_else(|| by_word(&name)).or_else(by_airport)
 }
 
-/// Returns the first hub with an alias that satisfies `predicate`.
+/// Returns the first major data center city with an alias, such as an airport code, that satisfies
+/// `predicate`.
 fn find_hub(predicate: impl Fn(&str) -> bool) -> Option<&'static DataCenterCity> {
     HUBS.iter().find(|city| city.aliases().any(&predicate))
 }

@@ -49,7 +49,8 @@ impl BuiltinTable {
     pub const ALL: [(&str, BuiltinTable); 2] =
         [("countries", BuiltinTable::Countries), ("regions", BuiltinTable::Regions)];
 
-    /// Returns the table if it is used when `database_count` databases are configured.
+    /// Returns this built-in GeoIP table if it is used when `database_count` databases are configured. The
+    /// region table always is, and the country table only if there are none.
     pub fn effective_table(self, database_count: usize) -> Option<BuiltinTable> {
         (self == BuiltinTable::Regions || database_count == 0).then_some(self)
     }

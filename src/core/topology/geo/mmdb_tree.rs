@@ -266,7 +266,8 @@ impl<'t> TreeWalker<'t> {
         Ok(())
     }
 
-    /// Collects the parts of a split /64 whose subtree starts at `node`.
+    /// Walks the subtree at `node` of an IPv6 /64 that the database divides into smaller networks, and stores
+    /// each part's record and size. `key` is the upper 64 bits of its addresses.
     fn walk_split_unit(&mut self, node: u32, key: u64) -> Result<(), SearchTreeError> {
         let mut parts: Vec<(TreeLeaf, u128)> = Vec::new();
         // Record, lower 64 bits of the address, and number of remaining bits.
@@ -293,8 +294,8 @@ impl<'t> TreeWalker<'t> {
         Ok(())
     }
 
-    /// Decodes a record that the walk does not descend into. Counts it against the leaf budget, and stores
-    /// `address()` for a data record on its first visit.
+    /// Decodes a record that the walk does not descend into. Counts it against the limit on visited networks,
+    /// and stores `address()` for a data record on its first visit.
     #[inline]
     fn visit_leaf(
         &mut self,

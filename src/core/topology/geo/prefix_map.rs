@@ -147,8 +147,9 @@ impl TrieNode {
         u64::from(high) << 32 | u64::from(low)
     }
 
-    /// Finds the run that contains network `index`. Returns the run's index within the node, and log2 of the
-    /// size of the largest aligned block around `index` that fits in the run.
+    /// Finds the run (adjacent subnetworks with the same entry) that contains this node's subnetwork number
+    /// `index`. Returns the run's index within the node, and log2 of the size of the largest aligned block
+    /// around `index` that fits in the run.
     #[inline]
     fn find_run(&self, index: u32) -> (u32, u32) {
         let (word_index, bit) = ((index / 64) as usize, index % 64);
@@ -453,8 +454,8 @@ impl PrefixMapBuilder {
 }
 
 impl PartialNode {
-    /// Fills the next `count` networks with `run`. Adjacent equal values merge. Child nodes are always
-    /// distinct.
+    /// Assigns `run`, a value or a child node, to the next `count` subnetworks of this unfinished trie node.
+    /// Adjacent equal values merge. Child nodes are always distinct.
     fn fill_networks(&mut self, run: RunEntry, count: usize) {
         if self.runs.last() != Some(&run) {
             self.run_starts[self.filled / 64] |= 1 << (self.filled % 64);

@@ -64,7 +64,8 @@ pub fn decode_table(table: &[u8]) -> Option<LocationTable> {
     Some(LocationTable { locations, v4: v4?.into(), v6: v6?.into() })
 }
 
-/// Decodes one entry of the region list.
+/// Decodes one region of the built-in GeoIP table: a space-padded country or subdivision code, then latitude
+/// and longitude in hundredths of a degree.
 fn decode_region(
     &[ref code @ .., lat_high, lat_low, lon_high, lon_low]: &[u8; REGION_BYTES],
 ) -> Option<GeoLocation> {
@@ -78,8 +79,8 @@ fn decode_region(
     })
 }
 
-/// Decodes the columns of one family, whose addresses have type `A`. `country_offsets` holds the location ID
-/// of each country's first region.
+/// Decodes the built-in GeoIP table's three columns for one family into address ranges, whose addresses have
+/// type `A`. `country_offsets` holds the location ID of each country's first region.
 fn decode_ranges<A: TryFrom<u64>>(
     [starts, countries, regions]: &[Vec<u8>; 3],
     country_offsets: &[u32],
@@ -111,7 +112,8 @@ fn decode_ranges<A: TryFrom<u64>>(
     (!ranges.is_empty() && starts.is_empty() && regions.len() == 0).then_some(ranges)
 }
 
-/// Reads the start of the range after the one that starts at `previous`, in units.
+/// Decodes the start of the next address range from `starts`, given the start of the `previous` one, and
+/// advances past it. Both count /24s in IPv4 and /56s in IPv6.
 fn read_next_start(starts: &mut &[u8], previous: u64) -> Option<u64> {
     let &[byte, ref rest @ ..] = *starts else { return None };
     let (zeros, mut skipped) = (byte >> 2, u128::from(byte & 3));

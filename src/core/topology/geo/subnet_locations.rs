@@ -61,7 +61,8 @@ impl SubnetLocations {
         SubnetLocations { segments: starts.into_iter().enumerate().map(segment).collect() }
     }
 
-    /// Returns the segment that contains `address`, which should be in the subnet.
+    /// Returns the range of equally located addresses that contains `address`, which should be in this /24 or
+    /// /56.
     pub fn find_segment(&self, address: IpAddr) -> &SubnetSegment {
         &self.segments[self.segments.partition_point(|segment| segment.first <= address).saturating_sub(1)]
     }

@@ -8,13 +8,13 @@ use ruzstd::decoding::StreamingDecoder;
 /// Limit on the decompressed size of a frame. Real frames are smaller: a million ranges of a few bytes each.
 const FRAME_BYTES_MAX: u64 = 16 << 20;
 
-/// Splits a table at the first empty line into its text header and its frames.
+/// Splits a built-in GeoIP table at the first empty line into its text header and its Zstandard frames.
 pub(super) fn split_header(table: &[u8]) -> Option<(&str, &[u8])> {
     let end = table.windows(2).position(|pair| pair == b"\n\n")?;
     Some((std::str::from_utf8(&table[..end]).ok()?, &table[end + 2..]))
 }
 
-/// Decompresses the first of `frames`, and advances past it.
+/// Decompresses the first Zstandard frame in `frames`, and advances past it.
 pub(super) fn decompress_next_frame(frames: &mut &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     StreamingDecoder::new(frames).ok()?.take(FRAME_BYTES_MAX).read_to_end(&mut bytes).ok()?;

@@ -213,7 +213,8 @@ impl ChangeReport {
     }
 }
 
-/// Fills in the query-weighted shares. Assumes that a cluster's queries are spread evenly over its clients.
+/// Fills in the share of queries that each client move affects, from `answer_counts`, a running server's
+/// number of answers per cluster. Assumes that a cluster's queries are spread evenly over its clients.
 fn add_query_shares(
     moves: &mut [ServiceMoves],
     before: &DiffSide<'_>,

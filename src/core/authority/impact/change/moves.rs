@@ -143,7 +143,8 @@ pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute>
     named.collect()
 }
 
-/// Counts the clients in the given inclusive key ranges.
+/// Counts the clients (IPv4 addresses or IPv6 /48s) in inclusive ranges of keys, which are the leading 64
+/// bits of an address.
 fn count_clients_in_ranges(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
     ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum()
 }
@@ -180,8 +181,8 @@ impl<'s> DiffAssigner<'s> {
         DiffAssigner { sides, keys, key_indexes, cache: HashMap::new() }
     }
 
-    /// Returns the assignment of each list of `route` in the old (`side` 0) or new (1) plan. With all nodes
-    /// up, every slot of a list gets the same one.
+    /// Returns the cluster assigned to the clients of each preference list of `route`, in the old (`side` 0)
+    /// or new (1) plan. With all nodes up, all clients of a list get the same one.
     fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[KeyedAssignment]> {
         let DiffAssigner { sides, key_indexes, cache, .. } = self;
         let assignments =
@@ -265,7 +266,8 @@ struct MapSweep<'s> {
 }
 
 impl MapSweep<'_> {
-    /// Visits all clients of a family in `ranges`. `total` is the family's client count.
+    /// Compares the old and new `policy_map` over the address `ranges` of one family, and records the clients
+    /// whose cluster changes. `total` is the family's client count.
     fn sweep_family(
         &mut self,
         family: IpFamily,
@@ -296,8 +298,8 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Adds the clients of a range that is split by percentage. Compares each old part with the new parts
-    /// that it overlaps.
+    /// Records the clients that change cluster in an address range whose traffic is split between clusters by
+    /// percentage. Compares each old part of the split with the new parts that it overlaps.
     fn add_split_range(
         &mut self,
         family: IpFamily,
@@ -324,7 +326,8 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Adds the clients in `first..=last` to the flow for `key`, as a share of `total`.
+    /// Records that the clients in the address range `first..=last` move between the old and new cluster
+    /// assignments in `key`, as a share of `total` clients.
     fn add_range(
         &mut self,
         family: IpFamily,
@@ -362,8 +365,8 @@ impl MapSweep<'_> {
     }
 }
 
-/// Calls `visit` with the location ID, first key and last key of each location range that overlaps
-/// `first..=last`.
+/// Calls `visit` with the location ID, first key and last key of each geolocated address range that overlaps
+/// `first..=last`. A key is the leading 64 bits of an address.
 fn for_each_location_range<A: Copy>(
     ranges: &[LocationRange<A>],
     key: impl Fn(A) -> u64,
@@ -383,7 +386,8 @@ fn for_each_location_range<A: Copy>(
     }
 }
 
-/// Summarizes the flows of a service group. The caller fills in the service names.
+/// Builds the report of how a configuration change moves a service group's clients, from `flows`, the moved
+/// clients by old and new cluster. The caller fills in the service names.
 fn summarize_flows(
     flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
     path_costs: &mut [PathCosts<'_>; 2],
@@ -455,7 +459,8 @@ fn summarize_flows(
     }
 }
 
-/// Returns the origins with the largest shares of a flow. `name` maps a location ID to its country or AS.
+/// Returns the countries or ASes that contribute the most clients to a move between clusters (`flow`),
+/// largest first. `name` maps a location ID to its country or AS.
 fn top_origins(
     flow: &DiffFlow,
     has_clients: [bool; 2],
