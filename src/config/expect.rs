@@ -35,7 +35,8 @@ pub struct RawExpectation {
     pub gets: Vec<SpannedValue<NodeSelector>>,
 }
 
-/// Parses the expectations file of the zone `origin`.
+/// Parses the `.expect.toml` file of the zone `origin`, which asserts which clusters or addresses given
+/// clients must get.
 pub fn parse_expectations(
     source: &Arc<SourceFile>,
     origin: &Name,
@@ -170,7 +171,8 @@ fn parse_selectors(
     elements.iter().filter_map(selector).collect()
 }
 
-/// Reports node selectors in `gets`: no client is guaranteed to get a particular node of a cluster.
+/// Reports an error for each selector in an expectation's `gets` list (the clusters that the answer may come
+/// from) that names individual nodes. No client is guaranteed to get a particular node of a cluster.
 fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: &mut Vec<Diagnostic>) {
     diagnostics.extend(
         selectors
@@ -180,7 +182,8 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
     );
 }
 
-/// Builds the error for a node selector in `gets`.
+/// Builds the error for an expectation whose `gets` list names a node, where only clusters and regions are
+/// allowed.
 pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
     let message = format!("`{node}` is a node: `gets` names clusters and regions");
     Diagnostic::error(span, message).with_hint("`addresses` names all that is answered")

@@ -15,7 +15,8 @@ pub struct BalanceSection {
     pub settings: BalanceConfig,
 }
 
-/// Takes `[balance]` from the root table of clusters.toml and parses it.
+/// Takes `[balance]`, the settings for capacity-based load balancing between clusters, from the root table of
+/// clusters.toml and parses it.
 pub fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> BalanceSection {
     let is_present = root.peek("balance").is_some();
     let mut table = root.take_table_or_default("balance", diagnostics);

@@ -119,8 +119,9 @@ fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>, diagnostics: &mut Vec<D
 /// A probe address, and a port if it differs from the check's.
 type ProbeEndpoint = (IpAddr, Option<u16>);
 
-/// Parses `probe` and applies it to `addresses`, either for all checks or for each check that it names.
-/// Returns the names of those checks.
+/// Parses a node's `probe` key, which gives the IP address and port to health-check in place of each served
+/// address, and stores these in `addresses`. A list applies to all checks, and a table to the checks that it
+/// names. Returns those names.
 fn apply_probe_addresses(
     value: &ConfigValue<'_>,
     addresses: &mut [NodeAddress],

@@ -110,7 +110,8 @@ pub fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) 
     Some(policy)
 }
 
-/// Takes the policy settings from `table`, which may be a service's table, and names the policy `key`.
+/// Takes the settings of a steering policy (its clusters, rules, traffic shares and so on) from `table`, and
+/// names the policy `key`. `table` is a `[policy.…]` table, or a service's table with the settings inline.
 pub fn parse_policy_settings(
     table: &mut TableReader<'_>,
     key: SpannedValue<Arc<str>>,
@@ -135,7 +136,8 @@ pub fn parse_policy_settings(
     RawPolicy { key, clusters, rules, share, spread, ecs, rtt, rtt_margin, quality }
 }
 
-/// Parses `quality`; `{}` selects the defaults.
+/// Parses a policy's `quality` table, which makes a cluster count as farther away while the network path to
+/// it is slower than usual. `{}` selects the defaults.
 fn parse_quality_weight(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<QualityWeight> {
     let mut table = value.parse_table("`quality`", diagnostics)?;
     let weight = table.take_number("weight", diagnostics) as f32;
@@ -168,7 +170,8 @@ pub(crate) fn parse_cluster_list(
     value.with_span(reject_duplicates(clusters, diagnostics))
 }
 
-/// Takes a policy's `spread` table: the IPv4 and IPv6 prefix lengths, or their defaults.
+/// Takes a policy's `spread` table: the IPv4 and IPv6 prefix lengths of the networks whose clients all get
+/// the same nodes. Absent keys have their defaults.
 fn parse_spread(policy: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> SpreadPrefixLen {
     let mut table = policy.take_table_or_default("spread", diagnostics);
     let spread = SpreadPrefixLen {
@@ -227,8 +230,9 @@ fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
 /// Cluster keys with their spans.
 type SpannedKeys = Vec<SpannedValue<Arc<str>>>;
 
-/// Parses an ordered cluster list such as `[["fra", "ams"], "iad"]`. Returns the flattened list without
-/// duplicates, and the index ranges of the nested lists.
+/// Parses a rule's cluster preference order, such as `[["fra", "ams"], "iad"]`, in which the clusters of a
+/// nested list are ordered by distance. Returns the flattened list without duplicates, and the index ranges
+/// of the nested lists.
 fn parse_cluster_order(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

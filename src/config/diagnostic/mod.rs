@@ -124,7 +124,8 @@ impl Diagnostic {
         self
     }
 
-    /// Attributes the diagnostic to the unusable file at `path`, which another program generates.
+    /// Marks the diagnostic as being about the unusable file at `path`, which another program generates: a
+    /// GeoIP database, geofeed or RTT table. A running server keeps using that file's previous contents.
     pub fn with_external_file(self, path: &str) -> Diagnostic {
         Diagnostic { external_file: Some(path.into()), ..self }
     }

@@ -66,7 +66,8 @@ impl<'d> TableReader<'d> {
         self.is_empty
     }
 
-    /// Returns the schema of the key `name` for the current `kind`. Panics if the schema has no such key.
+    /// Returns the schema of the key `name`, among the keys that this table's `kind` (such as the type of a
+    /// health check) allows. Panics if the schema has no such key.
     fn key_schema(&self, name: &str) -> &'static KeySchema {
         let mut allowed_keys = self.schema.keys_for_kind(self.kind);
         allowed_keys

@@ -49,8 +49,8 @@ impl<'d> ConfigValue<'d> {
         ConfigValue { key: key.get_ref(), key_span, span, value_type, document, value: value.get_ref() }
     }
 
-    /// Returns the first `Some` that `select` produces for the value's allowed types. Panics if there is
-    /// none.
+    /// Applies `select` to each type that the schema allows for this value, and returns the first `Some`,
+    /// such as the range of its integer type. Panics if there is none.
     pub(super) fn select_type<T>(&self, select: impl Fn(&'static ValueType) -> Option<T>) -> T {
         self.value_type.alternatives().iter().find_map(select).expect(SCHEMA_MISMATCH)
     }

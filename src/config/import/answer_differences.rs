@@ -13,8 +13,9 @@ use steerdns_core::topology::cluster::IpFamily;
 /// The maximum number of values listed in a warning.
 const MAX_LISTED: usize = 6;
 
-/// Ensures that every client gets an answer, and warns about those that had none. Whether a name has
-/// addresses must not depend on the client (RFC 7871 §7.4).
+/// Changes the rules of an imported service so that every client gets addresses, and warns about the clients
+/// that got none from the old nameserver. Whether a name has addresses must not depend on the client (RFC
+/// 7871 §7.4).
 pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     let is_answered =
         |rule: &ImportedRule| rule.site_indexes().any(|index| !service.sites[index].nodes.is_empty());
@@ -57,8 +58,9 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
 }
 
-/// Returns the sites for clients that had none. Avoids sites meant for specific networks, whose addresses may
-/// be usable only there.
+/// Returns the indexes of the sites (address groups) of `service` that should serve clients that match none
+/// of `rules`. Avoids sites with private addresses or meant for specific networks, because they may be usable
+/// only there.
 fn catch_all_sites(service: &ImportedService, rules: &[ImportedRule]) -> Vec<usize> {
     let geo_sites =
         rules.iter().filter(|rule| rule.clients.prefixes.is_empty()).flat_map(ImportedRule::site_indexes);
@@ -125,7 +127,8 @@ fn describe_clients(clients: &ClientMatch) -> String {
     if parts.is_empty() { ELSEWHERE.into() } else { parts.join(" ") }
 }
 
-/// Returns the number of addresses per answer for a service.
+/// Returns the number of addresses per answer for an imported service, whose sites (address groups) may each
+/// have their own limit.
 ///
 /// This is the lowest limit of any site, because weights distribute clients only if an answer omits some
 /// addresses. But if another site returns all its addresses and has more than that, the size of the largest
@@ -164,7 +167,9 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     min_limit
 }
 
-/// Returns the `ipv6` setting for a service, or `None` unless only some of its sites have IPv6.
+/// Returns the `ipv6` setting for an imported service that has IPv6 at only some of its sites (address
+/// groups): `far` answers AAAA queries from those sites, and `off` serves no AAAA records. Returns `None` if
+/// all or none have IPv6.
 pub(super) fn choose_ipv6_setting(
     service: &ImportedService,
     diagnostics: &mut Vec<Diagnostic>,

@@ -21,6 +21,8 @@ const FALLBACK_TIMINGS: [ProbeTiming; 4] = [
     timing_from_millis(200, 250, 2),
 ];
 
+/// Builds a health check's timing from its interval, its timeout and `fall`, the number of failures that mark
+/// a node down.
 const fn timing_from_millis(interval_ms: u64, timeout_ms: u64, fall: u32) -> ProbeTiming {
     (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms), fall)
 }
@@ -50,7 +52,8 @@ pub(super) struct OutputChecks {
 }
 
 impl OutputChecks {
-    /// Collects the checks of `services`. Sites without a check get a TCP check on `default_port`.
+    /// Converts the health checks of the imported `services` into distinct steerdns checks. Sites (address
+    /// groups) without a check get a TCP check on `default_port`.
     pub(super) fn from_services(
         services: &[&ImportedService],
         default_port: u16,
@@ -101,7 +104,8 @@ impl OutputChecks {
         checks
     }
 
-    /// Returns the probes of `site`, or the default TCP probe if it has none.
+    /// Returns the health checks that the imported configuration defines for the addresses in `site`, or the
+    /// default TCP check if it defines none.
     fn probes_or_default(&self, site: &ImportedSite, service: &ImportedService) -> Vec<ImportedProbe> {
         if !site.probes.is_empty() {
             return site.probes.clone();
@@ -161,7 +165,8 @@ impl OutputChecks {
         OutputCheck { key, comment, body: OutputCheckBody::Probe(check.into()) }
     }
 
-    /// Returns the keys of the individual checks that apply to `site`.
+    /// Returns the `[check.…]` names of the individual health checks for the addresses in `site`, as opposed
+    /// to the check that combines them.
     fn member_keys(&self, site: &ImportedSite) -> Vec<String> {
         let default = [&self.default_check];
         let checks: Vec<&HealthCheck> = site.probes.iter().map(|probe| &probe.check).collect();
@@ -171,7 +176,8 @@ impl OutputChecks {
         output.map(|(_, output)| output.key.clone()).collect()
     }
 
-    /// Returns the key of the check for `site`: the combined check if it has several.
+    /// Returns the `[check.…]` name of the health check for the addresses in `site`. If it has several, this
+    /// is the check that requires all of them to pass.
     pub(super) fn key_for_site(&self, site: &ImportedSite) -> String {
         let mut keys = self.member_keys(site);
         let combined = self

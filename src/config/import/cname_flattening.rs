@@ -103,8 +103,8 @@ impl FlatteningIndex {
         FlatteningIndex { names, steered: steered.collect(), origins, delegated }
     }
 
-    /// Returns the error for a name without addresses: `External` if other servers are authoritative for it,
-    /// otherwise `NoAddresses` with `reason`.
+    /// Returns the error for a CNAME or alias target that has no addresses in the imported zones: `External`
+    /// if other servers are authoritative for it, otherwise `NoAddresses` with `reason`.
     fn classify_missing(&self, name: &Name, reason: &'static str) -> FlattenError {
         let ancestors = std::iter::successors(Some(name.clone()), Name::parent);
         let mut cuts = ancestors.filter(|name| self.origins.contains(name) || self.delegated.contains(name));

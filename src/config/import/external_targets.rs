@@ -63,8 +63,8 @@ pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut
     }
 }
 
-/// Removes the addresses of IPv6-only sites. A CNAME applies to both families, and steerdns selects it by the
-/// IPv4 addresses.
+/// Removes the addresses of IPv6-only sites (address groups) from a service that answers with a CNAME, with a
+/// warning. A CNAME applies to both families, and steerdns selects it by the IPv4 addresses.
 fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     for site in &mut service.sites {
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
@@ -77,10 +77,11 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns the message, hint and service span if `record` conflicts with a service in `aliases`.
+/// Returns a message, a hint and the service's span if `record` conflicts with a service that answers with a
+/// CNAME, for example by having the same owner. `aliases` holds the names of those services.
 ///
 /// `generated` is the name under which steerdns generates cluster names, with the span of a service that
-/// needs it.
+/// needs it. Records at or below it conflict too.
 fn find_cname_conflict<'a>(
     record: &Record,
     aliases: &'a HashMap<Name, SourceSpan>,
@@ -110,8 +111,9 @@ fn find_cname_conflict<'a>(
     Some((message, "left out: move the record to another name", service))
 }
 
-/// Moves each external target into its own site, because a cluster has either nodes or one `target`. Weights
-/// between them become shares.
+/// Moves each external host name of `service`, such as a CDN's, into its own site (a future cluster), because
+/// a cluster has either nodes or one `target` host name. Weights between them become percentage shares of the
+/// traffic.
 pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     if !has_external_target(service) {
         return;
@@ -164,8 +166,8 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
     }
 }
 
-/// Splits a site into one site for its address nodes and one for each external target. Returns them with
-/// their weights, highest first.
+/// Splits a site (a future cluster) into one site for its nodes with addresses, and one for each external
+/// host name, such as a CDN's. Returns them with their weights, highest first.
 fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
     let (target_nodes, address_nodes): (Vec<ImportedNode>, Vec<ImportedNode>) =
         std::mem::take(&mut site.nodes).into_iter().partition(|node| node.target.is_some());

@@ -188,7 +188,9 @@ fn load_with_includes(
     Ok(())
 }
 
-/// Adds the services of one mod-geoip section to `zone`.
+/// Adds a service (a name whose answer depends on the client) to `zone` for each name in the file that
+/// `module`, a Knot mod-geoip section, refers to. `config` is the path of knot.conf, and `ecs` says whether
+/// client subnets are used.
 fn add_geoip_services(
     module: &SourceValue,
     config: &Path,

@@ -55,7 +55,8 @@ pub(super) struct OutputCluster {
 }
 
 impl OutputCluster {
-    /// Returns the source's name for the cluster.
+    /// Returns the name that the imported configuration uses for this cluster, or an empty string if it has
+    /// none.
     pub(super) fn site_name(&self) -> &str {
         &self.site.name
     }
@@ -105,8 +106,8 @@ pub(super) struct OutputService {
     pub(super) ipv6: Option<&'static str>,
 }
 
-/// Converts the import model into the output configuration. Sites without a check get a TCP check on
-/// `default_port`.
+/// Converts what an importer read from another nameserver's configuration into steerdns clusters, policies,
+/// checks and zones. Addresses without a health check get a TCP check on `default_port`.
 pub(super) fn lower_model(
     mut model: ImportModel,
     default_port: u16,
@@ -147,7 +148,8 @@ pub(super) fn lower_model(
 }
 
 impl OutputConfig {
-    /// Adds the clusters and the policy of `service`, reusing equal ones, and returns its output table.
+    /// Adds the clusters and the steering policy of an imported `service`, reusing equal ones. Returns the
+    /// service's entry for its zone's TOML file.
     fn add_service(
         &mut self,
         service: &ImportedService,
@@ -221,8 +223,9 @@ impl OutputConfig {
         }
     }
 
-    /// Returns the index of the cluster for the site at `site_index`, adding the cluster if needed. `check`
-    /// is the cluster's own check key, if any.
+    /// Returns the index of the output cluster for `service.sites[site_index]`, an imported address group,
+    /// adding the cluster if there is no equal one. `check` names the cluster's own health check, if it has
+    /// one.
     fn find_or_add_cluster(
         &mut self,
         service: &ImportedService,
@@ -295,7 +298,8 @@ impl OutputConfig {
     }
 }
 
-/// Returns whether the site at `site_index` competes with another site by distance.
+/// Returns whether any client chooses between `service.sites[site_index]` and another site (address group) by
+/// distance, so that its location matters.
 fn is_selected_by_distance(service: &ImportedService, site_index: usize) -> bool {
     let mut groups = service.rules.iter().flat_map(|rule| &rule.tiers);
     match service.rules.is_empty() {
@@ -310,7 +314,8 @@ fn dedup_in_order(clusters: impl Iterator<Item = usize>) -> Vec<usize> {
     clusters.filter(|cluster| seen.insert(*cluster)).collect()
 }
 
-/// Returns whether two sites can share one cluster.
+/// Returns whether two imported sites (address groups) can become one cluster: they have the same location,
+/// and either the same name, nodes and `min_nodes`, or the same external host name and override.
 fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
     if let (Some(name), [node], [other_node]) = (site.target(), &site.nodes[..], &other.nodes[..]) {
         return other.target() == Some(name)

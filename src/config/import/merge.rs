@@ -26,8 +26,9 @@ impl SiteRouting {
         SiteRouting { sites, rules }
     }
 
-    /// Routes every client to the nearest of `routings`, each of which must treat all clients alike. Their
-    /// fallback sites rank after the primary sites of all of them.
+    /// Combines `routings` into one that sends every client to the nearest of their sites (address groups).
+    /// Each must treat all clients alike. Their fallback sites are used only when the primary sites of all of
+    /// them are down.
     pub(super) fn from_nearest(routings: Vec<SiteRouting>) -> SiteRouting {
         let (mut merged, mut groups) = (SiteRouting::default(), Vec::<Vec<usize>>::new());
         for routing in routings {
@@ -44,12 +45,13 @@ impl SiteRouting {
         merged
     }
 
-    /// Returns whether a single rule applies to all clients.
+    /// Returns whether all clients are routed alike: there is only one rule, and it matches every client.
     pub(super) fn is_client_independent(&self) -> bool {
         self.rules.len() == 1 && self.rules[0].clients == ClientMatch::default()
     }
 
-    /// Appends the sites of `fallback` to each rule. They are used when all earlier sites are down.
+    /// Appends the sites (address groups) of `fallback` to each rule's failover order. They are used when all
+    /// earlier sites are down.
     pub(super) fn append_fallback(&mut self, fallback: SiteRouting) {
         let fallback = self.absorb_sites(fallback);
         if self.rules.is_empty() {
@@ -71,8 +73,8 @@ impl SiteRouting {
         self.rules.truncate(MAX_RULES);
     }
 
-    /// Merges the routing for the other address family. Clients that match rules in both get the sites of
-    /// both, and each family uses its own.
+    /// Merges `other`, the same name's routing for the other address family (A or AAAA). Clients that match
+    /// rules in both get the sites (address groups) of both, and each family uses its own.
     ///
     /// Returns `None` if the result would have too many rules.
     pub(super) fn merge_other_family(mut self, other: SiteRouting) -> Option<SiteRouting> {
@@ -98,7 +100,8 @@ impl SiteRouting {
         self
     }
 
-    /// Appends the sites of `other`, and returns its rules with the site indexes adjusted.
+    /// Moves the sites (address groups) of `other` to the end of this routing's list. Returns the rules of
+    /// `other`, with their site indexes adjusted, for the caller to merge.
     fn absorb_sites(&mut self, other: SiteRouting) -> Vec<ImportedRule> {
         let offset = self.sites.len();
         self.sites.extend(other.sites);
@@ -108,8 +111,8 @@ impl SiteRouting {
     }
 }
 
-/// Returns a rule for each pair of overlapping rules. Clients that match both get the sites of the first,
-/// then those of the second.
+/// Returns a rule for each pair of a `left` and a `right` rule that have clients in common. Those clients get
+/// the left rule's sites (address groups), and fail over to the right rule's.
 fn cross_rules(left: &[ImportedRule], right: &[ImportedRule]) -> impl Iterator<Item = ImportedRule> {
     let pairs = left.iter().flat_map(move |first| right.iter().map(move |second| (first, second)));
     pairs.filter_map(|(first, second)| {

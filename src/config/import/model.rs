@@ -214,7 +214,7 @@ impl ImportedRule {
         ImportedRule { clients, tiers: vec![sites.into_iter().collect()], ..ImportedRule::default() }
     }
 
-    /// Returns the indexes of all sites in the rule, tier by tier.
+    /// Returns the indexes of all sites (address groups) that the rule sends clients to, in failover order.
     pub(super) fn site_indexes(&self) -> impl Iterator<Item = usize> {
         self.tiers.iter().flatten().copied()
     }
@@ -281,7 +281,8 @@ pub(super) fn add_service(
 }
 
 impl ImportedService {
-    /// Creates a service without sites. Its policy is named after the first label of `owner`.
+    /// Creates an imported service (a name whose addresses depend on the client) that has no addresses or
+    /// rules yet. Its steering policy is named after the first label of `owner`.
     pub(super) fn new(owner: Name, ttl_secs: u32, span: &SourceSpan) -> ImportedService {
         let policy = owner.to_string().split('.').next().unwrap_or_default().into();
         ImportedService {
@@ -308,8 +309,8 @@ impl ImportedService {
         true
     }
 
-    /// Merges a service whose rules match different clients. Returns `false` if the result would have too
-    /// many rules.
+    /// Merges `other`, the same name's service for the other address family, when its rules match different
+    /// clients than these do. Returns `false` if the result would have too many rules.
     fn merge_different_rules(&mut self, other: &ImportedService) -> bool {
         let Some(SiteRouting { sites, rules }) = self.to_routing().merge_other_family(other.to_routing())
         else {
@@ -319,8 +320,8 @@ impl ImportedService {
         true
     }
 
-    /// Returns the service's sites and rules. If it has no rules, adds the equivalent rule that sends every
-    /// client to the nearest site.
+    /// Returns a copy of the service's sites (address groups) and the rules that assign clients to them. If
+    /// it has no rules, adds the equivalent rule that sends every client to the nearest site.
     fn to_routing(&self) -> SiteRouting {
         let rules = match self.rules.is_empty() {
             true => vec![ImportedRule::from_nearest(ClientMatch::default(), 0..self.sites.len())],
@@ -329,7 +330,8 @@ impl ImportedService {
         SiteRouting { sites: self.sites.clone(), rules }
     }
 
-    /// Merges a service whose rules match the same clients. Sites with the same name become one.
+    /// Merges `other`, the same name's service for the other address family, when its rules match the same
+    /// clients as these do. Sites (address groups) with the same name become one.
     fn merge_matching_rules(&mut self, other: ImportedService) {
         let mut new_indexes = Vec::new();
         let count = |site: &ImportedSite| site.nodes.iter().filter(|node| node.target.is_none()).count();

@@ -60,7 +60,8 @@ impl PathRelocator {
         ETC_DIRS.iter().any(|etc| PACKAGE_SUBDIRS.iter().any(|name| is_config_dir(Path::new(etc).join(name))))
     }
 
-    /// Returns whether `path` may refer to another machine.
+    /// Returns whether `path`, from the imported configuration, may refer to the machine that the
+    /// configuration was copied from: it is absolute, and not inside a directory known to be local.
     fn may_be_foreign(&self, path: &Path) -> bool {
         self.config_dir.is_some()
             && path.is_absolute()

@@ -9,7 +9,8 @@ use steerdns_core::topology::cluster::WEIGHT_MAX;
 /// The reason for draining a node with weight 0. The minimum weight in steerdns is 1.
 const ZERO_WEIGHT_REASON: &str = "its weight was 0";
 
-/// Removes empty and unused sites, merges rules, and scales weights down to the allowed range.
+/// Simplifies an imported service: removes empty and unused sites (address groups), merges rules, and scales
+/// node weights down to the allowed range.
 pub(super) fn simplify_service(service: &mut ImportedService) {
     let catch_all = service.rules.iter().position(|rule| rule.clients == ClientMatch::default());
     if let Some(last) = catch_all {
@@ -87,8 +88,8 @@ fn merge_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
     merged
 }
 
-/// Returns the index of the only dimension that `clients` matches on. Returns `None` for several, none, or
-/// prefixes, which can overlap.
+/// Returns the only criterion that `clients` matches on: 0 for continents, 1 for countries, 2 for
+/// subdivisions, or 3 for AS numbers. Returns `None` for several, none, or prefixes, which can overlap.
 fn match_dimension(clients: &ClientMatch) -> Option<u8> {
     let is_set = [
         !clients.continents.is_empty(),

@@ -10,7 +10,8 @@ use steerdns_core::dns::wire::name::parse_escape;
 /// The characters, other than whitespace, that end an unquoted scalar.
 const DELIMITERS: &[u8] = b"][}{;#,\"=";
 
-/// Parses a file and everything it includes. The top level is a hash without braces, or an array.
+/// Parses a file in gdnsd's configuration syntax (vscf), and everything it includes. The top level is a hash
+/// without braces, or an array.
 pub(super) fn parse_vscf(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
@@ -18,7 +19,8 @@ pub(super) fn parse_vscf(
     parse_file(source, loader, 0)
 }
 
-/// Parses one file. `depth` counts the enclosing hashes, arrays and includes.
+/// Parses one gdnsd configuration file into a tree of values. `depth` counts the enclosing hashes, arrays and
+/// includes.
 fn parse_file(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,

@@ -87,7 +87,8 @@ struct YamlParser<'s> {
 }
 
 impl<'s> YamlParser<'s> {
-    /// Parses the value that starts with `event`.
+    /// Parses the YAML value that starts with `event`, consuming the rest of it from `events` and expanding
+    /// aliases and includes. Fails if the nesting `depth` or the number of values exceeds its limit.
     fn parse_value(
         &mut self,
         event: Event<'s>,

@@ -116,7 +116,8 @@ pub(super) fn infer_origin(
     )
 }
 
-/// Comments out the lines of `entry` and passes its `service` to `add`. Without a service, the lines are
+/// Comments out `entry`, a server-specific record such as gdnsd's DYNA, in the imported zone file, and calls
+/// `add` to put the `service` that replaces it among the zone's services. Without a service, the lines are
 /// marked as skipped.
 pub(super) fn replace_entry_with_service(
     zone: &mut ImportedZone,
@@ -162,8 +163,8 @@ pub(super) fn take_address_records(
     nodes
 }
 
-/// Removes the record at `index` and comments out its lines. Returns its span in the original file, if that
-/// is preserved.
+/// Removes the record at `index` from an imported zone, and marks its lines in the original zone file to be
+/// commented out for `reason`. Returns its span in that file, or `None` if the file is not preserved.
 pub(super) fn remove_record(
     zone: &mut ImportedZone,
     index: usize,

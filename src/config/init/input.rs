@@ -61,8 +61,9 @@ pub fn parse_host_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Returns the cluster key for `name`, and its location if the name identifies a city. A city name that is
-/// not a valid label (`São Paulo`, `上海`) gets its airport code as the key.
+/// Converts a cluster name given to `steerdns init` to its key in clusters.toml, and also returns its
+/// location if the name identifies a city. A city name that is not a valid label (`São Paulo`, `上海`) gets its
+/// airport code as the key.
 ///
 /// # Errors
 /// The name is neither a label nor a city.
@@ -109,7 +110,8 @@ pub fn parse_nodes(text: &str) -> Result<Vec<InitNode>, String> {
     Ok(nodes)
 }
 
-/// Parses `ADDRESS[+ADDRESS][@PROBE]`. Only the probe address may be a loopback address.
+/// Parses a node given to `steerdns init` as `ADDRESS[+ADDRESS][@PROBE]`: its addresses for DNS answers, and
+/// optionally another address for health checks. Only the probe address may be a loopback address.
 fn parse_node(text: &str) -> Result<InitNode, String> {
     let (served, probe) = text.split_once('@').map_or((text, None), |(served, probe)| (served, Some(probe)));
     let addresses = parse_addresses(served)?;

@@ -15,7 +15,8 @@ const COMMENT_COLUMN: usize = 36;
 const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4Addr::new(203, 0, 113, 53)];
 
 impl InitConfig {
-    /// Renders all files. Returns each path, relative to the directory of steerdns.toml, with its contents.
+    /// Renders the configuration and zone files that `steerdns init` creates. Returns each path, relative to
+    /// the directory of steerdns.toml, with its contents.
     pub fn render_files(&self) -> Vec<(PathBuf, String)> {
         vec![
             ("steerdns.toml".into(), self.render_server_config()),

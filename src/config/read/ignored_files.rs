@@ -197,8 +197,9 @@ impl IgnoredFileScanner<'_> {
         })
     }
 
-    /// Returns whether an ignored zone file with this name gets a warning, as in release 0.1. Others get a
-    /// note, which does not fail `check --strict`.
+    /// Returns whether an ignored zone file gets a warning, as in release 0.1: it is named after a domain, is
+    /// not a backup copy, and has no `.zone` counterpart. Others get a note, which does not fail
+    /// `check --strict`.
     fn warrants_warning(&self, name: &str) -> bool {
         let stem =
             [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);

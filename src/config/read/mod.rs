@@ -59,8 +59,8 @@ pub enum WorkingCopy<'t> {
     Active(&'t dyn Fn(&GitConfig) -> Option<PathBuf>),
 }
 
-/// Reads and validates steerdns.toml at `config_path` and all files that it refers to. If it specifies a
-/// repository, those are read from `working_copy`.
+/// Reads and validates steerdns.toml at `config_path` and all files that it refers to. If it specifies a Git
+/// repository, those files are read from the checkout that `working_copy` provides.
 ///
 /// The result is `None` if any diagnostic is an error. A valid configuration may still come with warnings.
 pub fn read_config(
@@ -428,6 +428,8 @@ impl ConfigReader<'_> {
         self.diagnostics.push(Diagnostic { span: reference_span, ..self.unreadable_file_error(path, error) });
     }
 
+    /// Builds the error for a file that cannot be read. A path in the Git checkout is shown relative to the
+    /// repository root.
     fn unreadable_file_error(&self, path: &Path, error: &io::Error) -> Diagnostic {
         // The working copy's path means nothing to an operator, so show the path within the commit.
         let relative = self.checkout_dir.as_ref().and_then(|commit| path.strip_prefix(commit).ok());

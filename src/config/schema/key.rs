@@ -17,12 +17,14 @@ impl TableSchema {
         TableSchema { keys, extends: None }
     }
 
-    /// Returns all allowed keys, including those from `extends`.
+    /// Returns all keys that this TOML table allows, including those inherited from the schema that it
+    /// extends.
     pub fn all_keys(&self) -> impl Iterator<Item = &'static KeySchema> + use<> {
         self.keys.iter().chain(self.extends.map_or(&[][..], |extended| extended.keys))
     }
 
-    /// Returns the keys allowed for `kind`, or all keys if it is `None`.
+    /// Returns the keys that this TOML table allows when its `kind` key has the given value, such as `http`
+    /// for a health check. Returns all keys if `kind` is `None`.
     pub fn keys_for_kind(&self, kind: Option<&str>) -> impl Iterator<Item = &'static KeySchema> {
         self.all_keys().filter(move |key| kind.is_none() || key.is_allowed_for_kind(kind))
     }
@@ -245,7 +247,8 @@ impl KeySchema {
         KeySchema { example: Some(example), ..self }
     }
 
-    /// Returns whether the key is allowed for `kind`.
+    /// Returns whether this key may appear in a TOML table whose `kind` key has the given value. For `None`,
+    /// only keys that apply to every kind are allowed.
     pub fn is_allowed_for_kind(&self, kind: Option<&str>) -> bool {
         self.kinds.is_empty() || kind.is_some_and(|kind| self.kinds.contains(&kind))
     }

@@ -79,6 +79,7 @@ fn find_section<'s>(
     sections.iter().find(|section| std::ptr::eq(section.table, table)).copied()
 }
 
+/// Appends the formatted `args` and a newline to `markdown`.
 fn append_line(markdown: &mut String, args: std::fmt::Arguments<'_>) {
     writeln!(markdown, "{args}").expect("a String takes all");
 }
@@ -146,7 +147,8 @@ fn render_key_table(markdown: &mut String, table: &'static TableSchema, sections
     }
 }
 
-/// Formats the kinds that allow `key`, or those that do not if that list is shorter.
+/// Formats a Markdown prefix such as `*http, https:*` that lists the values of the table's `kind` that allow
+/// `key`, or those that do not if that list is shorter. Returns an empty string if the key is unrestricted.
 fn format_kinds(table: &TableSchema, key: &KeySchema) -> String {
     let keywords = table.keys.iter().find_map(|key| match key.value_type {
         ValueType::Enum(keywords) if key.name == "kind" => Some(keywords),

@@ -27,7 +27,8 @@ pub struct RawAdminToken {
     pub file: SpannedValue<PathBuf>,
 }
 
-/// Takes `read`, `push_token_file` and `token` from the `[admin]` table.
+/// Parses the admin API's access control from the `[admin]` table: whether reading requires a token (`read`),
+/// and the token files with their roles (`push_token_file` and `token`).
 pub(super) fn parse_admin_access(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

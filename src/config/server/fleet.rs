@@ -35,7 +35,8 @@ pub struct RawVantage {
     pub location_span: SourceSpan,
 }
 
-/// Parses a `[vantage.…]` table of clusters.toml. Returns `None` if it has no valid `place`.
+/// Parses a `[vantage.…]` table of clusters.toml, which gives the location from which one region's
+/// nameservers run health checks. Returns `None` if it has no valid `place`.
 pub(crate) fn parse_vantage(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -49,7 +50,8 @@ pub(crate) fn parse_vantage(
     location.map(|(location, location_span)| RawVantage { key, location, location_span })
 }
 
-/// Parses `[fleet]`. Warns if it has neither `listen` nor `peers`.
+/// Parses `[fleet]`, which connects this server to the other steerdns nameservers. Warns if it has neither
+/// `listen` nor `peers`.
 pub(super) fn parse_fleet(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -226,7 +226,7 @@ pub struct GeoipConfig {
 }
 
 impl GeoipConfig {
-    /// Returns the built-in table that is in use, if any.
+    /// Returns the built-in GeoIP table that is in use, or `None` if configured databases replace it.
     pub fn active_builtin_table(&self) -> Option<BuiltinTable> {
         self.builtin.unwrap_or_default().effective_table(self.databases.len())
     }
@@ -440,7 +440,8 @@ fn parse_explain_allow(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnos
     allow
 }
 
-/// Parses `[health]` into the isolation detection settings and the resolvers for external targets.
+/// Parses `[health]`. Returns the settings for detecting that this server has lost its own connectivity, and
+/// the resolvers that look up the host names of external clusters such as CDNs.
 fn parse_health(
     mut table: TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

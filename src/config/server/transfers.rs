@@ -128,7 +128,8 @@ pub fn parse_transfer(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnost
     RawTransferConfig { notify_span, allow, notify, strict_tls }
 }
 
-/// Parses an element of `allow`: a network, or a table with `from`, `key` or both.
+/// Parses an element of `allow` in `[transfer]`, which says who may transfer zones: a network, or a table
+/// with a source network (`from`), a TSIG `key` or both.
 fn parse_transfer_grant(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,

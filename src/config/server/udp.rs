@@ -33,7 +33,8 @@ pub enum UdpEngine {
 }
 
 impl UdpEngine {
-    /// Returns the name of the engine that actually runs on this platform.
+    /// Returns the name of the UDP socket implementation that this setting actually selects on this platform:
+    /// `mmsg` (Linux only), `hickory` or `portable`.
     pub fn effective_name(self) -> &'static str {
         match self {
             UdpEngine::Auto | UdpEngine::Mmsg if cfg!(target_os = "linux") => "mmsg",

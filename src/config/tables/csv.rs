@@ -167,8 +167,8 @@ impl<'s> CsvDiagnostics<'s> {
         CsvDiagnostics { source, diagnostics: Vec::new(), warning_count: 0, skipped_lines: 0 }
     }
 
-    /// Adds a warning at `span`. `describe` returns its message and hint, and is not called once the limit is
-    /// reached.
+    /// Adds a warning at the byte range `span` of the CSV file. `describe` returns its message and hint. Once
+    /// the file has too many warnings, further ones are only counted and `describe` is not called.
     pub fn warn(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
         self.warning_count += 1;
         if self.warning_count <= WARNINGS_MAX {
@@ -178,7 +178,8 @@ impl<'s> CsvDiagnostics<'s> {
         }
     }
 
-    /// Adds a related span to the last warning, unless that warning was over the limit.
+    /// Attaches a second location, labeled `message`, to the last warning, unless that warning was dropped
+    /// because the file has too many.
     pub fn add_related(&mut self, span: impl FnOnce() -> Range<usize>, message: &str) {
         if self.warning_count <= WARNINGS_MAX
             && let Some(last) = self.diagnostics.last_mut()

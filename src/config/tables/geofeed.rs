@@ -110,9 +110,9 @@ impl GeofeedParser<'_> {
         self.diagnostics.add_related(|| line.span(), "the first one");
     }
 
-    /// Returns one note for all entries that may have no effect: a /24 (/56) gets the answer of most of its
-    /// addresses, and their location covers at most half of it. Entries longer than /64 get their own
-    /// warnings.
+    /// Returns one note for all geofeed entries that may have no effect because their location covers at most
+    /// half of a /24 (/56 for IPv6): such a subnet gets the answer for most of its addresses. Entries longer
+    /// than /64 get their own warnings.
     fn minority_entries_note(&self) -> Option<Diagnostic> {
         let is_partial_subnet = |entry: &GeofeedEntry| {
             (enclosing_subnet(entry.prefix.address()).prefix_len() + 1..=IPV6_PREFIX_LEN_MAX)

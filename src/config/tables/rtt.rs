@@ -62,7 +62,8 @@ pub struct ParsedRttTable {
     pub date: Option<Arc<RttTableDate>>,
 }
 
-/// Parses an RTT table, with warnings for skipped lines. `name` identifies the table in alerts.
+/// Parses a CSV table of round-trip times from clients to clusters, with warnings for skipped lines. `name`
+/// identifies the table in alerts, and `clusters` maps cluster names to IDs.
 pub fn parse_rtt_table(
     source: &Arc<SourceFile>,
     name: &str,
@@ -79,7 +80,8 @@ pub fn parse_rtt_table(
     (ParsedRttTable { rows, date }, diagnostics)
 }
 
-/// Parses the header and the rows. `clusters` maps cluster keys to IDs.
+/// Parses the `from,cluster,ms` header and the rows of a CSV table of round-trip times, skipping invalid rows
+/// with a warning. `clusters` maps cluster names to IDs.
 fn parse_rows(
     source: &Arc<SourceFile>,
     clusters: &BTreeMap<&str, ClusterId>,
@@ -175,7 +177,8 @@ enum RttOriginKey {
 }
 
 impl RttOriginKey {
-    /// Converts the source of an RTT row to a key, storing coordinates as bit patterns for exact comparison.
+    /// Converts the clients that a round-trip time was measured from (such as a prefix, ASN or point) to a
+    /// hash key for finding duplicate rows. Stores coordinates as bit patterns for exact comparison.
     fn new(from: RttSource) -> RttOriginKey {
         match from {
             RttSource::Prefix(prefix) => RttOriginKey::Prefix(prefix),
@@ -319,7 +322,8 @@ impl RttRowParser<'_> {
     }
 }
 
-/// Parses the `from` column: a prefix, an ASN, a subdivision, a country, `lat;lon`, or `ASN;lat;lon`.
+/// Parses the `from` column of a round-trip time table, which says which clients were measured: a prefix, an
+/// ASN, a subdivision, a country, `lat;lon`, or `ASN;lat;lon`.
 fn parse_origin(text: &str) -> Option<RttSource> {
     let asn = |text: &str| match text.split_at_checked(2) {
         Some((head, digits)) if head.eq_ignore_ascii_case("AS") && is_digits(digits) => digits.parse().ok(),

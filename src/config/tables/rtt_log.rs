@@ -28,7 +28,8 @@ pub struct RttLogSample<'t> {
 /// Maximum plausible RTT: one minute. Larger values are invalid.
 const RTT_MICROS_MAX: f64 = 60e6;
 
-/// Parses a log line. Returns `None` if it is not in the expected format.
+/// Parses a round-trip time sample from an access log line, `[unix time,]address[,cluster],microseconds`,
+/// ignoring any syslog prefix. Returns `None` if the line has another format.
 pub fn parse_log_line(text: &str) -> Option<RttLogSample<'_>> {
     let mut fields = text.rsplit(',');
     let rtt_micros = trim_field(fields.next()?);

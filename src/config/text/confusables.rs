@@ -15,7 +15,8 @@ pub(crate) enum ConfusableChar {
 }
 
 impl ConfusableChar {
-    /// Classifies a character. Returns `None` if it is not confusable.
+    /// Classifies a character that is invisible or easily mistaken for an ASCII space, quote or other symbol.
+    /// Returns `None` for any other character.
     pub(crate) fn classify(character: char) -> Option<ConfusableChar> {
         Some(match character {
             '\t' | '\n' | '\r' | ' '..='~' => return None,

@@ -75,8 +75,8 @@ pub fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut V
 }
 
 /// Returns whether a prefix is longer than a client subnet (/24 or /56). All clients in such a subnet get the
-/// ranked list of the majority of its addresses, so a longer prefix is matched exactly only against a
-/// resolver's own address.
+/// cluster preference order of the majority of its addresses, so a longer prefix is matched exactly only
+/// against a resolver's own address.
 pub fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
     prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
 }

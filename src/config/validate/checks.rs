@@ -81,8 +81,8 @@ fn resolve_check(
     check
 }
 
-/// Counts the probes of the check at `index` across all levels, including repeats, up to one more than
-/// [`PROBES_MAX`].
+/// Counts the probes that the health check at `index` consists of: one, or for a composite check the sum over
+/// its sub-checks, including repeats. The result is at most one more than [`PROBES_MAX`].
 ///
 /// `cache` memoizes the counts, so that the cost stays linear when checks share sub-checks.
 fn count_probes(checks: &[HealthCheck], index: usize, cache: &mut [Option<usize>]) -> usize {

@@ -19,7 +19,9 @@ use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 /// The maximum number of clusters listed in a message.
 const LISTED_CLUSTERS_MAX: usize = 4;
 
-/// Validates every service against the clusters of its policy.
+/// Reports services that the clusters of their policy cannot fully serve: the policy has no clusters, a
+/// cluster has no health check, or an `only` rule or the fallback cluster lacks addresses in a family that
+/// the service answers.
 pub(super) fn check_coverage(
     config: &ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -85,8 +87,8 @@ pub(super) fn check_coverage(
     }
 }
 
-/// Returns whether a name in an `only` list already has its own error, because it is unknown or the policy
-/// does not list that cluster.
+/// Returns whether a name in a policy rule's `only` list of clusters already has its own error, because it is
+/// unknown or the policy does not list that cluster.
 fn is_already_reported(
     list: &SpannedValue<Vec<SpannedValue<Arc<str>>>>,
     policy: &RawPolicy,
@@ -212,7 +214,8 @@ fn require_health_checks(
     diagnostics.push(diagnostic.with_hint("add `check = \"…\"` to the service or to the cluster"));
 }
 
-/// Builds the warning for an `only` list that contains none of the policy's clusters.
+/// Builds the warning for a rule whose `only` list contains none of the policy's clusters, so that matching
+/// clients get no answer.
 fn no_allowed_cluster_warning(list_span: &SourceSpan, policy: &Policy) -> Diagnostic {
     let message = format!(
         "policy `{}` has none of these clusters: clients whom this rule matches get no answer",
@@ -222,7 +225,8 @@ fn no_allowed_cluster_warning(list_span: &SourceSpan, policy: &Policy) -> Diagno
         .with_hint("add one of them to its `clusters`, or name one that it has")
 }
 
-/// Builds the error for an `only` list in which no cluster has an address of `family`.
+/// Builds the error for a policy rule whose `only` list has no cluster with an address of `family`, although
+/// `service` answers queries for that family.
 fn missing_family_error(
     list_span: &SourceSpan,
     family: IpFamily,

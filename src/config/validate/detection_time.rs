@@ -25,7 +25,8 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The lowest `fall` that a hint suggests.
 const FALL_MIN: u32 = 2;
 
-/// Verifies the detection bound of every service for each health check that probes its nodes.
+/// Reports each service whose health checks may take longer to notice a failed node than its TTL or
+/// `detect_within` allows, and warns about long TTLs.
 pub(super) fn check_detection_times(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -76,7 +77,8 @@ fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
 }
 
 /// Returns a diagnostic if `check` may take longer to detect a failure than the service's TTL or
-/// `detect_within`. `gossip_delay` is the time that votes take to reach all nameservers.
+/// `detect_within`. `gossip_delay` is the additional time that a health verdict takes to reach all other
+/// nameservers.
 fn check_detection_bound(
     service: &ResolvedService<'_>,
     check: &HealthCheck,

@@ -35,8 +35,8 @@ use steerdns_core::topology::cluster::{
 /// The key of the placeholder node that represents a cluster's dynamic addresses until the server knows them.
 const PLACEHOLDER_NODE_KEY: &str = "written";
 
-/// Reports clusters that have no nodes and do not update a dynamic zone, and excludes them from further
-/// validation.
+/// Reports clusters that have no nodes, and excludes them from further validation. Clusters that publish
+/// their addresses in a dynamic zone by DNS UPDATE are exempt.
 pub(super) fn require_nodes(config: &mut ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let dynamic = config.zones.iter().filter_map(|zone| zone.steering.dynamic.as_ref());
     let writers: HashSet<&str> =
@@ -51,8 +51,8 @@ pub(super) fn require_nodes(config: &mut ParsedConfig, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns the inventory with the clusters that update a dynamic zone marked as writers, for resolving names
-/// before [`add_dynamic_clusters`] runs.
+/// Returns the inventory with `writer` set on each cluster that publishes its addresses in a dynamic zone by
+/// DNS UPDATE. This allows cluster and node names to be resolved before [`add_dynamic_clusters`] runs.
 pub(super) fn mark_writer_clusters<'i>(
     config: &ParsedConfig,
     inventory: &'i Inventory,
@@ -71,8 +71,9 @@ pub(super) fn mark_writer_clusters<'i>(
     marked
 }
 
-/// Resolves the `[dynamic]` section of each zone. Its services have no clusters until
-/// [`add_dynamic_clusters`] runs.
+/// Validates each zone's `[dynamic]` section (its DNS UPDATE settings) and looks up the TSIG keys and
+/// clusters that it names. Returns one entry per zone, `None` for a static one. The zones' services have no
+/// clusters until [`add_dynamic_clusters`] runs.
 pub(super) fn resolve_dynamic_zones(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -145,7 +146,8 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
     }
 }
 
-/// Reports a TSIG key that is used in two roles, because each role sees different records.
+/// Reports a TSIG key that a dynamic zone lists for two updaters, or for both an updater and a secondary. The
+/// key determines which records its holder sees, so it can have only one role.
 fn check_distinct_keys(
     raw: &RawDynamicConfig,
     secondaries: &SecondariesConfig,
@@ -202,9 +204,9 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
     }
 }
 
-/// Adds inventory entries with a placeholder node for each cluster that updates a dynamic zone, and gives
-/// each service of the zone a policy over those entries. Reports an error and returns `None` if there are too
-/// many clusters.
+/// Adds an inventory entry for each cluster that publishes addresses in a dynamic zone by DNS UPDATE, with a
+/// placeholder node that stands for those addresses, and points the policies of the zone's services at these
+/// entries. Reports an error and returns `None` if there are too many clusters.
 pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
     let PlanInput { zones, inventory, policies, checks, .. } = parts;
     // The load of dynamic names is unknown, so use the capacity of all other clusters combined, as for a CDN.
@@ -245,7 +247,8 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
     Some(())
 }
 
-/// Creates the placeholder node of a writer cluster, with one address in each family that the zone can serve.
+/// Creates the node that stands in for the addresses that a cluster will later publish by DNS UPDATE. It has
+/// one address in each family that the dynamic zone can serve.
 fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
     let networks = dynamic.networks.iter().map(|network| network.address());
     let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
@@ -254,8 +257,8 @@ fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
     Node { key: PLACEHOLDER_NODE_KEY.into(), addresses, weight: 1, static_override: None }
 }
 
-/// Returns whether the probes of a service's check differ by name, which is the case if they send a host name
-/// and the check does not set one.
+/// Returns whether a service's health check sends different probes for different DNS names. It does if the
+/// probes carry a host name, such as an HTTP `Host` header, and the check does not set a fixed one.
 fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool {
     service.check.into_iter().flat_map(|check| leaf_checks(checks, check)).any(|id| {
         let kind = &checks[usize::from(id.0)].kind;
@@ -265,9 +268,10 @@ fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool
     })
 }
 
-/// Returns the ID of the inventory entry for the dynamic nodes of cluster `id`: the cluster itself if it has
-/// no nodes, or else a new twin named after `name`. Reports an error and returns `None` if there are too many
-/// clusters.
+/// Sets up the inventory entry for the addresses that cluster `id` publishes by DNS UPDATE, with
+/// `placeholder` as its only node, and returns its ID. The entry is the cluster itself if it has no
+/// configured nodes, or else a new copy named after the zone or pattern `name`. Reports an error and returns
+/// `None` if there are too many clusters.
 fn add_writer_cluster(
     inventory: &mut Inventory,
     id: ClusterId,
@@ -314,8 +318,9 @@ fn remap_service_policy(
     }
 }
 
-/// Returns the key of a cluster's twin for a zone or name pattern, such as `sin-k8s` for `sin` and
-/// k8s.example.com. Appends a number if the key is taken.
+/// Returns an unused name for the copy of `cluster` that holds its dynamically updated addresses in the zone
+/// or name pattern `name`, such as `sin-k8s` for `sin` and k8s.example.com. Appends a number if that name is
+/// taken.
 fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str> {
     let label = name.labels().find(|label| *label != b"*").unwrap_or_default();
     let label = label.iter().filter(|byte| byte.is_ascii_alphanumeric());

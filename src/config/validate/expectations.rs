@@ -9,7 +9,8 @@ use crate::expect::{RawExpectation, node_in_gets_error};
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::Inventory;
 
-/// Reports names that match no node, and node names in `gets`, which accepts only clusters.
+/// Validates the cluster and node names in the zones' expectations (assertions about which cluster a client
+/// gets). Reports names that match no node, and node names in `gets`, which accepts only clusters.
 pub(super) fn check_expectations(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -40,7 +41,8 @@ pub(super) fn check_expectations(
     diagnostics.append(&mut node_errors);
 }
 
-/// Fully qualifies the `down` targets of an expectation: `sin-1` becomes `sin/sin-1`.
+/// Fully qualifies the nodes that an expectation (an assertion about which cluster a client gets) assumes to
+/// be `down`: `sin-1` becomes `sin/sin-1`.
 pub(super) fn qualify_down_targets(mut raw: RawExpectation, inventory: &Inventory) -> RawExpectation {
     for down in &mut raw.expectation.down {
         // A name that matches nothing has already been reported.

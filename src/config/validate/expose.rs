@@ -23,10 +23,11 @@ use steerdns_core::steering::service::Ipv6Mode;
 /// The maximum number of addresses in an answer for a cluster name.
 const ANSWERS_MAX: u8 = 8;
 
-/// Adds cluster and node names to each zone that sets `expose`, and reports names that the zone already has.
+/// Adds DNS names for individual clusters (`<cluster>.<zone>`) and nodes (`<node>.<cluster>.<zone>`) to each
+/// zone that sets `expose`, and reports names that the zone already has.
 ///
-/// A cluster name becomes a service, or static records if `clusters` is `plain` or there is no check. A node
-/// name becomes static records.
+/// A cluster name becomes a health-checked service, or static records if `clusters` is `plain` or there is no
+/// check. A node name becomes static records.
 pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let ParsedConfig { server, clusters, zones, .. } = config;
     let key_index = KeyIndex::new(clusters);
@@ -71,8 +72,9 @@ fn can_select_cluster(
     listed.is_none_or(|listed| listed.value.iter().any(matches_cluster))
 }
 
-/// Returns a warning if a cluster name would also send players to failed nodes, even though a service's check
-/// detects which nodes are up.
+/// Returns a warning if a per-cluster DNS name that `expose` generates would also send media players to
+/// failed nodes, because the cluster has no health check, even though a service's HTTP check detects which
+/// nodes are up.
 fn find_unchecked_cluster(
     expose: &RawExposeConfig,
     zone: &ZoneConfig,
@@ -116,7 +118,8 @@ enum ExposedRecord {
 }
 
 impl ExposedNames {
-    /// Generates the services and static records that `expose` requests for `zone`.
+    /// Generates the services and static records for the DNS names that the `expose` setting adds to `zone`:
+    /// `<cluster>.<zone>` and, if requested, `<node>.<cluster>.<zone>`.
     fn generate(
         expose: &RawExposeConfig,
         zone: &RawZone,
@@ -178,8 +181,8 @@ impl ExposedNames {
     }
 }
 
-/// Builds the service for a cluster name, which answers all clients with the cluster's nodes that pass
-/// `check`, or the cluster's own check if that is `None`.
+/// Builds the service behind `owner`, the DNS name of a single cluster. It answers all clients with the
+/// cluster's nodes that pass `check`, or the cluster's own health check if that is `None`.
 fn build_cluster_service(
     expose: &RawExposeConfig,
     owner: Name,
@@ -212,8 +215,8 @@ fn build_cluster_service(
     }
 }
 
-/// Reports and returns the static record names that the zone already has. The generated services are
-/// validated later, along with all other services.
+/// Reports and returns the names of generated per-cluster and per-node static records that conflict with the
+/// zone's own records or services. The generated services are validated later, along with all other services.
 fn find_conflicting_names(
     exposed: &ExposedNames,
     zone: &RawZone,

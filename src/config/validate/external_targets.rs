@@ -18,8 +18,9 @@ use steerdns_core::steering::service::{
 use steerdns_core::steering::svcb_srv::BindingRecords;
 use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 
-/// Validates the services that may select an external target, and the records that conflict with or point to
-/// them.
+/// Validates the services that answer with a CNAME because they may select an external target (a cluster
+/// reached by host name, such as a CDN). Also reports records that conflict with that CNAME or must not point
+/// to it.
 pub(super) fn check_external_targets(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -85,9 +86,9 @@ pub(super) fn check_external_targets(
     }
 }
 
-/// Reports a service's SRV records, and its HTTPS and SVCB records at names below it. For clients sent to the
-/// CDN `external_key`, only the CDN's operator can generate these. At the service's own name, the CNAME leads
-/// to the CDN's records.
+/// Reports the SRV records, and the HTTPS and SVCB records below its name, of a service that may send clients
+/// to the CDN named `external_key`: only the CDN's operator can generate these. HTTPS and SVCB at the
+/// service's own name are allowed, because its CNAME leads to the CDN's records.
 fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics: &mut Vec<Diagnostic>) {
     for binding in &service.raw.bindings {
         let is_at_service_name = binding.owner.value == service.raw.owner.value;
@@ -104,8 +105,9 @@ fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics
     }
 }
 
-/// Reports a cluster without IPv4 addresses. The CNAME applies to all query types, and its target is chosen
-/// by IPv4 addresses.
+/// Reports the first cluster without IPv4 addresses in the policy of a service that may select the CDN named
+/// `external_key`. Such a service answers all query types with one CNAME, whose target is chosen by IPv4
+/// addresses, so it would never select that cluster.
 fn require_ipv4_clusters(
     service: &ResolvedService<'_>,
     policy: &Policy,

@@ -21,8 +21,8 @@ const CITY_CENTER_RADIUS_KM: f64 = 10.0;
 /// small islands.
 const OFFSHORE_KM: f64 = 400.0;
 
-/// Validates the coordinates of all vantage points and of the `compared` clusters, which a policy ranks by
-/// distance.
+/// Reports coordinates that look mistyped or are at sea. Covers all vantage points (the locations that
+/// nameservers run health checks from) and the `compared` clusters, which a policy ranks by distance.
 pub(super) fn check_locations(
     file: &ClustersConfig,
     compared: &HashSet<ClusterId>,

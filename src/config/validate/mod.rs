@@ -219,7 +219,8 @@ pub fn validate_config(
     })
 }
 
-/// Reports a `[fleet]` `region` that is not one of the vantage points in clusters.toml.
+/// Reports this server's `region` in `[fleet]` if it is not one of the `[vantage.…]` locations in
+/// clusters.toml, or is missing although such locations exist.
 fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let Some(fleet) = &config.server.fleet else { return };
     let vantages: Vec<&str> = config.clusters.vantages.iter().map(|vantage| &*vantage.key.value).collect();
@@ -244,7 +245,8 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
     diagnostics.push(Diagnostic::error(fleet.span.clone(), message).with_hint(hint));
 }
 
-/// Builds the server-wide settings of the plan.
+/// Collects the server-wide settings that answering queries needs, such as the NSID, EDNS size, rate limits,
+/// TSIG keys and cookie secrets.
 fn build_server_settings(
     server: &ServerConfig,
     keys: Vec<Arc<TsigKey>>,

@@ -45,7 +45,8 @@ pub(super) struct ResolvedPolicy<'w> {
 }
 
 impl<'w> PolicyTable<'w> {
-    /// Resolves the policies of clusters.toml and of all zones.
+    /// Builds the table of all named and inline policies in clusters.toml and the zones' TOML files,
+    /// resolving the cluster names in them to IDs.
     pub(super) fn resolve(
         config: &'w ParsedConfig,
         key_index: &KeyIndex<'_>,
@@ -109,8 +110,8 @@ impl<'w> PolicyTable<'w> {
         policies
     }
 
-    /// Adds the named policy restricted to the service's clusters, if the service sets both `policy` and
-    /// `clusters`.
+    /// Adds a copy of the service's named policy that uses only the clusters that the service lists, if it
+    /// sets both `policy` and `clusters`. `zone` is the index of the service's zone.
     fn add_subset_policy(
         &mut self,
         service: &'w RawService,
@@ -156,7 +157,8 @@ impl<'w> PolicyTable<'w> {
         self.all.push(ResolvedPolicy { raw, is_inline: true, policy });
     }
 
-    /// Returns the index in `all` of a service's policy. Reports an unknown policy.
+    /// Returns the index in this table of the policy that `service` uses. A policy name is looked up in the
+    /// zone with index `zone` and then in clusters.toml, and is reported if unknown.
     pub(super) fn find_for_service(
         &self,
         service: &RawService,
@@ -276,7 +278,8 @@ fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
         && *measured == other.rtt_date
 }
 
-/// Resolves the clusters, rules, shares and RTT table of a parsed policy, and names the result `key`.
+/// Converts a parsed steering policy to a `Policy` named `key`. Resolves the cluster names in its cluster
+/// list, rules and traffic splits to IDs, and attaches the rows of its round-trip time table.
 fn resolve_policy(
     raw: &RawPolicy,
     key: Arc<str>,
@@ -342,9 +345,9 @@ fn resolve_policy(
     }
 }
 
-/// Returns the clusters of a policy that lists none: all clusters with nodes, plus the external targets that
-/// a rule or share names. Otherwise, adding a CDN to clusters.toml would turn every such service into a
-/// CNAME.
+/// Returns the clusters of a policy that lists none: all clusters with nodes, plus the external ones (reached
+/// by host name) that one of its rules or traffic splits names. Otherwise, adding a CDN to clusters.toml
+/// would turn every such service into a CNAME.
 fn default_clusters(raw: &RawPolicy, key_index: &KeyIndex<'_>) -> Vec<ClusterId> {
     let rule_keys = raw.rules.iter().flat_map(|rule| rule.order.clusters());
     let shares = raw.share.iter().chain(raw.rules.iter().filter_map(|rule| rule.share.as_ref()));
@@ -362,8 +365,9 @@ fn default_clusters(raw: &RawPolicy, key_index: &KeyIndex<'_>) -> Vec<ClusterId>
         .collect()
 }
 
-/// Returns a rule's clusters without duplicates, and the ranges of that list that are sorted by distance:
-/// nested lists and regions.
+/// Expands the cluster and region names in a policy rule to cluster IDs in order of preference, without
+/// duplicates. Also returns the index ranges, from nested lists and regions, within which clusters are sorted
+/// by distance to the client instead.
 fn resolve_rule_order(
     rule: &RawRule,
     policy_clusters: &[ClusterId],

@@ -12,8 +12,9 @@ use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, HealthCheck, leaf_checks};
 use steerdns_core::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
 
-/// Reports unknown or composite checks in `probe`, and notes probe ports that represent several services of a
-/// node.
+/// Validates the nodes' `probe` settings, which redirect health checks to another address or port. Reports
+/// unknown or composite checks in them, and adds a note if checks for different ports all go to one probe
+/// port.
 pub(super) fn check_probe_overrides(
     config: &ParsedConfig,
     key_index: &KeyIndex<'_>,

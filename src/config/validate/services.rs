@@ -32,8 +32,9 @@ pub(super) struct ResolvedService<'w> {
 }
 
 impl ResolvedService<'_> {
-    /// Converts this into the final service, using `policy_ids` to map policy indices to IDs. Returns `None`
-    /// if any reference is unresolved.
+    /// Converts this into the `Service` used for answering queries. `policy_ids` maps indices in the policy
+    /// table to the IDs of the deduplicated policies. Returns `None` if its policy or fallback cluster is
+    /// unknown.
     pub(super) fn into_service(
         self,
         policy_ids: &std::collections::HashMap<usize, PolicyId>,
@@ -55,9 +56,9 @@ impl ResolvedService<'_> {
         })
     }
 
-    /// Returns the service's HTTPS, SVCB and SRV records as owner, type, form, and the number of additional
-    /// clusters that each lists. If `next` is unset, that number is one if cluster names are exposed, and
-    /// zero otherwise.
+    /// Returns the service's HTTPS, SVCB and SRV records as owner, type, record parameters, and the number of
+    /// clusters that each lists after the client's first choice. Unless `next` sets that number, it is one if
+    /// the zone has per-cluster names (`expose`), and zero otherwise.
     pub(super) fn bindings(&self, config: &ParsedConfig) -> Vec<(Name, u16, BindingRecords, u8)> {
         let exposed = config.zones[self.zone_index].steering.expose.is_some();
         let resolved = self.raw.bindings.iter().map(|binding| {
@@ -73,7 +74,8 @@ impl ResolvedService<'_> {
     }
 }
 
-/// Resolves all services of all zones.
+/// Resolves the policy, health check and fallback cluster names of every service in every zone. Reports
+/// services that are defined twice, belong in a child zone or conflict with zone file records.
 pub(super) fn resolve_services<'w>(
     config: &'w ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -143,8 +145,9 @@ pub(super) fn resolve_services<'w>(
     services
 }
 
-/// Validates the HTTPS, SVCB and SRV records of a service. `seen_bindings` tracks the owners and types that
-/// are already steered in the zone.
+/// Reports a service's HTTPS, SVCB and SRV records that conflict with other records, or that need per-cluster
+/// or per-node names that the zone does not `expose`. `seen_bindings` tracks the owners and types that the
+/// zone's services already use.
 fn check_bindings<'w>(
     service: &'w RawService,
     file: &RawZone,

@@ -10,8 +10,9 @@ use crate::text::wording::format_value;
 use steerdns_core::steering::shares::{ShareGroup, TrafficShare};
 use steerdns_core::topology::cluster::ClusterId;
 
-/// Resolves a share of a policy or rule, given the policy's `clusters`. Reports unknown names, and clusters
-/// that are not in the policy or are in two groups.
+/// Resolves the names in a `share` setting, which splits the clients of a policy or rule among groups of
+/// clusters, to cluster IDs. Reports unknown names, and clusters that are not among the policy's `clusters`
+/// or are in two groups.
 pub(super) fn resolve_share(
     raw: &RawShare,
     clusters: &[ClusterId],
@@ -48,8 +49,8 @@ pub(super) fn resolve_share(
     TrafficShare { groups }
 }
 
-/// Returns the clusters of a share group: one cluster by key, all clusters of a region, or all clusters with
-/// nodes for `own`.
+/// Returns the clusters that `name` stands for in a traffic split (`share`): one cluster, all clusters of a
+/// region, or, for `own`, those of `clusters` that have nodes instead of an external host name.
 fn resolve_group_clusters(
     name: &SpannedValue<Arc<str>>,
     clusters: &[ClusterId],
@@ -62,8 +63,8 @@ fn resolve_group_clusters(
     key_index.resolve_cluster_or_region(name, diagnostics)
 }
 
-/// Returns a copy of `share` that uses only `clusters`. The clients of a group that becomes empty get the
-/// remaining clusters in their usual order.
+/// Returns a copy of the traffic split `share` whose groups contain only `clusters`. The clients assigned to
+/// a group that becomes empty get the remaining clusters in their usual order.
 pub(super) fn restrict_share(share: &TrafficShare, clusters: &[ClusterId]) -> TrafficShare {
     let group = |group: &ShareGroup| ShareGroup {
         clusters: group.clusters.iter().copied().filter(|id| clusters.contains(id)).collect(),

@@ -14,7 +14,8 @@ use crate::text::wording::format_value;
 use steerdns_core::steering::rules::RuleOrder;
 use steerdns_core::topology::cluster::ClusterId;
 
-/// Warns about unused definitions, and reports duplicate addresses and suspicious coordinates.
+/// Warns about policies, health checks and clusters that nothing uses, and reports duplicate node addresses
+/// and suspicious coordinates.
 pub(super) fn check_unused(
     config: &ParsedConfig,
     policies: &PolicyTable<'_>,

@@ -24,7 +24,8 @@ pub struct RawChallenge {
     pub lifetime: Duration,
 }
 
-/// Parses one `[challenge.…]` entry.
+/// Parses one `[challenge.…]` entry, which names a domain and the TSIG keys that may publish its ACME DNS-01
+/// challenges.
 pub fn parse_challenge(
     value: &ConfigValue<'_>,
     origin: &Name,

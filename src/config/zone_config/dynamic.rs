@@ -45,8 +45,8 @@ pub struct RawDynamicConfig {
 /// A list of cluster keys, with spans.
 type ClusterList = SpannedValue<Vec<SpannedValue<Arc<str>>>>;
 
-/// Parses `[dynamic]`. Also returns the services that steer the clusters' names: the default first, then one
-/// per name pattern.
+/// Parses a zone's `[dynamic]` table, which lets TSIG keys and clusters add records by DNS UPDATE. Also
+/// returns the services that steer the names that clusters add: the default first, then one per name pattern.
 pub fn parse_dynamic(
     value: &ConfigValue<'_>,
     origin: &Name,
@@ -131,7 +131,8 @@ pub fn parse_dynamic(
     Some((dynamic, services))
 }
 
-/// Parses an element of `load_balancers`.
+/// Parses an element of a dynamic zone's `load_balancers`: a domain such as `elb.amazonaws.com`. A cluster's
+/// CNAME to a name below it is health-checked and steered.
 fn parse_load_balancer_domain(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
     let text = value.parse_non_empty_string(diagnostics)?;
     let name = Name::parse(text, Some(&Name::root()))
@@ -158,7 +159,8 @@ struct RawNamePattern {
     ipv6: Option<Ipv6Mode>,
 }
 
-/// Parses one `[dynamic.name.…]` entry.
+/// Parses one `[dynamic.name.…]` entry, which overrides steering settings such as the check, policy and TTL
+/// for the dynamically added names that match its key, such as `app` or `*.apps`.
 fn parse_name_pattern(
     value: &ConfigValue<'_>,
     origin: &Name,
@@ -200,8 +202,9 @@ fn parse_name_pattern(
 }
 
 impl RawNamePattern {
-    /// Builds the pattern's service, inheriting unset settings from `default`. Reports clusters that are not
-    /// among `writers`.
+    /// Builds the service that steers the dynamically added names matching this pattern, inheriting unset
+    /// settings from `default`. Reports clusters that are not among `writers`, the clusters that may update
+    /// the zone.
     fn into_service(
         self,
         default: &RawService,
@@ -248,7 +251,7 @@ fn policy_for_clusters(
     (named, Some(clusters))
 }
 
-/// Parses one TSIG key name or a list of them. `keys` must always be a list.
+/// Parses one TSIG key name or a list of them. The value of the setting called `keys` must always be a list.
 fn parse_tsig_key_names(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -258,8 +261,8 @@ fn parse_tsig_key_names(
     elements.iter().filter_map(|key| parse_tsig_key_name(key, diagnostics)).collect()
 }
 
-/// Parses `[dynamic.service]` into a service named `*.<zone>` that chooses among the writer `clusters`.
-/// Returns `None` if there are none.
+/// Parses `[dynamic.service]`, the default steering for names added by DNS UPDATE, into a service named
+/// `*.<zone>`. It chooses among `clusters`, those that may update the zone. Returns `None` if there are none.
 fn parse_default_service(
     mut table: TableReader<'_>,
     origin: &Name,

@@ -37,7 +37,8 @@ const NAMES: [(&str, bool); 2] = [("clusters", false), ("nodes", true)];
 const CLUSTER_ANSWER_MODES: [(&str, ClusterAnswerMode); 2] =
     [("steered", ClusterAnswerMode::Steered), ("plain", ClusterAnswerMode::Plain)];
 
-/// Parses `expose`. A string is shorthand for a table with only `names`.
+/// Parses a zone's `expose` setting, which gives each cluster, and optionally each node, its own DNS name. A
+/// string is shorthand for a table with only `names`.
 pub fn parse_expose(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawExposeConfig> {
     let span = value.span.clone();
     let is_shorthand = !value.is_table();

@@ -126,7 +126,8 @@ fn parse_srv_bindings(
     bindings.collect()
 }
 
-/// Parses `next`: how many clusters are listed after the first.
+/// Parses `next`: how many further clusters an HTTPS, SVCB or SRV answer lists after the client's first
+/// choice.
 fn parse_extra_clusters(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -52,7 +52,8 @@ impl<'a> DiagnosticCollector<'a> {
         }
     }
 
-    /// Reports the first diagnostic with this `cause`, and counts later ones.
+    /// Reports the first diagnostic with this `cause`, a problem that many lines of a zone file share, and
+    /// only counts later ones.
     pub(super) fn report_once(&mut self, cause: SharedCause, diagnostic: Diagnostic) {
         match self.causes.iter_mut().find(|(known, ..)| *known == cause) {
             Some((.., repeats)) => *repeats += 1,

@@ -89,6 +89,7 @@ impl ZoneSyntaxError {
         ZoneSyntaxError { range, message: message.into(), hint: None, cause: None }
     }
 
+    /// Attaches a hint that tells the operator how to fix the error.
     pub(super) fn with_hint(self, hint: impl Into<String>) -> ZoneSyntaxError {
         ZoneSyntaxError { hint: Some(hint.into()), ..self }
     }
@@ -101,6 +102,7 @@ pub(super) struct ZoneLexer<'a> {
 }
 
 impl<'a> ZoneLexer<'a> {
+    /// Creates a lexer at the start of the zone file `text`.
     pub(super) fn new(text: &'a str) -> ZoneLexer<'a> {
         ZoneLexer { text, pos: 0 }
     }

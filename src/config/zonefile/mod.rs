@@ -382,8 +382,9 @@ impl ZoneParser<'_> {
         Ok(())
     }
 
-    /// Parses the entry if its type is one of `vendor_types`. `header_start` is the index of the first token
-    /// after the owner.
+    /// Parses a zone file entry whose type is specific to another DNS server, such as gdnsd's DYNA or
+    /// PowerDNS's LUA. Returns `None` if the type is not in `vendor_types` or the owner is not in the zone.
+    /// `header_start` is the index of the first token after the owner.
     fn parse_vendor_record(
         &self,
         source_text: &SourceText<'_>,
@@ -422,8 +423,8 @@ impl ZoneParser<'_> {
         })
     }
 
-    /// Sets a default TTL if the record that failed to parse is the SOA, so that records relying on its
-    /// minimum are not reported as well.
+    /// Sets a default TTL after a record of type `rtype` failed to parse, if it was the SOA. Otherwise, every
+    /// record that relies on the SOA minimum would also be reported as having no TTL.
     fn suppress_missing_ttl_errors(&mut self, rtype: u16) {
         if rtype == rtype::SOA {
             self.default_ttl_secs.get_or_insert(0);

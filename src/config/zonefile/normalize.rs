@@ -149,7 +149,8 @@ impl ZoneNormalizer<'_> {
         self.parse_edited_name(*name, &previous).unwrap_or(previous)
     }
 
-    /// Adds the edits for one record. `tokens` start after the owner.
+    /// Queues the text edits that turn another server's record into standard syntax: splits overlong TXT and
+    /// SPF strings, and truncates a gdnsd SOA serial to 32 bits. `tokens` start after the owner.
     fn normalize_record(&mut self, tokens: &[ZoneToken]) {
         let is_ttl_or_class = |token: &&ZoneToken| {
             let text = self.token_text(token);

@@ -22,14 +22,14 @@ pub(super) struct OutOfZoneRecord {
 }
 
 impl OutOfZoneRecords {
-    /// Adds a record.
+    /// Remembers a record whose owner is outside the zone, to be reported after parsing.
     pub(super) fn push(&mut self, record: OutOfZoneRecord) {
         self.0.push(record);
     }
 
-    /// Warns about each record, or reports an error if it is the zone's only SOA. If the zone has no records
-    /// (`is_empty`) and no other errors, reports a single error instead: the file belongs to a different
-    /// zone.
+    /// Warns about each record whose owner is outside the zone, or reports an error if it is the only SOA. If
+    /// the zone has no records (`is_empty`) and no other errors, reports a single error instead: the file
+    /// belongs to a different zone.
     pub(super) fn report(self, zone: &ZoneFile, is_empty: bool, collector: &mut DiagnosticCollector<'_>) {
         let origin = &zone.origin;
         let is_wrong_zone =

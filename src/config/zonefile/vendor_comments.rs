@@ -19,7 +19,8 @@ const VENDOR_MARKERS: [(&str, &str, &str); 4] = [
 const ALIAS_MESSAGE: &str = "an alias stands in a comment, as DNSControl exports it: no client gets it";
 const ALIAS_HINT: &str = "`steerdns import dnscontrol` reads this file with its aliases";
 
-/// Returns a note for the first vendor comment of each kind in a zone file.
+/// Returns notes about zone file comments in which an export tool (cli53 or DNSControl) stored routing rules
+/// or aliases, which steerdns does not serve. Reports only the first comment of each kind.
 pub(super) fn lint_vendor_comments(source: &Arc<SourceFile>) -> impl Iterator<Item = Diagnostic> {
     VENDOR_MARKERS.into_iter().filter_map(|(marker, message, hint)| {
         let text = &source.text;

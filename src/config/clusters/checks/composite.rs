@@ -35,7 +35,8 @@ pub struct RawComposite {
     pub span: SourceSpan,
 }
 
-/// Parses the settings of a composite check.
+/// Parses a health check that combines the checks listed in `of`. `mode` says how many must succeed: all,
+/// any, or the number in `least`.
 pub(super) fn parse_composite_check(
     table: &mut TableReader<'_>,
     mode: CompositeMode,

@@ -16,7 +16,8 @@ const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 /// Output parameter for the path of a check's root certificate file.
 type RootsPath = Option<SpannedValue<PathBuf>>;
 
-/// Parses the keys specific to an HLS check. Reports a `max_age` with `live = false`.
+/// Parses the keys specific to an HLS health check, and stores the path of its root certificate file in
+/// `roots`. Reports a `max_age` with `live = false`.
 pub(super) fn parse_hls_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -34,7 +35,8 @@ pub(super) fn parse_hls_check(
     HlsCheck { resource, live, max_age }
 }
 
-/// Parses the keys specific to an HTTP-FLV check: the HTTP request and the minimum number of tags.
+/// Parses the keys specific to an HTTP-FLV health check: the HTTP request and the minimum number of FLV tags
+/// to receive. Stores the path of its root certificate file in `roots`.
 pub(super) fn parse_flv_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -47,7 +49,8 @@ pub(super) fn parse_flv_check(
     }
 }
 
-/// Parses the keys specific to a WHIP check: the HTTP request, `post` and the bearer token.
+/// Parses the keys specific to a WHIP (WebRTC ingest) health check: the HTTP request, `post` and the bearer
+/// token. Stores the path of its root certificate file in `roots`.
 pub(super) fn parse_whip_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,
@@ -60,7 +63,8 @@ pub(super) fn parse_whip_check(
     WhipCheck { resource, post, token }
 }
 
-/// Parses the keys specific to a gRPC check. The request path is fixed, and `service` defaults to empty.
+/// Parses the keys specific to a gRPC health check, and stores the path of its root certificate file in
+/// `roots`. The request path is fixed, and `service` defaults to empty.
 pub(super) fn parse_grpc_check(
     table: &mut TableReader<'_>,
     roots: &mut RootsPath,

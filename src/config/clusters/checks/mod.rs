@@ -216,8 +216,8 @@ fn parse_port(
     }
 }
 
-/// Parses `hold_down` and `hold_down_max`. An explicit `hold_down` above the maximum is an error; the default
-/// is clamped.
+/// Parses `hold_down` and `hold_down_max`: the initial and longest time that a flapping node is kept down. An
+/// explicit `hold_down` above the maximum is an error; the default is clamped.
 fn parse_hold_down(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> HoldDown {
     let raw = table.peek("hold_down");
     let (initial, max) =

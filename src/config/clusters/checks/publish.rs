@@ -7,7 +7,8 @@ use crate::document::{ConfigValue, TableReader};
 /// Maximum length of `publish`, in bytes.
 const PUBLISH_BYTES_MAX: usize = 400;
 
-/// Parses `publish`: the prefix of the probes' stream names, with an optional query string.
+/// Parses the `publish` key of an RTMP or SRT health check: the name prefix of the test streams that its
+/// probes publish, with an optional query string.
 pub(super) fn parse_publish_name(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -26,8 +27,8 @@ pub(super) fn parse_publish_name(
     None
 }
 
-/// Reads the timing key `name` with `read`. If the key is absent, `publish_default` takes precedence over the
-/// schema's default.
+/// Reads a health check's timing key `name`, such as `interval`, with `read`. `publish_default` is set for
+/// checks that publish a test stream, and replaces the schema's default if the key is absent.
 pub(super) fn read_timing_key<'d, T>(
     table: &mut TableReader<'d>,
     name: &'static str,

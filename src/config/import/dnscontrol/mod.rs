@@ -51,8 +51,8 @@ struct DnsControlRecord {
     span: SourceSpan,
 }
 
-/// Imports files in either format. `tag` selects among zones with the same name, as in
-/// `D("example.com!inside")`.
+/// Imports DNSControl files, each either `print-ir` JSON or `get-zones` output. `tag` selects among zones
+/// with the same name, as in `D("example.com!inside")`.
 pub(super) fn import_files(
     files: &[PathBuf],
     tag: Option<&str>,

@@ -49,7 +49,8 @@ enum GeoMapLevel {
 }
 
 impl GeoMapLevel {
-    /// Returns the clients in this area.
+    /// Returns a match for the clients in this level of a gdnsd geoip map: the world, a continent, a country
+    /// or a subdivision.
     ///
     /// gdnsd finds a country only under the continent that the database assigns to it. If the map lists a
     /// country under a different continent, the rule must match both.
@@ -136,7 +137,8 @@ struct GeoMapRuleBuilder<'a> {
 }
 
 impl GeoMapRuleBuilder<'_> {
-    /// Adds the rules for one level of the map: first its children, then its own default.
+    /// Adds steering rules for `value`, the part of a gdnsd geoip map for `level` (the world, a continent, a
+    /// country or a subdivision): first for the places inside it, then for its own `default`.
     fn add_level_rules(&mut self, value: &SourceValue, level: GeoMapLevel) {
         for entry in value.entries().iter().filter(|entry| entry.key != "default") {
             match self.parse_child_level(level, &entry.key) {
@@ -156,7 +158,8 @@ impl GeoMapRuleBuilder<'_> {
         }
     }
 
-    /// Parses `key` as an area inside `level`.
+    /// Parses a gdnsd geoip map key as a place inside `level`: a continent in the world, a country in a
+    /// continent, or a subdivision in a country.
     fn parse_child_level(&self, level: GeoMapLevel, key: &str) -> Result<GeoMapLevel, MapKeyError> {
         match level {
             GeoMapLevel::World => {
@@ -211,14 +214,15 @@ impl GeoMapRuleBuilder<'_> {
         self.rules.push(rule);
     }
 
-    /// Returns the site indexes of `datacenters` in failover order, applying `skip_first`.
+    /// Returns the indexes of the imported sites (address groups) of `datacenters`, in failover order. With
+    /// gdnsd's `skip_first`, omits the first datacenter unless it is the only one.
     fn ordered_sites(&self, datacenters: &[&str]) -> Vec<usize> {
         let skipped = usize::from(self.datacenters.skips_first && datacenters.len() > 1);
         datacenters[skipped..].iter().flat_map(|datacenter| (self.datacenters.sites)(datacenter)).collect()
     }
 
-    /// Returns a rule that selects the nearest datacenter with coordinates. Secondary addresses form later
-    /// tiers.
+    /// Returns a rule that sends `clients` to the nearest datacenter in the map's `auto_dc_coords`. The
+    /// datacenters' secondary addresses are used only when all primary ones are down.
     fn nearest_rule(&self, clients: ClientMatch) -> ImportedRule {
         let coordinates = self.map.get("auto_dc_coords").map(SourceValue::entries).unwrap_or_default();
         let site_lists: Vec<Vec<usize>> =
@@ -229,7 +233,8 @@ impl GeoMapRuleBuilder<'_> {
         ImportedRule { clients, tiers: groups.collect(), ..ImportedRule::default() }
     }
 
-    /// Adds the rules for `nets`. The longest prefix wins, so it comes first.
+    /// Adds steering rules for `nets`, the table of a gdnsd geoip map that assigns client networks to
+    /// datacenters. The longest prefix wins, so it comes first.
     fn add_network_rules(&mut self, nets: &SourceValue) {
         let mut networks: Vec<(Prefix, Vec<usize>)> = Vec::new();
         for entry in nets.entries() {

@@ -117,8 +117,9 @@ impl<'a> GdnsdResolver<'a> {
         })
     }
 
-    /// Returns the routing of a resource, or only that of `only_datacenter`. Clears `ecs` if a map ignores
-    /// client subnets.
+    /// Converts the `resource` of a gdnsd `plugin` into address groups and the rules that assign clients to
+    /// them, limited to `only_datacenter` if given. Clears `ecs` if a geoip map ignores client subnets.
+    /// `depth` counts the references followed.
     fn resolve_resource(
         &mut self,
         plugin: &str,
@@ -196,8 +197,9 @@ impl<'a> GdnsdResolver<'a> {
         Some(SiteRouting { sites: routing.sites, rules })
     }
 
-    /// Returns the routing of a datacenter that refers to another `geoip` or `metafo` resource. Returns
-    /// `None` if it does not, or if a limit is reached.
+    /// Converts a datacenter's `value` that refers to another `geoip` or `metafo` resource into that
+    /// resource's address groups and client rules. Returns `None` if it is no such reference, or if too many
+    /// references have been followed.
     fn resolve_nested(
         &mut self,
         value: &SourceValue,
@@ -219,12 +221,14 @@ impl<'a> GdnsdResolver<'a> {
         }
     }
 
-    /// Returns the name of a resource's map. Several resources can share a map.
+    /// Returns the name of the geoip map that a gdnsd resource uses, if any. Several resources can share a
+    /// map.
     fn map_name(&self, plugin: &str, resource: &str) -> Option<&'a str> {
         self.plugins?.get(plugin)?.get("resources")?.get(resource)?.get_str("map")
     }
 
-    /// Returns a site parser that borrows this resolver's plugins, service types and admin state.
+    /// Returns a parser that converts gdnsd plugin values into sites (address groups). It borrows this
+    /// resolver's plugins, service types and admin state.
     fn site_parser<'r>(&'r self, diagnostics: &'r mut Vec<Diagnostic>) -> GdnsdSiteParser<'r, 'r> {
         GdnsdSiteParser {
             plugins: self.plugins,
@@ -234,7 +238,8 @@ impl<'a> GdnsdResolver<'a> {
         }
     }
 
-    /// Returns the `nets` of a map, loading them from a separate file if the map names one.
+    /// Returns the `nets` table of a gdnsd geoip map, which assigns client networks to datacenters. Loads it
+    /// from a separate file if the map names one.
     fn load_nets(&self, map: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<SourceValue> {
         let nets = map.get("nets")?;
         let Some(file) = nets.as_str() else { return Some(nets.clone()) };

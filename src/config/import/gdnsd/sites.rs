@@ -27,8 +27,9 @@ pub(super) struct GdnsdSiteParser<'a, 'r> {
 }
 
 impl GdnsdSiteParser<'_, '_> {
-    /// Parses a plugin value into sites, in failover order. `outer` holds the enclosing values, from which
-    /// parameters are inherited. An empty `plugin` is inherited too.
+    /// Parses a gdnsd plugin's `value` into sites (address groups) named after `name`, in failover order.
+    /// `outer` holds the enclosing values, from which parameters are inherited, including `plugin` if it is
+    /// empty. `depth` counts the references followed.
     pub(super) fn parse_sites(
         &mut self,
         plugin: &str,
@@ -88,7 +89,9 @@ impl GdnsdSiteParser<'_, '_> {
         if secondary.nodes.is_empty() { vec![site] } else { vec![site, secondary] }
     }
 
-    /// Returns the sites of `%plugin!resource`, or of `!resource`, which uses the inherited `plugin`.
+    /// Returns the sites (address groups) of the gdnsd resource that `reference` names: `%plugin!resource`,
+    /// or `!resource`, which uses the inherited `plugin`. Returns none, with a warning, if it cannot be
+    /// followed.
     fn resolve_reference(
         &mut self,
         reference: &str,
@@ -117,7 +120,8 @@ impl GdnsdSiteParser<'_, '_> {
         }
     }
 
-    /// Adds the checks for the service `types` to `site`, and sets the overrides of its nodes.
+    /// Converts the gdnsd service `types` (its monitors) into health checks of `site`. Also forces nodes up
+    /// or down as gdnsd's admin state or its `down` service type does.
     fn apply_service_types(&mut self, site: &mut ImportedSite, types: &[SourceValue]) {
         for name in types {
             let type_name = name.as_str().unwrap_or_default();

@@ -23,7 +23,8 @@ const FALL: u32 = 3;
 /// The longest chain of fallback pools.
 const MAX_FALLBACKS: usize = 64;
 
-/// Adds the sites and rules of a `dynamic` or `geo` record to `service`.
+/// Converts an octoDNS `dynamic` or `geo` record into address groups and the rules that assign clients to
+/// them, and returns `service` with these added.
 pub(super) fn populate_service(
     service: ImportedService,
     record: &SourceValue,
@@ -112,7 +113,8 @@ fn convert_dynamic(
     service
 }
 
-/// Adds a site with the record's own `values`, for all remaining clients.
+/// Adds an octoDNS record's own `values` to `service` as the site (address group) `default`, with a rule that
+/// sends all remaining clients there. `probe` is its health check.
 fn add_default_site(
     service: &mut ImportedService,
     record: &SourceValue,

@@ -7,8 +7,8 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Prefix};
 
-/// Converts a condition into alternatives: a client satisfies it by matching any of them. The error names the
-/// unsupported construct.
+/// Converts the condition of an `if` in a PowerDNS LUA record, such as `country('DE')`, into client matches.
+/// A client satisfies the condition by matching any of them. The error names the unsupported construct.
 pub(super) fn convert_condition(expr: &LuaExpr) -> Result<Vec<ClientMatch>, String> {
     let (name, values) = match expr {
         LuaExpr::Or(first, second) => {

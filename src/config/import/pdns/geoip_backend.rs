@@ -249,8 +249,8 @@ fn build_zone(
     Some(zone)
 }
 
-/// Returns the out-of-zone names that services build from the client's continent alone. The backend returns a
-/// CNAME to them.
+/// Returns the names outside the zone `origin` that PowerDNS geoip `services` build from the client's
+/// continent alone (`%cn`), each with its service's span. The backend returns a CNAME to them.
 fn external_continent_names<'v>(services: &'v [SourceEntry], origin: &Name) -> Vec<(String, &'v SourceSpan)> {
     let codes = Continent::ALL.map(|continent| continent.code().to_ascii_lowercase());
     let last = |service: &'v SourceEntry| {
@@ -276,8 +276,8 @@ fn normalize_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Returns a service's formats for each network that has its own: the longest prefix first and the default
-/// last.
+/// Returns the format strings (name templates such as `%cc.example.com`) of a PowerDNS geoip service for each
+/// client network that has its own: the longest prefix first and the default last.
 fn formats_by_network(value: &SourceValue) -> Vec<(ClientMatch, &SourceValue)> {
     let SourceContent::Table(entries) = &value.content else { return vec![(ClientMatch::default(), value)] };
     let prefix = |key: &str| Prefix::parse(key).filter(|prefix| prefix.prefix_len() > 0);
@@ -290,8 +290,8 @@ fn formats_by_network(value: &SourceValue) -> Vec<(ClientMatch, &SourceValue)> {
     entries.into_iter().map(|(prefix, value)| (to_clients(prefix), value)).collect()
 }
 
-/// Creates a service without sites. Its TTL is later lowered to the minimum of its records, which can exceed
-/// the domain's TTL.
+/// Creates an imported service that has no addresses yet, with the highest possible TTL. The TTL is later
+/// lowered to the minimum of its records, which can exceed the domain's TTL.
 fn new_service(owner: Name, span: &SourceSpan) -> ImportedService {
     ImportedService::new(owner, u32::MAX, span)
 }
@@ -326,8 +326,8 @@ fn has_weights(records: &[RawGeoipRecord<'_>]) -> bool {
     records.iter().any(|record| record.weight.is_some())
 }
 
-/// Builds a site from the addresses or CNAME targets in `records`. If they have weights, it returns one at a
-/// time. Lowers the TTL of `service` to that of the records.
+/// Builds a site (address group) from the addresses or CNAME targets in `records`. If they have weights, each
+/// answer has only one of them. Lowers the TTL of `service` to that of the records.
 fn build_site(
     site_name: &str,
     records: &[RawGeoipRecord<'_>],
@@ -371,7 +371,8 @@ fn find_or_add_external_site(service: &mut ImportedService, name: &str) -> Optio
     Some(service.sites.len() - 1)
 }
 
-/// Returns the index of the site with the addresses of `name`, adding the site if needed.
+/// Returns the index of the site (address group) of `service` for the DNS name `name`, building it from that
+/// name's `records` if it does not exist yet.
 fn find_or_add_site(service: &mut ImportedService, name: &str, records: &[RawGeoipRecord<'_>]) -> usize {
     // For the service www.example.com, the site for gb.eu.www.example.com is named `gb.eu`.
     let owner = normalize_name(&service.owner.to_string());

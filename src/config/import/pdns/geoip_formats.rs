@@ -45,7 +45,8 @@ pub(super) struct CustomMapping<'v> {
 }
 
 impl<'v> CustomMapping<'v> {
-    /// Reads the mapping of `domain`, falling back to the file-wide one in `root`.
+    /// Reads the PowerDNS geoip settings behind the `%mp` placeholder, `custom_mapping` and
+    /// `mapping_lookup_formats`, from `domain`. Each falls back to the file-wide setting in `root`.
     pub(super) fn from_config(domain: &'v SourceValue, root: &'v SourceValue) -> CustomMapping<'v> {
         let lookup = |key: &str| domain.get(key).or_else(|| root.get(key));
         let mappings = lookup("custom_mapping").map(SourceValue::entries).unwrap_or_default();
@@ -69,7 +70,8 @@ pub(super) struct GeoipNames<'v> {
 }
 
 impl<'v> GeoipNames<'v> {
-    /// Creates the index from pairs of a name and whether it has addresses.
+    /// Indexes the names that a PowerDNS geoip format string can expand to, each given with whether it has
+    /// addresses. `mapping` defines the `%mp` placeholder.
     pub(super) fn new(
         names: impl Iterator<Item = (String, bool)>,
         mapping: CustomMapping<'v>,
@@ -88,8 +90,9 @@ impl<'v> GeoipNames<'v> {
         GeoipNames { names, parents, mapping }
     }
 
-    /// Returns which clients get which name for `formats`: the most specific rules first and the catch-all
-    /// last. An empty name means no addresses.
+    /// Returns which clients get which name when PowerDNS expands `formats`, name templates such as
+    /// `%cc.example.com`. The most specific rules come first and the catch-all last. An empty name means no
+    /// addresses.
     pub(super) fn build_rules(&self, formats: &[&str]) -> Vec<(ClientMatch, &str)> {
         let uses = |placeholder: &str| self.uses_placeholder(formats, placeholder);
         let tokens = || {
@@ -181,8 +184,8 @@ impl<'v> GeoipNames<'v> {
         rules
     }
 
-    /// Returns whether `formats` use a region without its country. In that case, only countries with known
-    /// regions are searched for it.
+    /// Returns whether the PowerDNS format strings use the client's region (`%re`) without its country (`%cc`
+    /// or `%co`). In that case, only countries with known regions are searched for the region code.
     pub(super) fn is_region_ambiguous(&self, formats: &[&str]) -> bool {
         self.uses_placeholder(formats, "re")
             && !self.uses_placeholder(formats, "cc")
@@ -222,8 +225,8 @@ impl<'v> GeoipNames<'v> {
             || is_mapped && self.mapping.formats.iter().any(contains_placeholder)
     }
 
-    /// Returns the name that `client` gets: the first expanded format that exists. An empty name means no
-    /// addresses.
+    /// Returns the name that `client` gets from PowerDNS: the first of `formats` (templates such as
+    /// `%cc.example.com`) that expands to an existing name. An empty name means no addresses.
     fn resolve_name(&self, formats: &[&str], client: GeoipClient) -> &str {
         let mut last = String::new();
         for format in formats {
@@ -301,8 +304,8 @@ fn alpha3_code(code: &str) -> Option<String> {
     Some(row[..3].to_owned())
 }
 
-/// Merges the rules for one AS that select the same name. If they cover all countries, the merged rule lists
-/// none.
+/// Merges the rules that match the same autonomous system and select the same DNS name, by joining their
+/// countries. If they cover all `country_count` countries, the merged rule lists none.
 fn merge_asn_rules(rules: Vec<(ClientMatch, &str)>, country_count: usize) -> Vec<(ClientMatch, &str)> {
     let mut merged: Vec<(ClientMatch, &str)> = Vec::new();
     for (clients, name) in rules {

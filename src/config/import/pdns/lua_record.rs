@@ -194,8 +194,9 @@ impl LuaConverter<'_> {
         Ok(())
     }
 
-    /// Adds the sites that `expr` selects from, and returns their indexes in failover tiers. The first tier
-    /// with a healthy site answers with its nearest one.
+    /// Adds the addresses that a Lua expression such as `pickclosest(…)` selects from to the service, as
+    /// sites (address groups). Returns their indexes in failover tiers: the first tier with a healthy site
+    /// answers with its nearest one.
     fn add_selection_sites(&mut self, expr: &LuaExpr) -> Result<Vec<Vec<usize>>, String> {
         let LuaExpr::Call(name, arguments) = expr else {
             return match expr {
@@ -284,10 +285,11 @@ impl LuaConverter<'_> {
         Ok(self.sites.len() - 1)
     }
 
-    /// Adds the sites of `ifportup(port, …)` or `ifurlup(url, …)`, and returns their indexes in failover
-    /// tiers.
+    /// Adds the addresses in `values` of `ifportup(port, …)` or `ifurlup(url, …)` to the service, as
+    /// health-checked sites (address groups). `name` is the Lua function. Returns the site indexes in
+    /// failover tiers.
     ///
-    /// The first group with a healthy address answers, with the addresses that the selector picks.
+    /// The first group with a healthy address answers, with the addresses that the `selector` option picks.
     fn add_probed_sites(
         &mut self,
         name: &str,

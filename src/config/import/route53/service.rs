@@ -116,7 +116,8 @@ impl Route53Converter<'_> {
         routing
     }
 
-    /// Returns the routing of one record or, for an alias, of its target.
+    /// Converts one Route 53 record or, for an alias, its target into address groups and the rules that
+    /// assign clients to them. `depth` counts the aliases followed.
     fn convert_record(
         &self,
         owner: &Name,
@@ -255,8 +256,9 @@ impl Route53Converter<'_> {
         SiteRouting::from_failover_order(if merged.nodes.is_empty() { Vec::new() } else { vec![merged] })
     }
 
-    /// Gives `merged` the checks of the first record's site, and warns if a later one differs. A site has one
-    /// check for all its nodes.
+    /// Copies the health checks of `site`, the addresses of one Route 53 `record`, to the combined site
+    /// `merged` if the record `is_first`. Otherwise warns if they differ, because all nodes of a site share
+    /// the same checks.
     fn merge_health_checks(
         &self,
         owner: &Name,

@@ -40,7 +40,8 @@ const NEVER_COMPUTED_ATTRIBUTES: [&str; 8] =
 /// more.
 const MAX_REFERENCES_FOLLOWED: usize = 1000;
 
-/// Fills in the IDs and names of referenced resources, and records which other values remain unknown.
+/// Fills in the IDs and names of referenced resources that a Terraform plan leaves unknown until `apply`, and
+/// records which other values remain unknown. `root` is the plan's JSON, and `path` is its file.
 pub(super) fn fill_unknown_values(
     instances: &mut [RawResourceInstance],
     root: &Json,
@@ -148,7 +149,8 @@ impl<'p> ReferenceResolver<'p> {
         resource.map_or(&Json::Null, |resource| &resource["expressions"])
     }
 
-    /// Appends the instances that an expression in `module` refers to, in order, to `found`.
+    /// Appends to `found`, in order, the Terraform resource instances that an expression in `module` refers
+    /// to, following variables and module outputs.
     ///
     /// `index` is the value of `each.key` or `count.index` there. `followed` counts the references visited.
     fn collect_references(
@@ -235,8 +237,9 @@ struct UnknownValueFiller<'f> {
 }
 
 impl UnknownValueFiller<'_> {
-    /// Fills in a resource or a block. `unknown` mirrors its structure, with `true` for each unknown value.
-    /// `path` is its attribute path prefix.
+    /// Fills in the values of a resource or block that a Terraform plan leaves unknown, using the references
+    /// in its configuration `expressions`. `unknown` mirrors the structure of `values`, with `true` for each
+    /// unknown value. `path` is the block's attribute path prefix.
     fn fill_block(&mut self, values: &mut Json, unknown: &Json, expressions: &Json, path: &str) {
         let Some(values) = values.as_object_mut() else { return };
         for (key, unknown) in unknown
@@ -275,7 +278,8 @@ impl UnknownValueFiller<'_> {
         }
     }
 
-    /// Fills in one attribute, and returns whether it is now fully known.
+    /// Fills in an attribute that a Terraform plan leaves unknown with the IDs or names of the resources that
+    /// its `expression` refers to. Returns whether it is now fully known.
     fn fill_attribute(&self, key: &str, value: &mut Json, expression: &Json) -> bool {
         let is_id = ID_ATTRIBUTES.contains(&key) || ID_LIST_ATTRIBUTES.contains(&key);
         let is_list = ID_LIST_ATTRIBUTES.contains(&key) || NAME_LIST_ATTRIBUTES.contains(&key);
@@ -331,7 +335,8 @@ fn has_value_known_after_apply(unknown: &Json) -> bool {
     }
 }
 
-/// Returns whether `block` has the constant strings of the configuration block `expressions`.
+/// Returns whether `block`, from a Terraform plan, agrees with every constant string in the configuration
+/// block `expressions`. This pairs up blocks that the plan lists in a different order.
 fn matches_constants(block: &Json, expressions: &Json) -> bool {
     expressions.as_object().into_iter().flatten().all(|(key, expression)| {
         expression["constant_value"]

@@ -12,8 +12,8 @@ use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, HttpCheck};
 use steerdns_core::topology::cluster::WEIGHT_MAX;
 
-/// Parses an address or a host name into a node. Returns `None`, with a warning at `context`, if `raw` is
-/// neither.
+/// Parses `raw`, an IP address or a host name, into a node (a server to send clients to) called `name`.
+/// Returns `None`, with a warning at `context`, if `raw` is neither.
 pub(super) fn parse_node(
     name: &str,
     raw: &str,
@@ -31,7 +31,8 @@ pub(super) fn parse_node(
     node
 }
 
-/// Builds a site that returns all of `addresses`. Warnings point to `context`.
+/// Builds a site (an imported group of servers, which becomes a cluster) whose answers contain all of
+/// `addresses`. Warnings about invalid addresses point to `context`.
 pub(super) fn build_site(
     name: &str,
     addresses: &[&str],
@@ -47,8 +48,8 @@ pub(super) fn build_site(
     site
 }
 
-/// Merges weighted sites into one site that returns one address per answer. Each site's weight is split among
-/// its nodes.
+/// Merges weighted sites (imported groups of servers) into one that answers with a single address, chosen by
+/// weight. Each site's weight is split among its nodes.
 pub(super) fn merge_weighted_sites(
     sites: Vec<(f64, ImportedSite)>,
     context: &SourceValue,

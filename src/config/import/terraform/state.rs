@@ -248,7 +248,9 @@ fn collect_tfstate_instances(resource: &Json, found: &mut Vec<RawResourceInstanc
     }
 }
 
-/// Builds an instance and its address. `module` is the module's address with a trailing dot.
+/// Builds a Terraform resource instance and its address, such as `module.dns.aws_route53_record.www[0]`.
+/// `module` is the module's address with a trailing dot, and `index` is the `count` or `for_each` key, or
+/// null.
 fn build_instance(module: &str, resource: &Json, index: &Json, values: &Json) -> RawResourceInstance {
     let [resource_type, name] = ["type", "name"].map(|key| resource[key].as_str().unwrap_or_default());
     let is_data = resource["mode"] == "data";

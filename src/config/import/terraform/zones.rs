@@ -131,7 +131,8 @@ impl<'s> TerraformZones<'s> {
         zones
     }
 
-    /// Adds a zone that the imported files do not manage, with a warning.
+    /// Adds a zone that has records in the Terraform files but is managed elsewhere, and warns that it may
+    /// have more records. Does nothing if the zone was already added.
     fn add_unmanaged_zone(&mut self, origin: Name, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
         if !self.builders.contains_key(&origin) {
             let message = format!(
@@ -145,8 +146,9 @@ impl<'s> TerraformZones<'s> {
         }
     }
 
-    /// Determines the zone of records whose `zone_ref` matches no resource: from their attributes, otherwise
-    /// from the known zones, otherwise by guessing.
+    /// Determines the DNS zone of `records`, whose zone ID or name `zone_ref` matches no Terraform resource.
+    /// Uses their attributes, otherwise the known zones, and otherwise guesses their common ancestor with a
+    /// warning.
     fn infer_zone(
         &mut self,
         zone_ref: &'s str,

@@ -16,7 +16,8 @@ pub(super) fn builtin_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &PLACEHOLDERS).expect("a test parses every preset")
 }
 
-/// Parses `body` as a JSON template. Returns the default webhook body if `value` is `None`.
+/// Parses an alert webhook's `body` setting as a JSON template with placeholders. Returns the default body if
+/// `value` is `None`.
 pub(super) fn parse_json_body(
     value: Option<&ConfigValue<'_>>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -54,7 +55,8 @@ pub(super) fn parse_form_body(
     Some((form, BodyEscaping::Form))
 }
 
-/// Returns the text of `body`. Unlike other strings, it may contain line breaks.
+/// Returns the text of an alert webhook's `body` setting, or reports that it is not a string or is too long.
+/// Unlike other strings, it may contain line breaks.
 fn parse_body_text<'d>(value: &ConfigValue<'d>, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
     let Some(text) = value.as_str() else {
         value.parse_string(diagnostics);
@@ -91,7 +93,8 @@ pub(super) fn template_diagnostic(
     }
 }
 
-/// Parses `expect`. The caller has already parsed `status`.
+/// Parses an alert receiver's `expect` table, which says what HTTP response counts as a successful delivery.
+/// `status` holds the accepted status code ranges, which the caller has already parsed.
 pub(super) fn parse_expected_response(
     mut table: TableReader<'_>,
     status: Vec<(u16, u16)>,

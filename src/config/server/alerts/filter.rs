@@ -8,7 +8,8 @@ use crate::text::wording::closest_match;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
 use steerdns_core::observability::alert::filter::AlertFilter;
 
-/// Parses the filter. Also returns its regions with their spans, to be validated against clusters.toml later.
+/// Parses the keys that select which alerts a receiver gets: `severity`, `alerts` and `regions`. Also returns
+/// the regions with their spans, to be validated against clusters.toml later.
 pub(super) fn parse_alert_filter(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

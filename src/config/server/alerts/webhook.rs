@@ -86,7 +86,8 @@ pub(super) fn parse_http_receiver(
     Some(RawDeliveryMethod::Http { url, headers, user, expect, payload })
 }
 
-/// Parses the request payload for a receiver of `kind`. `headers` selects between form and JSON encoding.
+/// Parses the settings for the HTTP request body that is sent to an alert receiver of `kind`. For a generic
+/// webhook, the content type in `headers` selects between form and JSON encoding.
 fn parse_payload(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
@@ -119,7 +120,8 @@ fn parse_payload(
     Some(RawPayload::Body(body, escaping))
 }
 
-/// Parses the user name for Basic authentication (RFC 7617 §2).
+/// Parses an alert receiver's user name for Basic authentication (RFC 7617 §2). Reports an error if it has a
+/// colon, or if the receiver also sets an `Authorization` header (`has_authorization`).
 fn parse_basic_auth_user(
     value: &ConfigValue<'_>,
     has_authorization: bool,

@@ -327,8 +327,9 @@ fn char_strings_len(wire: &[u8], max_count: usize) -> Option<usize> {
     (1..=max_count).contains(&count).then_some(offset)
 }
 
-/// Parses `count` groups of hexadecimal digits separated by `separator`, and appends them to `out`. Each
-/// group has `digits` digits, or at most that many in a locator.
+/// Parses `count` groups of hexadecimal digits separated by `separator`, as in EUI48 or L64 records, and
+/// appends their bytes to `out`. Each group has `digits` digits, but colon-separated groups may omit leading
+/// zeros (RFC 6742).
 fn parse_hex_groups(
     fields: &mut RdataCursor<'_>,
     field_name: &str,

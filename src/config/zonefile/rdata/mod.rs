@@ -30,8 +30,8 @@ use crate::zonefile::rdata::fields::RdataCursor;
 use crate::zonefile::rdata::types::rdata_layout;
 use steerdns_core::dns::wire::rdata_rules::follows_type_rules;
 
-/// Formats uncompressed RDATA for a zone file. Uses the generic hexadecimal form (RFC 3597 §5) if `domain`
-/// does not support the type.
+/// Formats uncompressed RDATA for a zone file. Uses the generic hexadecimal form (RFC 3597 §5) if the
+/// `domain` crate does not support the type.
 pub fn format_wire_rdata(rtype: u16, wire: &[u8]) -> String {
     let mut parser = Parser::from_ref(wire);
     match ZoneRecordData::<_, ParsedName<_>>::parse_rdata(Rtype::from_int(rtype), &mut parser) {

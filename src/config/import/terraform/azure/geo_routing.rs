@@ -13,7 +13,8 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivision};
 
-/// Converts geographic routing. The most specific location wins, and its clients get no other endpoint.
+/// Combines the `endpoints` of an Azure Traffic Manager profile with geographic routing into rules by client
+/// location. The most specific location wins, and its clients get no other endpoint.
 pub(super) fn convert_geographic_routing(
     endpoints: Vec<(&SourceValue, SiteRouting)>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -59,8 +60,9 @@ pub(super) fn convert_geographic_routing(
     combined
 }
 
-/// Converts subnet routing. An endpoint without subnets serves all other clients, and is the fallback for
-/// endpoints that are down.
+/// Combines the `endpoints` of an Azure Traffic Manager profile with subnet routing into rules by client
+/// network. An endpoint without subnets serves all other clients, and is the fallback for endpoints that are
+/// down.
 pub(super) fn convert_subnet_routing(
     endpoints: Vec<(&SourceValue, SiteRouting)>,
     diagnostics: &mut Vec<Diagnostic>,

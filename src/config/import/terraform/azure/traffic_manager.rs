@@ -174,7 +174,8 @@ impl<'s> TrafficManagers<'s> {
             .find_map(|key| self.find_profile(string_attr(endpoint, key)?))
     }
 
-    /// Returns the routing of a profile among its endpoints. `depth` counts the enclosing profiles.
+    /// Converts an Azure Traffic Manager profile into its endpoints' addresses and the rules that assign
+    /// clients to them. `depth` counts the enclosing profiles.
     fn convert_profile(
         &mut self,
         profile: &'s TerraformResource,
@@ -273,8 +274,9 @@ impl<'s> TrafficManagers<'s> {
         combined
     }
 
-    /// Returns the site of an endpoint, or the routing of its nested profile. The result has no sites if the
-    /// endpoint is skipped with a warning.
+    /// Converts an endpoint of the Azure Traffic Manager `profile` into one site (address group), or into the
+    /// sites and rules of the profile that it points to. The result has no sites if the endpoint is skipped
+    /// with a warning.
     fn convert_endpoint(
         &mut self,
         endpoint: &TerraformResource,

@@ -29,8 +29,8 @@ struct BalancerPools<'a> {
 }
 
 impl<'a> BalancerPools<'a> {
-    /// Returns the site indexes of the pools `ids`, converting each on first use. Warns about pools that are
-    /// not in the imported files.
+    /// Returns the indexes of the sites (address groups) for the Cloudflare load balancer pools `ids`,
+    /// converting each pool on first use. Warns about pools that are not in the imported files.
     fn find_or_add_sites(&mut self, ids: &[&'a str], diagnostics: &mut Vec<Diagnostic>) -> Vec<usize> {
         let site = |id: &&'a str| {
             self.ids.iter().position(|known| known == id).or_else(|| {
@@ -152,7 +152,8 @@ fn pool_lists<'v>(balancer: &'v SourceValue, key: &str, code_key: &str) -> Vec<(
     lists
 }
 
-/// Returns the country rules, followed by the region rules. `default_sites` serve all other clients.
+/// Converts a Cloudflare load balancer's `country_pools`, followed by its `region_pools`, into steering
+/// rules. `default_sites` are the indexes of the converted pools that serve all other clients.
 fn build_geo_rules(
     pools: &mut BalancerPools<'_>,
     default_sites: &[usize],

@@ -19,7 +19,8 @@ const ORIGIN_ATTRIBUTES: &str = "address enabled weight header disabled_at flatt
 const MONITOR_ATTRIBUTES: &str = "type method path port expected_codes expected_body header interval timeout retries consecutive_down \
     consecutive_up allow_insecure";
 
-/// Converts a pool into a site. Disabled origins, and all origins of a disabled pool, get a `down` override.
+/// Converts a Cloudflare load balancer pool into a site (a future cluster) with one node per origin server.
+/// Disabled origins, and all origins of a disabled pool, get a `down` override.
 pub(super) fn convert_pool(
     pool: &SourceValue,
     state: &TerraformState,
