@@ -10,7 +10,9 @@ use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::dns::wire::query::HEADER_LEN;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Returns `endpoints` with the client address replaced by 0.0.0.0 if `query` is privileged or malformed.
+/// Keeps a client whose address cannot be trusted from passing address-based ACLs. Returns `endpoints` with
+/// the client address replaced by 0.0.0.0 if `query` is malformed or needs permission: a `_why` debugging
+/// query, a zone transfer, or any opcode other than QUERY.
 pub(crate) fn mask_client_if_privileged(query: &[u8], endpoints: ExchangeEndpoints) -> ExchangeEndpoints {
     let mut endpoints = endpoints;
     if is_privileged_query(query).unwrap_or(true) {

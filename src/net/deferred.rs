@@ -24,7 +24,8 @@ pub struct SlowPathJob {
 /// Sends a response to the client.
 type ResponseCallback = Box<dyn FnOnce(&[u8]) + Send>;
 
-/// Creates a slow path queue for `capacity` queries (at least 1), and returns both ends.
+/// Creates the queue for queries that cannot be answered immediately, because they wait for the first probes,
+/// a signature or the disk, for example. It holds `capacity` queries (at least 1). Returns both ends.
 pub fn slow_path_channel(capacity: usize) -> (SlowPathSender, mpsc::Receiver<SlowPathJob>) {
     let (sender, receiver) = mpsc::channel(capacity.max(1));
     (SlowPathSender(sender), receiver)

@@ -57,7 +57,8 @@ const MAX_PASSTHROUGH_PARAMS: usize = 16;
 /// some players.
 const MAX_BACKOFF_TTL_SECS: u32 = 300;
 
-/// Returns the steering manifest for `service`, and records the throughput that the player reports.
+/// Returns the HLS or DASH Content Steering manifest that tells a video player which clusters to use for
+/// `service`, and records the throughput that the player reports.
 pub(super) async fn handle_get(
     context: &HttpConnectionContext,
     request: &HttpRequestInfo,
@@ -140,9 +141,9 @@ struct PlayerReport<'a> {
     current: Option<(ClusterId, u64)>,
 }
 
-/// Parses the player's state from the query parameters. A player without `RELOAD-URI` is assumed to have last
-/// polled at `assumed_last_request` (Unix seconds), and to be playing if it uses a pathway other than its
-/// playlist's.
+/// Parses from a Content Steering request's query parameters which clusters (pathways) a video player has
+/// used and is playing from. A player without `RELOAD-URI` is assumed to have last polled at
+/// `assumed_last_request` (Unix seconds), and to be playing if it uses a pathway other than its playlist's.
 fn parse_player_report<'a>(
     request: &'a HttpRequestInfo,
     inventory: &Inventory,
@@ -171,8 +172,9 @@ fn parse_time_param(request: &HttpRequestInfo, key: &str) -> Option<u64> {
     request.param(key)?.parse().ok()
 }
 
-/// Builds the query string of `RELOAD-URI` from the current `query`. Parameters that neither this server nor
-/// the player's engine adds are copied byte for byte, because a proxy may have signed them.
+/// Builds the query string of a Content Steering manifest's `RELOAD-URI`: the playlist's pathway ID `base`,
+/// the time of this request, and when the next is due. Parameters of the current `query` that neither this
+/// server nor the player's engine adds are copied byte for byte, because a proxy may have signed them.
 fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) -> String {
     let is_passthrough = |pair: &&str| {
         let key = form_urlencoded::parse(pair.as_bytes()).next().map(|(key, _)| key).unwrap_or_default();
@@ -187,9 +189,9 @@ fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) ->
     reload_query + &format!("&asked={unix_secs}&due={}", unix_secs + u64::from(ttl_secs))
 }
 
-/// Parses the pathways that a player has used since its last request, with their throughputs in bit/s. The
-/// current one is last. `param` looks up a query parameter. DASH players list several pathways, and some
-/// quote the values.
+/// Parses the Content Steering pathways (cluster names) that a video player has used since its last request,
+/// with their throughputs in bit/s. The current one is last. `param` looks up a query parameter. DASH players
+/// list several pathways, and some quote the values.
 fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(&'a str, Option<f64>)> {
     let list = |keys: [&str; 2]| {
         let value = keys.into_iter().find_map(&param).unwrap_or_default();
@@ -200,8 +202,9 @@ fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(
     reports.filter(|(key, _)| !key.is_empty()).take(MAX_REPORTED_PATHWAYS).collect()
 }
 
-/// Builds `PATHWAY-PRIORITY` and `PATHWAY-CLONES` (clones of `base`). Clusters that are out of rotation get a
-/// clone too, because video.js ignores clones added later.
+/// Builds a Content Steering manifest's `PATHWAY-PRIORITY` (cluster names, best first) and `PATHWAY-CLONES`
+/// (copies of the playlist's pathway `base` with each cluster's hostname). Clusters that are out of rotation
+/// get a clone too, because video.js ignores clones added later.
 fn build_priority_and_clones<'p>(
     inventory: &'p Inventory,
     pathway_set: &PathwayRanking,
@@ -225,8 +228,9 @@ fn build_priority_and_clones<'p>(
     (priority, clones)
 }
 
-/// Extends `ttl_secs` for a player that reloads well before `due` (Unix seconds), by more each time. If `due`
-/// is further away than the maximum TTL, a clock was wrong, and no backoff applies.
+/// Returns the TTL for a Content Steering manifest: `ttl_secs`, extended by more each time for a player that
+/// reloads well before `due` (Unix seconds). If `due` is further away than the maximum TTL, a clock was
+/// wrong, and no backoff applies.
 fn apply_polling_backoff(ttl_secs: u32, due: Option<u64>, unix_secs: u64) -> u32 {
     let early_secs = due.map_or(0, |due| due.saturating_sub(unix_secs));
     let early_secs =

@@ -142,7 +142,8 @@ struct DeferredReplySender {
 }
 
 impl DeferredReplySender {
-    /// Passes `message` to the connection by storing it and dropping the sender.
+    /// Hands the response `message` for a deferred query back to its TCP or TLS connection. It is stored here
+    /// and delivered when `self` is dropped.
     fn send_response(mut self, message: &[u8]) {
         self.response = Some(message.into());
     }
@@ -300,7 +301,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         }
     }
 
-    /// Polls for the next event: a slow path response, or input from the client.
+    /// Polls for the next event: the response to a query that was deferred because it could not be answered
+    /// immediately, or input from the client.
     fn poll_event(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
         if let Some(deferred_responses) = &mut self.deferred_responses
             && let Poll::Ready(Some(answer)) = deferred_responses.rx.poll_recv(cx)
@@ -432,8 +434,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Ok(())
     }
 
-    /// Hands a query to the slow path and returns `None`. If that is full, writes SERVFAIL to `buf` and
-    /// returns its length, because a TCP client would otherwise keep waiting.
+    /// Hands a query that cannot be answered immediately to the slow path queue and returns `None`. If that
+    /// is full, writes SERVFAIL to `buf` and returns its length, because a TCP client would otherwise keep
+    /// waiting.
     #[cold]
     fn defer_query(
         &mut self,

@@ -110,7 +110,8 @@ impl ConnectionTable {
     }
 }
 
-/// Allocates a slot for a connection from `peer`, and spawns the future that `run` returns on this thread.
+/// Registers a connection from `peer` in `shared_table`, and spawns the future that `run` returns on this
+/// thread. `run` receives the handle to the connection's table entry.
 pub(super) fn spawn_connection<F>(
     shared_table: &Rc<RefCell<ConnectionTable>>,
     peer: IpAddr,

@@ -54,8 +54,8 @@ impl ThreadResponder {
 }
 
 impl ThreadResponder {
-    /// Answers `query` immediately or hands it to the slow path. Responds with SERVFAIL if the slow path is
-    /// full.
+    /// Answers `query` immediately, or queues it for the slow path (the task for queries that need signing or
+    /// disk access, or must wait). Responds with SERVFAIL if that queue is full.
     fn handle_query(
         &mut self,
         counters: &QueryCounters,
@@ -87,8 +87,8 @@ impl ThreadResponder {
     }
 }
 
-/// Answers one query for a transport that does its own framing, waiting for the slow path if necessary.
-/// Returns `None` if the query gets no response.
+/// Answers one query for a transport that does its own framing, waiting if it is deferred to the slow path
+/// (for example, for DNSSEC signing). Returns `None` if the query gets no response.
 pub(crate) async fn answer_single_query(
     responder: &RefCell<ThreadResponder>,
     counters: &QueryCounters,

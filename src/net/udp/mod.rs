@@ -112,8 +112,9 @@ pub(crate) trait DatagramBatch {
     fn control_message(&self, index: usize) -> Box<[u8]>;
 }
 
-/// Answers the first `received` datagrams of `batch`, at most [`BATCH_SIZE`]. Slow path responses are sent
-/// later through `socket`.
+/// Answers the first `received` datagrams of `batch`, at most [`BATCH_SIZE`], writing each response over its
+/// query. Queries that cannot be answered at once (for example, those that need signing) go to the slow path,
+/// which responds later through `socket`.
 #[inline(always)]
 #[expect(
     clippy::too_many_arguments,
@@ -136,8 +137,8 @@ pub(crate) fn answer_batch(
     }
 }
 
-/// Answers the first `received` datagrams on the fast path, without the query tap. After a panic, responds to
-/// that query with SERVFAIL and continues with the next.
+/// Answers the first `received` datagrams in place on the fast path, without copying them for dnstap or the
+/// query log. After a panic, responds to that query with SERVFAIL and continues with the next.
 #[expect(
     clippy::too_many_arguments,
     reason = "the per-batch state is destructured once and passed as separate borrows"
@@ -241,8 +242,8 @@ fn answer_batch_tapped(
     }
 }
 
-/// Hands the query of datagram `index` to the slow path, which responds through `socket`. Drops and counts it
-/// if the queue is full.
+/// Queues the query of datagram `index` for the slow path (the task for queries that cannot be answered at
+/// once), which responds through `socket`. Drops and counts it if the queue is full.
 #[cold]
 fn defer_query(
     batch: &impl DatagramBatch,

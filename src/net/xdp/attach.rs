@@ -113,9 +113,9 @@ pub fn lookup_usable_interface(interface: &str, listen: &[SocketAddr]) -> Result
 }
 
 impl XdpAttachment {
-    /// Attaches the filter to `interface` to redirect queries for the bound addresses in `listen`. Returns
-    /// the attachment and one queue per receive queue; queries wait there until a thread serves it.
-    /// `zero_copy` allows zero-copy mode if the driver supports it.
+    /// Attaches an XDP program to `interface` that redirects queries for the bound addresses in `listen` to
+    /// AF_XDP sockets. Returns the attachment and one queue per receive queue; queries wait there until a
+    /// thread serves it. `zero_copy` allows zero-copy mode if the driver supports it.
     pub fn attach(
         interface: &str,
         listen: &[SocketAddr],
@@ -224,7 +224,8 @@ impl Drop for XdpAttachment {
 }
 
 impl DestinationMap {
-    /// Updates the BPF map to contain exactly `destinations`.
+    /// Updates the BPF map of addresses whose packets the XDP filter redirects to us, so that it contains
+    /// exactly `destinations`.
     fn replace_entries(&mut self, destinations: BTreeSet<SocketAddr>) -> Result<(), XdpError> {
         let update_error =
             |error| XdpError::Syscall("the filter cannot follow the machine's addresses", error);

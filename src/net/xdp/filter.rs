@@ -82,8 +82,9 @@ const IP_OFFSET: i16 = ETHERNET_HEADER_LEN as i16;
 /// The offset of the key on the stack.
 const KEY_OFFSET: i16 = -(KEY_LEN as i16);
 
-/// Assembles the filter for `interface`. The `addresses` map has a [`destination_key`] for each destination
-/// to redirect, and the `sockets` map has the socket of each receive queue.
+/// Assembles the XDP program that redirects DNS queries on `interface` to AF_XDP sockets and passes all other
+/// frames to the kernel. The `addresses` map has a [`destination_key`] for each destination to redirect, and
+/// the `sockets` map has the socket of each receive queue.
 pub(super) fn assemble_filter(
     interface: &XdpInterface,
     addresses: BorrowedFd<'_>,
@@ -157,8 +158,8 @@ impl BpfAssembler {
         }
     }
 
-    /// Emits code that accepts only unfragmented IPv4 UDP packets without options, and stores their
-    /// destination in the key.
+    /// Emits code that accepts only unfragmented IPv4 UDP packets without options, and copies their
+    /// destination address and port to the stack as the key for a BPF map lookup.
     fn emit_ipv4_checks(&mut self) {
         self.emit_bounds_check(ETHERNET_HEADER_LEN + IPV4_HEADER_LEN + UDP_HEADER_LEN);
         self.emit_field_check(U8, IP_OFFSET, IPV4_VERSION_IHL.into());
@@ -172,8 +173,8 @@ impl BpfAssembler {
         self.emit_copy_to_key(U16, IP_OFFSET + IPV4_HEADER_LEN as i16 + 2, 16);
     }
 
-    /// Emits code that accepts only IPv6 UDP packets without extension headers, and stores their destination
-    /// in the key.
+    /// Emits code that accepts only IPv6 UDP packets without extension headers, and copies their destination
+    /// address and port to the stack as the key for a BPF map lookup.
     fn emit_ipv6_checks(&mut self) {
         self.emit_bounds_check(ETHERNET_HEADER_LEN + IPV6_HEADER_LEN + UDP_HEADER_LEN);
         self.emit_field_check(U8, IP_OFFSET + 6, UDP_PROTOCOL.into());

@@ -99,6 +99,8 @@ struct QueryFrame {
 }
 
 impl XdpQueue {
+    /// Creates the state for serving the receive queue that `socket` is bound to, with an empty batch and
+    /// zeroed counters.
     pub(super) fn new(socket: XdpSocket, link_state: Arc<LinkState>) -> XdpQueue {
         let queries = Vec::with_capacity(BATCH_SIZE);
         XdpQueue {
@@ -256,8 +258,8 @@ struct ListenerBatch<'q> {
 }
 
 impl<'q> ListenerBatch<'q> {
-    /// Borrows the queries of `queue` from index `first` on, and copies them to the large buffers, if there
-    /// are any.
+    /// Borrows the queries of `queue` from index `first` on as one batch. If the queue has separate buffers
+    /// for responses too large for a frame, copies the queries into them.
     #[inline]
     fn new(queue: &'q mut XdpQueue, first: usize) -> ListenerBatch<'q> {
         let XdpQueue { socket, link_state, queries, large_buffers, .. } = queue;

@@ -123,7 +123,8 @@ impl XdpSocket {
         });
     }
 
-    /// Returns the bytes of `frame`, followed by the rest of its chunk.
+    /// Returns the bytes of `frame`, followed by the rest of its fixed-size UMEM buffer, so that a longer
+    /// response can be written in place.
     #[inline]
     pub(crate) fn frame_buffer_mut(&mut self, frame: &XdpFrame) -> &mut [u8] {
         assert!(frame.offset < UMEM_SIZE, "the kernel returns the chunks that it was given");
