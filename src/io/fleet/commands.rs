@@ -89,8 +89,8 @@ pub enum FleetCommand {
 }
 
 impl FleetCommand {
-    /// Returns the command's subject. Of several commands with the same subject, only the newest is in
-    /// effect.
+    /// Returns the key that names what the command applies to, such as `override fra` or `commit`. Of several
+    /// commands with the same subject, only the newest is in effect.
     pub fn subject(&self) -> String {
         match self {
             FleetCommand::Override { target, .. } => format!("override {target}"),
@@ -180,13 +180,15 @@ impl CommandEnvelope {
             .saturating_sub(self.age(now_ms, clock_offset_ms))
     }
 
-    /// Returns the ordering key: clock, then author. Of two commands for one subject, the higher rank wins.
+    /// Returns the key that orders operator commands: the logical clock, then the name of the issuing server.
+    /// Of two commands that apply to the same thing, the one with the higher key wins.
     pub fn rank(&self) -> (u64, &str) {
         (self.clock, &self.author)
     }
 
-    /// Returns the [`CommandEnvelope::seen_clocks`] of a command that supersedes this one: this command plus
-    /// those it had seen, limited to the most recent authors.
+    /// Returns the [`CommandEnvelope::seen_clocks`] for a command that supersedes this one: by issuing
+    /// server, the logical clocks of this command and of those it had seen, limited to the most recent
+    /// servers. They let peers tell a deliberate replacement from a conflict.
     pub fn seen_clocks_for_successor(&self) -> BTreeMap<Arc<str>, u64> {
         let mut seen = self.seen_clocks.clone();
         seen.insert(Arc::clone(&self.author), self.clock);
@@ -270,7 +272,9 @@ fn signing_input(text: &str) -> String {
 pub(super) mod tests {
     use super::*;
 
-    /// Builds an unsigned override of `sin` that never expires. `clock` is also its time in milliseconds.
+    /// Builds an unsigned test command that overrides the health of the cluster `sin` with `verdict` and
+    /// never expires. `clock` is both its logical clock and its time in milliseconds, and `seen` lists the
+    /// commands that it supersedes, by author and clock.
     pub(crate) fn override_envelope(
         author: &str,
         clock: u64,

@@ -20,7 +20,8 @@ pub(super) struct PushFrameBuilder {
 }
 
 impl PushFrameBuilder {
-    /// Creates an empty builder for values of `generation`; see [`GossipEntry`].
+    /// Creates an empty builder for frames that send urgent values straight to peers, bypassing gossip.
+    /// `generation` identifies the current run of this server's gossip engine; see [`GossipEntry`].
     pub(super) fn new(generation: u64) -> PushFrameBuilder {
         PushFrameBuilder { generation, frames: Vec::new() }
     }
@@ -43,8 +44,8 @@ impl PushFrameBuilder {
     }
 }
 
-/// Parses a direct push frame from server `owner`, stopping at the first malformed entry. Returns `None` for
-/// any other kind of frame.
+/// Parses a frame of key-value entries that server `owner` sent directly, bypassing gossip. Stops at the
+/// first malformed entry. Returns `None` for any other kind of frame.
 pub(super) fn parse_push_frame(owner: &Arc<str>, frame: &[u8]) -> Option<Vec<GossipEntry>> {
     let mut rest = frame.strip_prefix(PUSH_MAGIC)?;
     let (mut entries, generation) = (Vec::new(), u64::deserialize(&mut rest).ok()?);

@@ -361,8 +361,8 @@ impl TransportState {
         lock_ignore_poison(&self.names).values().cloned().collect()
     }
 
-    /// Skips a value of server `from` that is too long to gossip, if `message` reveals one, and requests the
-    /// values after it.
+    /// Works around a value of server `from` that is too long to gossip and therefore blocks its later
+    /// values. If the received `message` reveals one, skips it and requests the values after it.
     fn skip_oversized_value(&self, from: &Arc<str>, message: &ChitchatMessage) {
         let engine = lock_ignore_poison(&self.engine).clone();
         // If the engine is busy, the next message will do.

@@ -69,7 +69,9 @@ pub struct MemberState {
     pub notifications: BTreeMap<String, Arc<NotificationRecord>>,
 }
 
-/// Encodes the failback states of a server's pools as one gossip value per cluster.
+/// Encodes, as one JSON gossip value per cluster, this server's manual failback states: whether each pool (a
+/// cluster's addresses for one health check and IP family) has failed and waits for an operator to send its
+/// clients back.
 pub fn encode_failback_values(states: &FailbackRecords) -> BTreeMap<Arc<str>, String> {
     let mut values: BTreeMap<Arc<str>, Vec<Value>> = BTreeMap::new();
     for (PoolName { cluster, check, family }, FailbackRecord { round, has_failed, is_unsynced: is_new }) in
@@ -81,8 +83,8 @@ pub fn encode_failback_values(states: &FailbackRecords) -> BTreeMap<Arc<str>, St
     values.into_iter().map(|(cluster, states)| (cluster, Value::from(states).to_string())).collect()
 }
 
-/// Splits a gossip key after its first slash into kind and subject. The subject is empty if there is no
-/// slash.
+/// Splits a gossip key after its first slash into the kind of value (with the slash) and what the value is
+/// about. The second part is empty if there is no slash.
 pub fn split_gossip_key(key: &str) -> (&str, &str) {
     key.split_at(key.find('/').map_or(key.len(), |slash| slash + 1))
 }
@@ -92,8 +94,8 @@ fn parse_json_or_default<T: DeserializeOwned + Default>(text: &str) -> T {
 }
 
 impl MemberState {
-    /// Parses `text` and replaces the previous value for `key`. Ignores unknown keys, such as those of newer
-    /// releases.
+    /// Updates what is known about a fleet server from the value `text` that it gossiped under `key`,
+    /// replacing the previous value. Ignores unknown keys, such as those of newer releases.
     pub(super) fn apply_value(&mut self, key: &str, text: &str) {
         match split_gossip_key(key) {
             (SUMMARY_KEY, _) => self.summary = parse_json_or_default(text),

@@ -44,8 +44,8 @@ pub const CERTIFICATE_KEY: &str = "certificate";
 /// The gossip key of the heartbeat that a server writes every second: its Unix time in milliseconds.
 pub const HEARTBEAT_KEY: &str = "pulse";
 
-/// Signs `value` for `key` and returns its wire form: stamp, signature and value. `stamp` must increase with
-/// every write.
+/// Signs a gossip `value` for `key` and returns its wire form: stamp, signature and value. `stamp` is a
+/// version number that prevents replay, and must increase with every write.
 pub fn sign_value(signer: &FleetSigner, key: &str, stamp: u64, value: &str) -> String {
     let signature = signer.sign(&signing_input(&signer.name, key, stamp, value));
     format!("{stamp:x} {} {value}", STANDARD_NO_PAD.encode(signature.0))
@@ -79,7 +79,8 @@ pub fn sign_and_split_value(
     parts.iter().enumerate().map(part).collect()
 }
 
-/// Builds the text that is signed for a value. It binds the value to its owner, key and stamp.
+/// Builds the text that is signed for a gossip value. It binds the value to the publishing server `owner`,
+/// its key and its version number `stamp`.
 fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
     format!("steerdns value\n{owner}\n{key}\n{stamp:x}\n{value}")
 }
@@ -116,8 +117,8 @@ impl FleetMember {
         self.last_seen.is_some_and(|last_seen| now.saturating_duration_since(last_seen) < LIVENESS_TIMEOUT)
     }
 
-    /// Returns whether the server has been reachable long enough that its votes no longer date from a time
-    /// when it was cut off.
+    /// Returns whether the server has been reachable long enough that its votes on node health no longer date
+    /// from a time when it was cut off.
     pub fn is_settled(&self, now: Instant) -> bool {
         self.alive_since.is_some_and(|since| now.saturating_duration_since(since) >= SETTLE_TIME)
     }
@@ -146,8 +147,8 @@ impl FleetMember {
         }
     }
 
-    /// Returns whether `stamp` is newer than that of the stored value for `key`. After a long silence, an
-    /// older stamp is accepted too.
+    /// Returns whether a gossip value with version number `stamp` is newer than the stored value for `key`,
+    /// and so is not a replay. After the server has been silent for long, an older stamp is accepted too.
     fn is_fresh_stamp(&self, key: &str, stamp: u64, now: Instant) -> bool {
         let allows_reset = self
             .last_seen
@@ -155,7 +156,8 @@ impl FleetMember {
         self.values.get(key).is_none_or(|(last, _)| stamp > *last || allows_reset && stamp < *last)
     }
 
-    /// Stores and parses a value. Returns `false` if that would exceed the per-server limits.
+    /// Stores and parses a value that this fleet member gossiped under `key`, with version number `stamp`.
+    /// Returns `false` if that would exceed the per-server limits on the number and size of values.
     fn store_value(&mut self, key: &str, stamp: u64, value: &Arc<str>) -> bool {
         let last = self.values.get(key).map(|(_, value)| value.len());
         let total_bytes = self.value_bytes - last.unwrap_or_default() + value.len();
@@ -168,8 +170,9 @@ impl FleetMember {
         true
     }
 
-    /// Reassembles the value of `key` once all its parts with `stamp` have arrived, and clears the parts.
-    /// `last_part` is the part that just arrived. Returns `None` if the value is incomplete or stale.
+    /// Reassembles the gossip value of `key`, which was split because of its length, once all parts with
+    /// version number `stamp` have arrived, and clears the parts. `last_part` is the part that just arrived.
+    /// Returns `None` if the value is incomplete or stale.
     fn reassemble_parts(&mut self, key: &str, stamp: u64, last_part: &str, now: Instant) -> Option<Arc<str>> {
         let count = last_part.split_once(' ')?.0.parse::<usize>().ok().filter(|count| *count <= MAX_PARTS)?;
         let keys: Vec<String> = (0..count).map(|index| format!("{PART_KEY_PREFIX}{index}/{key}")).collect();

@@ -159,8 +159,8 @@ impl FleetMesh {
         }
     }
 
-    /// Sends a direct push frame to all connected servers. Returns those that it could not be sent to,
-    /// because their queue is full or they run an older release.
+    /// Sends a frame of urgent values directly to all connected servers, bypassing gossip. Returns the
+    /// servers that it could not be sent to, because their queue is full or they run an older release.
     pub fn broadcast_push(&self, message: Vec<u8>) -> Vec<Arc<str>> {
         let (message, links) = (Arc::<[u8]>::from(message), lock_ignore_poison(&self.links));
         let try_send =

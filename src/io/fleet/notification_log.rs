@@ -48,7 +48,8 @@ pub struct DeliveryProgress {
     pub waiting: BTreeMap<u32, u64>,
 }
 
-/// Returns the fleet-wide ID of the notifier called `name`.
+/// Hashes the name of an alert destination into the ID by which all fleet servers refer to it in their shared
+/// log of sent notifications.
 pub fn notifier_id(name: &str) -> u32 {
     stable_digest([name.as_bytes()]) as u32
 }

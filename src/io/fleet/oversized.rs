@@ -34,8 +34,9 @@ struct LastReply {
 }
 
 impl OversizedSkipper {
-    /// Inspects a message from server `from`, and skips one version if its values are blocked. Returns
-    /// whether it did, in which case an immediate new gossip round is worthwhile.
+    /// Inspects a gossip message from server `from` for signs that a value too long to transmit blocks its
+    /// later values, and if so marks the next version of its values as received. Returns whether it did, in
+    /// which case an immediate new gossip round is worthwhile.
     ///
     /// Call it before the engine processes this message, and after it has processed all earlier ones.
     pub(super) fn skip_if_blocked(

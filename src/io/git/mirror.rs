@@ -271,19 +271,21 @@ impl GitMirror {
         Ok(tree)
     }
 
-    /// Returns the ID of the active commit, if its working copy exists.
+    /// Returns the ID of the active commit (the one whose files are served), if its working copy exists.
     pub fn active_commit(&self) -> Option<String> {
         let tree = fs::canonicalize(self.settings.directory.join(CURRENT_LINK)).ok()?;
         Some(tree.file_name()?.to_str()?.to_owned())
     }
 
-    /// Returns the ID of the last active commit, even if its working copy is missing.
+    /// Returns the ID of the commit that was last marked as the one to serve, even if its working copy is
+    /// missing.
     pub fn last_active_commit(&self) -> Option<String> {
         let tree = fs::read_link(self.settings.directory.join(CURRENT_LINK)).ok()?;
         Some(tree.file_name()?.to_str()?.to_owned())
     }
 
-    /// Marks a commit as active for the next start. Its working copy must exist.
+    /// Marks a commit as the one to serve at the next start, by atomically replacing the `current` symlink.
+    /// Its working copy must exist.
     ///
     /// # Errors
     /// Fails on an I/O error.

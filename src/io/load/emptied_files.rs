@@ -16,7 +16,8 @@ use steerdns_config::text::wording::format_value;
 pub struct FileEmptiness(BTreeMap<PathBuf, bool>);
 
 impl FileEmptiness {
-    /// Calls `read` with a wrapper around `file_system` that records which files have content.
+    /// Calls the closure `result` with a wrapper around `file_system` that records whether each file read is
+    /// empty. Returns the closure's value and that record.
     pub(super) fn record_reads<T>(
         file_system: FileSystem<'_>,
         result: impl FnOnce(FileSystem<'_>) -> T,
@@ -31,7 +32,8 @@ impl FileEmptiness {
         (result, FileEmptiness(had_content.into_inner()))
     }
 
-    /// Makes the paths in `working_copy` relative to it. Drops unusable files that other programs write,
+    /// Makes the recorded paths inside the git checkout `working_copy` relative to it, so that they compare
+    /// across commits. Forgets the files written by other programs that `diagnostics` report as unusable,
     /// because servers cache their last good contents.
     pub(super) fn normalize_paths(
         mut self,

@@ -50,7 +50,8 @@ impl FileStamp {
 }
 
 impl FileStamps {
-    /// Records a file's stamp before it is read. If the file is read twice, the first stamp is retained.
+    /// Records a file's size and timestamps before it is read, so that later changes can be detected. If the
+    /// file is read twice, the first record is retained.
     pub(super) fn record_file(&mut self, path: &Path) {
         if !self.files.contains_key(path) {
             self.files.insert(path.to_owned(), FileStamp::from_path(path));
@@ -64,7 +65,8 @@ impl FileStamps {
         self.directories.entry(path.to_owned()).or_insert(names);
     }
 
-    /// Records the current commits of the enclosing working trees.
+    /// Records the size and timestamps of the files in which git tracks the current commit, for each working
+    /// tree that contains the recorded files, so that a new commit can be detected.
     pub(super) fn record_git_heads(&mut self) {
         let files = self
             .git_directories()
@@ -78,7 +80,8 @@ impl FileStamps {
         self.files.iter().filter(|(_, stamp)| stamp.is_some()).map(|(path, _)| &**path)
     }
 
-    /// Returns the current stamps of the same files and directories.
+    /// Returns the current sizes and timestamps of the recorded files and the current listings of the
+    /// recorded directories, for comparison with `self`.
     pub fn rescan(&self) -> FileStamps {
         let mut stamps = FileStamps::default();
         for path in self.files.keys() {

@@ -82,8 +82,8 @@ impl GeoData {
         GeoData { builtin: geoip.active_builtin_table(), ..GeoData::default() }
     }
 
-    /// Returns the locations around an address, and each source's data for them. `locations` is the [merged
-    /// table](GeoData::build_location_table).
+    /// Returns the locations within the /24 or /56 that contains `address`, and what each GeoIP database and
+    /// geofeed says about them. `locations` is the [merged table](GeoData::build_location_table).
     pub fn lookup_vicinity(&self, address: IpAddr, locations: &LocationTable) -> SubnetLocations {
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
@@ -93,7 +93,8 @@ impl GeoData {
         })
     }
 
-    /// Merges all sources into one location table.
+    /// Merges the GeoIP databases, the built-in table and the geofeeds into one table from IP address to
+    /// location.
     pub fn build_location_table(&self) -> LocationTable {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
         let builtin = self.builtin.map(BuiltinTable::load_database);
@@ -201,13 +202,14 @@ impl LoadedGeofeed {
 }
 
 impl ActiveGeoSources {
-    /// Retains the sources from which a load compiled its maps, and drops the databases from memory.
+    /// Retains the geolocation sources of a loaded configuration, for explaining answers later. Keeps the
+    /// geofeeds in memory, but only the paths and checksums of the GeoIP databases.
     pub fn new(GeoData { geofeeds, database_files: files, builtin, .. }: GeoData) -> ActiveGeoSources {
         ActiveGeoSources { geofeeds, databases: files, builtin, read_lock: Mutex::default() }
     }
 
-    /// Returns the locations around an address, and each source's data for them. The cost does not depend on
-    /// the size of the geofeeds.
+    /// Returns the locations within the /24 or /56 that contains `address`, and what each GeoIP database and
+    /// geofeed says about them. The cost does not depend on the size of the geofeeds.
     ///
     /// # Errors
     /// Returns a message if a database cannot be read or has changed since it was loaded.
@@ -254,12 +256,13 @@ impl ActiveGeoSources {
         self.builtin == Some(BuiltinTable::Countries)
     }
 
-    /// Returns the built-in table, if in use.
+    /// Returns which GeoIP table built into the program (countries or regions) is in use, if any.
     pub fn builtin(&self) -> Option<BuiltinTable> {
         self.builtin
     }
 
-    /// Returns the checksums of all files, and the fingerprint of the region table if it is in use.
+    /// Returns the checksums of the geofeed and GeoIP database files, followed by the fingerprint of the
+    /// built-in region table if it is in use.
     pub fn checksums(&self) -> impl Iterator<Item = u64> {
         let files = self.geofeeds.iter().map(|feed| &feed.file).chain(&self.databases);
         // The country table is omitted, because fleet members with earlier releases do not report it.

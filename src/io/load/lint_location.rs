@@ -27,8 +27,8 @@ pub(super) enum GeolocationBasis {
     Databases,
 }
 
-/// Adds a note for each cluster that is far from every country of its public addresses, unless its location
-/// already has a diagnostic.
+/// Adds a note for each cluster whose configured location is far from every country in which GeoIP places its
+/// public addresses, unless that location already has a diagnostic.
 pub(super) fn lint_cluster_locations(
     inventory: &Inventory,
     spans: &DefinitionSpans,
@@ -72,8 +72,8 @@ fn address_countries(cluster: &Cluster, locations: &LocationTable) -> BTreeSet<C
     public.filter_map(|ip| locations.lookup(ip).country).collect()
 }
 
-/// Returns whether linking has already reported this location: as [0, 0], or with a diagnostic at the same
-/// span.
+/// Returns whether configuration validation has already reported a cluster's `location`: because it is [0,
+/// 0], or with a diagnostic at the same `span`.
 fn is_already_reported(location: GeoPoint, span: &SourceSpan, diagnostics: &[Diagnostic]) -> bool {
     let is_same_span =
         |other: &SourceSpan| other.range == span.range && other.source.path == span.source.path;

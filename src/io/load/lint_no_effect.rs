@@ -100,7 +100,7 @@ fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
 }
 
 /// Warns about nodes that no override excludes but that appear in no answer, because their weight is too
-/// small for a slot.
+/// small to get any of the 64 equal shares into which clients are divided.
 fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut kinds: BTreeMap<ClusterId, BTreeSet<u16>> = BTreeMap::new();
     for group in &plan.groups {

@@ -98,8 +98,8 @@ struct MapCacheState {
 }
 
 impl MapCache {
-    /// Returns the cached information for the databases at `paths`, if all their files look unchanged. With
-    /// `assume_unchanged`, skips that check.
+    /// Returns the cached checksums and build times of the GeoIP databases at `paths`, if all their files
+    /// look unchanged by size, modification time and last 4 KiB. With `assume_unchanged`, skips that check.
     pub(super) fn unchanged_databases(
         &self,
         state_dir: &Path,
@@ -118,8 +118,8 @@ impl MapCache {
         unchanged.collect()
     }
 
-    /// Returns the map with this fingerprint, from memory or disk. Its clusters are indices into the
-    /// candidates: see [`to_shareable`].
+    /// Returns the cached client-to-cluster map whose inputs hash to `fingerprint`, from memory or disk. It
+    /// holds indices into the policy's candidate clusters instead of cluster IDs: see [`to_shareable`].
     pub(super) fn find_map(&self, state_dir: &Path, fingerprint: u128) -> Option<PolicyMap> {
         let active = lock_ignore_poison(&self.state)
             .active_maps
@@ -136,18 +136,20 @@ impl MapCache {
         }
     }
 
-    /// Returns the active geofeeds.
+    /// Returns the parsed geofeeds of the configuration being served, so that a reload can reuse unchanged
+    /// ones.
     pub(super) fn geofeeds(&self) -> Vec<Arc<LoadedGeofeed>> {
         lock_ignore_poison(&self.state).geofeeds.clone()
     }
 
-    /// Returns the active node orders.
+    /// Returns the served configuration's node orders (which of a cluster's nodes each share of the clients
+    /// prefers), so that a reload recomputes only those whose nodes changed.
     pub(super) fn node_orders(&self) -> AssignmentCache {
         lock_ignore_poison(&self.state).orders.clone()
     }
 
-    /// Records the maps and node orders of `plan` as active, along with the databases and geofeeds that they
-    /// were compiled from.
+    /// Caches, for reuse by the next reload, the client-to-cluster maps and per-cluster node preference
+    /// orders of `plan`, along with the GeoIP databases and geofeeds that they were compiled from.
     pub(super) fn set_active(
         &self,
         plan: &Plan,
@@ -226,8 +228,8 @@ impl CachedDatabaseInfo {
     }
 }
 
-/// Returns a hash of all geolocation sources. It identifies the merged location table and is part of each
-/// map's fingerprint.
+/// Returns a hash of all geolocation sources. It is the cache key of the merged address-to-location table,
+/// and part of the key of each compiled client-to-cluster map.
 pub(super) fn geo_fingerprint(databases: &[CachedDatabaseInfo], geo_data: &GeoData) -> u64 {
     let databases = databases.iter().map(|database| database.read.checksum).collect();
     geo_fingerprint_from_checksums(geo_data.builtin, databases, &geo_data.geofeeds)
@@ -283,13 +285,14 @@ pub enum MapCacheError {
 }
 
 impl MapCacheUpdate {
-    /// Returns the lock to hold while writing the results of a load to the state directory.
+    /// Returns the lock to hold while writing the results of a configuration load to the state directory.
     pub fn write_lock(&self) -> Arc<Mutex<()>> {
         Arc::clone(&self.cache.write_lock)
     }
 
-    /// Verifies the databases that were assumed to be unchanged, writes the active maps and location table,
-    /// and deletes stale cache files.
+    /// Updates the disk cache after a configuration load. Verifies the GeoIP databases that were assumed to
+    /// be unchanged, writes the served client-to-cluster maps and the address-to-location table, and deletes
+    /// stale cache files.
     ///
     /// # Errors
     /// Fails if a database has changed or a file cannot be written.
@@ -304,7 +307,8 @@ impl MapCacheUpdate {
         self.write_cache_files().map_err(MapCacheError::WriteFailed)
     }
 
-    /// Writes the active maps, the location table and the database index, and deletes stale cache files.
+    /// Writes the served client-to-cluster maps, the address-to-location table and the index of GeoIP
+    /// databases to the cache directory, and deletes stale cache files.
     fn write_cache_files(&self) -> io::Result<()> {
         let directory = self.state_dir.join(CACHE_DIR);
         private_dir::create_private_dir(&directory)?;
@@ -345,8 +349,8 @@ impl MapCacheUpdate {
         Ok(())
     }
 
-    /// Writes the location table if it is missing and fits in the cache together with `map_bytes` of maps.
-    /// Returns whether it is on disk and fits.
+    /// Writes the address-to-location table to the disk cache if it is missing there and fits within the size
+    /// limit, of which compiled policies already use `map_bytes`. Returns whether it is on disk and fits.
     fn persist_locations(&self, map_bytes: u64) -> io::Result<bool> {
         let path = cache_file_path(&self.state_dir, self.geo_fingerprint.into(), LOCATIONS_EXTENSION);
         if let Ok(metadata) = fs::metadata(&path) {

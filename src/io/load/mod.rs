@@ -90,7 +90,8 @@ pub struct LoadedConfig {
 }
 
 impl LoadedConfig {
-    /// Rejects the configuration unless all expectations are met.
+    /// Rejects the configuration unless all of the operator's `[[expect]]` assertions (which clients must get
+    /// which clusters) hold.
     ///
     /// # Errors
     /// Returns the failed expectations and all warnings.
@@ -165,7 +166,8 @@ pub struct TrackedLoad {
 const MAX_LOAD_ATTEMPTS: usize = 3;
 
 impl<'a> ConfigLoader<'a> {
-    /// Creates a loader for the local file system that reads repository files from the active working copy.
+    /// Creates a loader for the local file system. If zones come from a git repository, it reads them from
+    /// the checkout of the commit being served.
     pub fn new(config_path: &'a Path) -> ConfigLoader<'a> {
         ConfigLoader {
             find_active_copy: &resolve_active_copy,
@@ -173,7 +175,8 @@ impl<'a> ConfigLoader<'a> {
         }
     }
 
-    /// Creates a loader for any file system, with no active working copy.
+    /// Creates a loader that reads from any `file_system`, and does not look for a checkout of the configured
+    /// git repository.
     pub fn from_file_system(file_system: FileSystem<'a>, config_path: &'a Path) -> ConfigLoader<'a> {
         let (find_active_copy, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
         ConfigLoader {
@@ -345,7 +348,8 @@ impl<'a> ConfigLoader<'a> {
         attempt
     }
 
-    /// Calls `read` with a copy of this loader that records which files and directories are read.
+    /// Calls the closure `result` with a copy of this loader that records which files and directories are
+    /// read. Returns the closure's value and that record.
     fn track_reads<T>(self, result: impl FnOnce(ConfigLoader<'_>) -> T) -> (T, FileStamps) {
         let stamps = RefCell::new(FileStamps::default());
         let read_file = |path: &Path| {
@@ -365,7 +369,8 @@ impl<'a> ConfigLoader<'a> {
     }
 }
 
-/// Resolves the symlink to the active working copy. Called once for the whole load.
+/// Resolves the `current` symlink to the checkout of the git commit being served. Called once for the whole
+/// configuration load.
 fn resolve_active_copy(git: &GitConfig) -> Option<PathBuf> {
     fs::canonicalize(git.directory.join(CURRENT_LINK)).ok()
 }
@@ -392,8 +397,9 @@ pub struct LoadedTopology {
 }
 
 impl ConfigLoader<'_> {
-    /// Loads the clusters and the geolocation data. RTT tables may be missing or invalid, because a new one
-    /// is about to be written: a redirection such as `>geoip/rtt.csv` has already truncated it.
+    /// Loads the clusters, policies and geolocation data, for a command that generates a table of round-trip
+    /// times (RTT). RTT tables may be missing or invalid, because a new one is about to be written: a
+    /// redirection such as `>geoip/rtt.csv` has already truncated it.
     ///
     /// # Errors
     /// Returns the errors in all other files.
@@ -425,7 +431,8 @@ impl ConfigLoader<'_> {
         })
     }
 
-    /// Reads, links and validates the configuration, and returns the contents of its files.
+    /// Reads and validates the configuration, including the references between its files, and returns the
+    /// contents of those files.
     ///
     /// # Errors
     /// Returns the errors in the configuration.
@@ -520,8 +527,9 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 
-/// Loads the configuration without GeoIP databases and geofeeds, with one ranked list for all clients of a
-/// policy. That is enough to answer names that are not steered. Returns `None` if a file has an error.
+/// Loads the configuration without GeoIP databases and geofeeds, so all clients of a policy get the same
+/// cluster. That is enough to answer names that are not steered by location. Returns `None` if a file has an
+/// error.
 pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
     let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
     let validated = validated.filter(|_| !has_errors(&diagnostics))?;

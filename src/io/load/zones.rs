@@ -16,13 +16,14 @@ use steerdns_config::zonefile::{ZoneFile, lint_dangling_targets};
 use steerdns_core::dns::wire::name::Name;
 
 impl ConfigLoader<'_> {
-    /// Reads and links all TOML files, master files and RTT tables. The result is `None` if they cannot be
-    /// linked.
+    /// Reads all TOML files, zone master files and round-trip time tables, and resolves the references
+    /// between them. Returns the configuration, or `None` if errors prevent that, and all diagnostics.
     pub(super) fn read_and_link(self) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
         self.read_and_link_with(self.file_system)
     }
 
-    /// Like [`ConfigLoader::read_and_link`], but reads files that are only inspected for a note from
+    /// Reads the configuration files and resolves the references between them, like
+    /// [`ConfigLoader::read_and_link`]. Files that are only inspected to produce a note are read from
     /// `untracked_fs`, so that they are not recorded as part of the load.
     pub(super) fn read_and_link_with(
         self,
@@ -92,7 +93,8 @@ impl<'l> SynthesizedNames<'l> {
         }
     }
 
-    /// Returns whether `name` is one of the owners, or is below a wildcard's parent or a dynamic zone's apex.
+    /// Returns whether the server may answer for `name` without a zone file record: it is a service or
+    /// generated name, or is below the parent of such a wildcard or the apex of a dynamic zone.
     fn covers_name(&self, name: &Name) -> bool {
         let mut ancestors = std::iter::successors(name.parent(), Name::parent);
         self.owners.contains(name) || ancestors.any(|ancestor| self.subtree_roots.contains(&ancestor))

@@ -61,7 +61,9 @@ struct ResolvedAlert {
 /// An alert to report, with its end time if it is resolved.
 type AlertWithEndTime = (Alert, Option<Duration>);
 
-/// Repeatedly passes to `send` all firing alerts, plus the resolutions of previously reported ones.
+/// Keeps an Alertmanager up to date: on every change and periodically, passes to `send` the firing alerts
+/// that match the receiver's filter, plus the resolutions of previously reported ones. Backs off after a
+/// failure, and never returns.
 async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
     destination: &NotifyDestination,
     mut firing: watch::Receiver<Arc<Vec<Alert>>>,

@@ -17,8 +17,9 @@ const WECOM_MAX_TEXT_BYTES: usize = 2048;
 /// mentions.
 const MAX_TEXT_BYTES: usize = 8192;
 
-/// Returns the request path and body, signed for the Unix time `now`. A signature is valid for an hour, so
-/// each attempt gets a new one.
+/// Returns the request path and JSON body that post `notification` to a DingTalk, Feishu or WeCom bot, signed
+/// for the Unix time `now` if the bot has a secret. A signature is valid for an hour, so each attempt gets a
+/// new one.
 pub(super) fn build_request(
     bot: &ChatBotConfig,
     path: &SecretString,

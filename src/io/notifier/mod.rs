@@ -231,9 +231,9 @@ pub async fn run_delivery_loop(
 struct AmbiguousRejections(Option<(Arc<Notification>, usize)>);
 
 impl AmbiguousRejections {
-    /// Turns an ambiguous rejection into a permanent one once it has outlasted all [`RETRY_DELAYS`] (about
-    /// two minutes) and blocks another notification, which the receiver may accept. Returns other errors
-    /// unchanged.
+    /// Gives up on a notification that the receiver keeps rejecting without a clear cause. Makes such an
+    /// `error` permanent once it has outlasted all [`RETRY_DELAYS`] (about two minutes) and `rejected` blocks
+    /// another queued notification, which the receiver may accept. Returns other errors unchanged.
     fn escalate(
         &mut self,
         error: DeliveryError,

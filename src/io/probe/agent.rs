@@ -28,8 +28,8 @@ struct AgentStatus {
     reason: String,
 }
 
-/// Reads the agent's status line and fails if it reports the node as down or is unrecognized. Adds the drain
-/// state and load to `details`.
+/// Reads the status line of an HAProxy agent-check, and fails if it reports the node as down or is
+/// unrecognized. Adds the drain state and load to `details`.
 pub(super) async fn probe_agent(
     mut stream: impl AsyncRead + Unpin,
     details: &mut Vec<ProbeDetail>,
@@ -76,7 +76,8 @@ async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, Prob
     }
 }
 
-/// Parses a status line: case-insensitive tokens separated by whitespace or commas. Ignores unknown tokens.
+/// Parses an HAProxy agent-check status line, such as `up 75%`: case-insensitive tokens separated by
+/// whitespace or commas. Ignores unknown tokens.
 fn parse_status(line: &str) -> AgentStatus {
     let (tokens, reason) = line.split_once('#').unwrap_or((line, ""));
     let mut status = AgentStatus { reason: reason.trim().into(), ..AgentStatus::default() };

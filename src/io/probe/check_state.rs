@@ -23,8 +23,8 @@ pub struct SharedCheckState {
 }
 
 impl SharedCheckState {
-    /// Builds the shared state for a check. If its TLS setup fails, each of its probes reports the reason as
-    /// a local error.
+    /// Builds the state that all probes of a health check share, such as the TLS configuration. If the TLS
+    /// setup fails, each probe reports the reason as an error of this server, not of the probed node.
     pub fn new(check: &HealthCheck) -> SharedCheckState {
         let protocols = match &check.kind {
             CheckKind::Tls(_, protocols) => {
@@ -55,12 +55,13 @@ impl SharedCheckState {
         self.wrapping_key.get_or_init(|| WrappingKey::new(passphrase, salt)).generate_stream_key()
     }
 
-    /// Returns the closer for the connections of `tcp` probes.
+    /// Returns the helper that closes the connections of `tcp` probes gracefully in the background, up to a
+    /// rate limit.
     pub(super) fn closer(&self) -> &GracefulCloser {
         &self.closer
     }
 
-    /// Returns the resolver for target names.
+    /// Returns the DNS resolver for probed nodes that are configured by hostname.
     pub(super) fn resolver(&self) -> &TargetResolver {
         &self.resolver
     }

@@ -33,12 +33,14 @@ pub(super) struct ProbeDeadline {
 }
 
 impl ProbeDeadline {
-    /// Creates a deadline `timeout` from now that stalls do not extend.
+    /// Creates a probe deadline `timeout` from now that is not extended when this process stalls (is paused
+    /// or starved of CPU).
     pub(super) fn from_now(timeout: Duration) -> ProbeDeadline {
         ProbeDeadline::with_clock(StallClock::default(), timeout)
     }
 
-    /// Creates a deadline `timeout` from now that is extended by the stalls that `clock` measures.
+    /// Creates a probe deadline `timeout` from now that is extended by any time for which this process stalls
+    /// (is paused or starved of CPU), as measured by `clock`.
     pub(super) fn with_clock(clock: StallClock, timeout: Duration) -> ProbeDeadline {
         ProbeDeadline {
             started: clock.read(),
@@ -70,24 +72,27 @@ impl ProbeDeadline {
         if self.is_connected.load(Relaxed) { self.connected_timeout } else { self.timeout }
     }
 
-    /// Returns the time since the probe started, excluding stalls.
+    /// Returns the time since the probe started, excluding time in which this process was stalled (paused or
+    /// starved of CPU).
     pub(super) fn elapsed(&self) -> Duration {
         let now = self.clock.read();
         now.time.saturating_duration_since(self.started.time).saturating_sub(self.stall_time_at(now))
     }
 
-    /// Returns how long this server has been stalled since the probe started.
+    /// Returns how long this process has been stalled (paused or starved of CPU) since the probe started.
     pub(super) fn stall_time(&self) -> Duration {
         self.stall_time_at(self.clock.read())
     }
 
-    /// Returns the stall time between the start of the probe and `now`, including any overshoot credit.
+    /// Returns how long this process was stalled (unable to run) between the start of the probe and `now`.
+    /// Includes the extra time granted once to a probe that noticed its deadline late.
     fn stall_time_at(&self, now: StallClockReading) -> Duration {
         now.total_stalled.saturating_sub(self.started.total_stalled)
             + self.overshoot_credit.get().copied().unwrap_or_default()
     }
 
-    /// Returns whether a stall of this server may have caused the failure that just occurred.
+    /// Returns whether the probe failure that just occurred may be due to this process being stalled (paused
+    /// or starved of CPU) rather than to the probed node.
     pub(super) fn may_have_failed_from_stall(&self) -> bool {
         let failure =
             if self.remaining().is_zero() { ProbeFailureKind::Timeout } else { ProbeFailureKind::Error };
@@ -111,13 +116,13 @@ impl ProbeDeadline {
         }
     }
 
-    /// Awaits `future` for at most `duration`, excluding stalls and regardless of the deadline. Returns
-    /// `None` on timeout.
+    /// Awaits `future` for at most `duration`, regardless of the probe's deadline. Time in which this process
+    /// is stalled (unable to run) does not count. Returns `None` on timeout.
     pub(super) async fn wait_for<T>(&self, duration: Duration, future: impl Future<Output = T>) -> Option<T> {
         self.wait_until(self.elapsed() + duration, future).await
     }
 
-    /// Sleeps for `duration`, excluding stalls.
+    /// Sleeps for `duration`, not counting time in which this process is stalled (paused or starved of CPU).
     pub(super) async fn sleep(&self, duration: Duration) {
         self.wait_for(duration, pending::<()>()).await;
     }
@@ -140,14 +145,16 @@ impl ProbeDeadline {
         self.current_timeout().saturating_sub(self.elapsed())
     }
 
-    /// Returns how long to keep a published stream open, so that a server that rejects it only after it
-    /// starts has time to do so. A quarter of the elapsed time is more than a round trip. Half of the
-    /// remaining time is reserved for ending the stream.
+    /// Returns how long a probe keeps its published test stream open, so that a media server that rejects it
+    /// only after it starts has time to do so. That is a quarter of the elapsed time (more than a round trip)
+    /// and at least 250 ms, but at most half of the remaining time, because the rest is reserved for ending
+    /// the stream.
     pub(super) fn stream_hold_time(&self) -> Duration {
         (self.elapsed() / 4).max(MIN_STREAM_HOLD).min(self.remaining() / 2)
     }
 
-    /// Runs one step of a probe. If the deadline expires first, fails with a timeout at `layer`.
+    /// Runs one step of a probe. If the deadline expires first, fails with a timeout attributed to `layer`,
+    /// the name of the protocol step (such as `tls`).
     pub(super) async fn run_step<T>(
         &self,
         layer: &'static str,

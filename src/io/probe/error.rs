@@ -21,18 +21,20 @@ pub(super) enum ProbeError {
 }
 
 impl ProbeError {
-    /// Creates a target failure at `layer`. `message` may contain text from the target: it is sanitized, and
-    /// query strings are redacted.
+    /// Creates an error that blames the probed node for failing at `layer`, the name of a protocol step (such
+    /// as `tls`). `message` may contain text from the node: it is sanitized, and query strings are redacted.
     pub(super) fn at_layer(layer: &'static str, message: impl AsRef<str>) -> ProbeError {
         ProbeError::Target(FailureCause::new(layer, sanitize_line(&redact_query_strings(message.as_ref()))))
     }
 
-    /// Creates the target failure for a refused connection.
+    /// Creates an error that blames the probed node for refusing a connection. `layer` names the protocol
+    /// step that failed.
     pub(super) fn refused(layer: &'static str) -> ProbeError {
         ProbeError::Target(FailureCause::refused(layer))
     }
 
-    /// Converts an I/O error that is known to be the target's fault.
+    /// Converts an I/O error that is known to be the probed node's fault. `layer` names the protocol step
+    /// that failed (such as `tls`).
     pub(super) fn from_target_io(layer: &'static str, error: &io::Error) -> ProbeError {
         match error.kind() {
             io::ErrorKind::ConnectionRefused => ProbeError::refused(layer),
@@ -40,8 +42,8 @@ impl ProbeError {
         }
     }
 
-    /// Converts an I/O error on an established connection. Running out of buffers or memory is a local error;
-    /// anything else is a target failure.
+    /// Converts an I/O error on an established connection during the protocol step `layer`. Running out of
+    /// buffers or memory is blamed on this server, and anything else on the probed node.
     pub(super) fn from_io(layer: &'static str, error: &io::Error) -> ProbeError {
         match error.raw_os_error() {
             Some(libc::ENOBUFS | libc::ENOMEM) => ProbeError::Local(sanitize_line(&error.to_string())),

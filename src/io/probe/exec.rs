@@ -56,8 +56,8 @@ struct CommandOutput {
     stderr: Vec<u8>,
 }
 
-/// Runs the check's command and evaluates the target by its exit status. Adds any warning and load to
-/// `details`.
+/// Runs an `exec` health check's command, once `slots` (the concurrency limit) admits it, and judges the
+/// probed node by the exit status. Adds any warning and load that the command reports to `details`.
 pub(super) async fn probe_exec(
     spec: &ProbeSpec,
     check: &ExecCheck,
@@ -134,7 +134,8 @@ fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) 
     }
 }
 
-/// Creates a local error from `message`, sanitized and without a trailing colon.
+/// Creates a probe error that blames this server rather than the probed node. `message` is sanitized and
+/// loses any trailing colon.
 fn local_error(message: &str) -> ProbeError {
     ProbeError::Local(super::error::sanitize_line(message.trim_end_matches([' ', ':'])))
 }

@@ -13,7 +13,7 @@ use steerdns_core::health::probe_details::ProbeDetail;
 
 const LAYER: &str = "media";
 
-/// Plays the stream until the configured number of media tags has arrived.
+/// Probes an HTTP-FLV stream by playing it until the configured number of audio or video tags has arrived.
 pub(super) async fn probe_flv(
     probe: &ProbeContext<'_>,
     check: &FlvCheck,

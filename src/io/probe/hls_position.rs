@@ -39,15 +39,16 @@ impl PositionTracker {
         self.newest.is_none()
     }
 
-    /// Records that this server was stalled for `stall` during the probe that reports next. The playlist may
-    /// have advanced in that time, so it does not count toward staleness.
+    /// Records that this process was stalled (unable to run) for `stall` during the probe that reports next.
+    /// The HLS playlist may have advanced in that time, so it does not count toward staleness.
     pub(super) fn discount_stall(&mut self, stall: Duration) {
         self.stall_credit = stall;
     }
 
-    /// Records the position that a probe observed, and returns since when the playlist has been unchanged. A
-    /// position already seen within `max_age` is not an advance, nor is a second backward move without
-    /// progress in between. `age` is the playlist's age, used only on the first probe.
+    /// Records the position (next segment number and part count) at which a probe found a live HLS playlist,
+    /// and returns since when the playlist has been unchanged. A position already seen within `max_age` is
+    /// not an advance, nor is a second backward move without progress in between. `age` is the playlist's
+    /// age, used only on the first probe.
     pub(super) fn observe(
         &mut self,
         position: PlaylistPosition,
@@ -76,7 +77,8 @@ impl PositionTracker {
         unchanged_since + std::mem::take(&mut self.stall_credit)
     }
 
-    /// Records `position` as the playlist's newest position, and returns `unchanged_since`.
+    /// Records `position` as the newest point that the live HLS playlist has reached, and returns
+    /// `unchanged_since`. `has_advanced` is `false` if the playlist moved backward to get there.
     fn set_newest(
         &mut self,
         position: PlaylistPosition,
@@ -87,8 +89,8 @@ impl PositionTracker {
         unchanged_since
     }
 
-    /// Returns the positions that were observed within `max_age` but have been unchanged for longer, most
-    /// recent first.
+    /// Returns the HLS playlist positions (next segment number and part count) that were observed within
+    /// `max_age` but have been unchanged for longer, most recent first.
     pub(super) fn stale_positions(
         &self,
         max_age: Duration,

@@ -54,8 +54,8 @@ pub(super) async fn probe_http(
     Ok(())
 }
 
-/// Returns the request path and headers with the secret key substituted. In the path, the key is
-/// percent-encoded to preserve `&`, `+` and `#`.
+/// Returns the check's request path and headers with `${KEY}` replaced by the secret from `key_file`. In the
+/// path, the key is percent-encoded to preserve `&`, `+` and `#`.
 fn insert_secret_key(check: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
     let encode = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
     let path = secrets

@@ -88,8 +88,8 @@ impl<'q> ProbeRequest<'q> {
 }
 
 impl HttpOrigin {
-    /// Creates the origin for a probe's target, with TLS if the check uses it. `host` is the Host header,
-    /// which defaults to the address.
+    /// Collects what is needed to connect to the HTTP server that `probe` checks, with TLS if the check uses
+    /// it. `host` is the Host header, which defaults to the address.
     pub(super) fn from_probe(
         probe: &ProbeContext<'_>,
         host: Option<&str>,
@@ -272,7 +272,8 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor
     }
 }
 
-/// Converts a hyper error into a target failure at `layer`, with a message for the operator.
+/// Converts a hyper error into a failure of the probed node, with a message for the operator. `layer` names
+/// the protocol step that failed.
 pub(super) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> ProbeError {
     if let Some(io) = error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
         return ProbeError::from_target_io(layer, io);

@@ -98,11 +98,13 @@ impl ProbeContext<'_> {
     }
 }
 
-/// Runs one probe and returns its result, along with any details that it collected.
+/// Runs one health probe and returns its result, along with any details that it collected, such as the node's
+/// load.
 ///
 /// The deadline is `timeout` from now. `HealthCheck::extended_timeout` extends it once the probe has
-/// connected, and a command gets the full time from the moment it acquires a slot. Stalls of this server,
-/// measured by the clock in `target_state`, also extend it.
+/// connected, and an `exec` command gets the full time from the moment the concurrency limit lets it start.
+/// Time in which this process is stalled (unable to run), measured by the clock in `target_state`, also
+/// extends it.
 ///
 /// Dropping the future cancels the probe. Only `target_state` remains, plus, for a few seconds, the
 /// background tasks that end a WHIP, SRT or RTMP session or resolve the target's name.

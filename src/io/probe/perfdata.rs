@@ -4,8 +4,8 @@
 /// Maximum number of entries that are parsed.
 const MAX_ENTRIES: usize = 64;
 
-/// Returns the performance data in a plugin's output: the text after the first `|` on the first line, plus
-/// the text after the first `|` in the remaining lines.
+/// Returns the performance data in a Nagios plugin's output: the text after the first `|` on the first line,
+/// plus the text after the first `|` in the remaining lines.
 pub(super) fn extract_perfdata(output: &str) -> String {
     let (first, rest) = output.split_once('\n').unwrap_or((output, ""));
     let after_pipe =
@@ -13,8 +13,8 @@ pub(super) fn extract_perfdata(output: &str) -> String {
     after_pipe(first) + "\n" + &after_pipe(rest)
 }
 
-/// Returns the value of `label` as a ratio, computed from a percentage or from its `max` field. Returns
-/// `None` if the label is missing or has neither.
+/// Returns the value of `label` in Nagios performance data as a ratio, computed from a percentage or from its
+/// `max` field. Returns `None` if the label is missing or has neither.
 pub(super) fn find_utilization(perfdata: &str, label: &str) -> Option<f64> {
     let mut rest = perfdata;
     for _ in 0..MAX_ENTRIES {
@@ -27,7 +27,8 @@ pub(super) fn find_utilization(perfdata: &str, label: &str) -> Option<f64> {
     None
 }
 
-/// Splits off the first entry, and returns its label, its fields and the remaining text.
+/// Splits the first `label=value;warn;crit;min;max` entry off Nagios performance data. Returns its label, the
+/// fields after the `=`, and the remaining text.
 fn split_first_entry(text: &str) -> Option<(String, &str, &str)> {
     let text = text.trim_start();
     let (name, rest) = match text.strip_prefix('\'') {
@@ -56,7 +57,8 @@ fn parse_quoted_label(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// Parses an entry's fields into a ratio: the value divided by 100 for a percentage, or else by `max`.
+/// Parses the `value;warn;crit;min;max` fields of Nagios performance data into a ratio: the value divided by
+/// 100 for a percentage, or else by `max`.
 fn parse_utilization(fields: &str) -> Option<f64> {
     let mut fields = fields.split(';');
     let value = fields.next()?;

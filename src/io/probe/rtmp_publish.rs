@@ -45,7 +45,7 @@ const MAX_REJECTION_DELAY: Duration = Duration::from_secs(5);
 /// Minimum time that such a server gets to close the connection after the stream ends.
 const MIN_CLOSE_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// Publishes the test frames as `stream_name`, confirms that the server read them, and ends the stream.
+/// Publishes a short test video as `stream_name`, confirms that the RTMP server read it, and ends the stream.
 pub(super) async fn publish_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut session: RtmpSession<S>,
     stream_name: &str,
@@ -208,7 +208,8 @@ fn encode_stream_command(name: &str, transaction_id: f64, stream_name: &str) -> 
     encode_message(3, COMMAND_AMF0, 0, &body)
 }
 
-/// Encodes the metadata, the test frames and a ping.
+/// Encodes the RTMP messages that a probe publishes on `stream_id`: the stream metadata, two frames of test
+/// video, and a ping.
 fn encode_media(stream_id: u32) -> Vec<u8> {
     let size_px = f64::from(test_frame::FRAME_SIZE_PX);
     let properties = [("width", size_px), ("height", size_px), ("videocodecid", 7.0)];

@@ -56,11 +56,12 @@ pub enum ProberMessage {
     },
 }
 
-/// Probes the targets in `lists`, and switches to each new list immediately. Targets that remain keep their
-/// probes in flight. Returns when either channel is closed.
+/// Runs health probes of the targets (node addresses, each with a check) in `lists` and sends the results to
+/// `publisher`. Switches to each new list immediately; targets that remain keep their probes in flight.
+/// Returns when either channel is closed.
 ///
-/// `max_in_flight` limits concurrent probes; a probe over the limit is a local error. During a drill, probes
-/// of the drilled nodes fail without being sent.
+/// `max_in_flight` limits concurrent probes; a probe over the limit is an error of this server, not of the
+/// node. During a `drill` (a simulated outage), probes of the affected nodes fail without being sent.
 pub async fn run_prober(
     mut lists: watch::Receiver<Arc<ProbeList>>,
     drill: DrillReceiver,
@@ -153,8 +154,8 @@ struct PendingWork {
 struct ChannelClosedError;
 
 impl ProbeRunner {
-    /// Switches to a new target list. Reuses the state of unchanged checks, and drops the state of removed
-    /// targets.
+    /// Switches to a new list of addresses to probe, and returns the scheduler actions that result. Reuses
+    /// the state of unchanged health checks, and drops the state of removed addresses.
     fn load_targets(&mut self, list: &ProbeList) -> PendingWork {
         let mut old = std::mem::take(&mut self.check_states);
         for spec in list.targets.iter().map(|entry| &entry.spec) {
@@ -186,8 +187,9 @@ impl ProbeRunner {
             .fold(self.next_lag_report, Instant::min)
     }
 
-    /// Records a heartbeat and returns its time. If this server was stalled since the last one, extends the
-    /// probes in flight by the stall. Call this before `scheduler` can mark any of them as late.
+    /// Records that the prober is running, and returns the current time. If a gap since the last call shows
+    /// that this process was stalled, extends the deadlines of the probes in flight by the stall. Call this
+    /// before `scheduler` can mark any of them as late.
     fn record_heartbeat(&mut self) -> Instant {
         let now = self.clock.record_heartbeat();
         let stall =
@@ -248,7 +250,8 @@ impl ProbeRunner {
         }
     }
 
-    /// Forwards the details to the publisher and executes the actions, including any follow-up actions.
+    /// Sends the probe details in `work` (such as reported load) to `publisher`, and executes its scheduler
+    /// actions and any follow-up actions: starting probes, canceling them and reporting their results.
     fn execute_work(
         &mut self,
         work: PendingWork,
@@ -278,8 +281,8 @@ impl ProbeRunner {
         Ok(())
     }
 
-    /// Sends the lag if it is due, and any state changes if the publisher's channel has capacity. Otherwise
-    /// schedules a retry.
+    /// Sends `publisher` the periodic report of how late the prober has been running, if it is due, and any
+    /// health state changes. If the channel is full, schedules a retry for the changes.
     fn send_report(&mut self, publisher: &mpsc::Sender<ProberMessage>) -> Result<(), ChannelClosedError> {
         let now = Instant::now();
         if now >= self.next_lag_report {
@@ -302,8 +305,8 @@ impl ProbeRunner {
         Ok(())
     }
 
-    /// Spawns a probe task. If the target is in a drill or too many probes are in flight, reports a result to
-    /// the scheduler immediately instead.
+    /// Spawns a probe task. If the node is in a drill (a simulated outage) or too many probes are in flight,
+    /// reports a result to the scheduler immediately instead.
     fn start_probe(
         &mut self,
         probe: ProbeId,

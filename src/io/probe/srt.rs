@@ -108,7 +108,8 @@ struct HandshakeReply {
     latency: Duration,
 }
 
-/// Performs as much of the handshake as the check requires, and publishes the test frames if configured.
+/// Probes an SRT listener: performs as much of the handshake as the check requires, and publishes a short
+/// test video if configured.
 pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Result<(), ProbeError> {
     let (address, secrets, deadline) = (probe.spec.probe_addr, &probe.spec.check.secrets, &probe.deadline);
     let [a, b, c, d, e, f, g, h] = super::random_bytes()?;
@@ -214,7 +215,8 @@ impl Drop for SrtShutdownGuard {
     }
 }
 
-/// Parses the reply to a conclusion. Ignores a duplicate reply to a retransmitted induction.
+/// Parses the listener's reply to a conclusion, the second phase of the SRT handshake. Ignores a duplicate
+/// reply to a retransmitted induction (the first phase).
 fn parse_conclusion_reply(bytes: &[u8], socket_id: u32) -> Option<HandshakeReply> {
     parse_handshake(bytes, socket_id).filter(|reply| reply.kind != INDUCTION)
 }

@@ -81,8 +81,9 @@ impl SrtSender<'_> {
         self.confirm_application_reads(free_space, deadline).await
     }
 
-    /// Sends padding until an ACK reports at least as much free space as the previous one. Fails if the
-    /// deadline expires first.
+    /// Confirms that the application behind the SRT listener reads the stream: sends padding until an ACK
+    /// reports at least as much free receive buffer space as the previous one, starting from `free_space`.
+    /// Fails if the deadline expires first.
     async fn confirm_application_reads(
         &self,
         mut free_space: u32,

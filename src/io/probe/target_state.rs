@@ -55,9 +55,10 @@ pub(super) struct InFlightEcho<'m> {
 }
 
 impl TargetProbeState {
-    /// Creates the state of a target before its first probe. A down target's commands count as hung from the
-    /// start, and those of a target with an unknown verdict after one timeout, so that it does not occupy the
-    /// slots of healthy targets for long.
+    /// Creates the state that is carried between probes of one address. `exec` commands count as hung, and
+    /// get a separate concurrency limit, after `fall` consecutive timeouts. So that they do not hold up those
+    /// of healthy addresses, they count as hung from the start if `tracker` says that the address is down,
+    /// and after one timeout if its health is unknown.
     pub(super) fn new(
         tracker: Option<&VerdictTracker>,
         fall: u32,
@@ -75,7 +76,8 @@ impl TargetProbeState {
         }
     }
 
-    /// Returns the suffix for the next probe's stream name.
+    /// Returns the suffix that makes the name of the next published test stream unique: a random value for
+    /// this probed address, plus a probe counter.
     pub(super) fn next_stream_suffix(&self) -> Result<StreamSuffix, ProbeError> {
         let nonce = super::random_bytes()?;
         Ok(StreamSuffix {
@@ -84,7 +86,8 @@ impl TargetProbeState {
         })
     }
 
-    /// Starts tracking a sent echo. The returned guard records the result when it is dropped.
+    /// Starts tracking a sent ICMP echo request for the packet loss ratio. The returned guard records whether
+    /// a reply arrived when it is dropped.
     pub(super) fn track_echo(&self, check: &IcmpCheck) -> InFlightEcho<'_> {
         let window = check.loss.as_ref().map_or(0, |loss| usize::from(loss.window));
         InFlightEcho {
@@ -96,8 +99,8 @@ impl TargetProbeState {
         }
     }
 
-    /// Returns the fraction of lost echoes in the window, or `None` if the window is not full yet or the
-    /// check has none.
+    /// Returns the fraction of the most recent ICMP echoes that were lost, or `None` if the check has no loss
+    /// window or too few echoes have been sent to fill it.
     pub(super) fn echo_loss_ratio(&self, check: &IcmpCheck) -> Option<f64> {
         let window = usize::from(check.loss.as_ref()?.window);
         let results = self.lock_echo_results();

@@ -14,8 +14,8 @@ use steerdns_core::health::check::ProxyProtocol;
 
 const LAYER: &str = "connect";
 
-/// Connects to `address`, which extends the deadline, and sends the PROXY protocol header if the check uses
-/// one.
+/// Opens a probe's TCP connection to `address`, and sends the PROXY protocol header if the check uses one.
+/// Once connected, `deadline` switches to its longer timeout, because a slow server is busy, not down.
 pub(super) async fn connect(
     address: SocketAddr,
     proxy_protocol: Option<ProxyProtocol>,

@@ -30,7 +30,8 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of candidates listed in the error when none matches the target.
 const MAX_LISTED_CANDIDATES: usize = 3;
 
-/// Sends `OPTIONS`, or starts a session without media if the check sets `post`.
+/// Probes a WHIP (WebRTC ingest, RFC 9725) endpoint: sends `OPTIONS`, or starts a session without media if
+/// the check sets `post`.
 pub(super) async fn probe_whip(
     probe: &ProbeContext<'_>,
     check: &WhipCheck,

@@ -32,7 +32,8 @@ struct ChallengeRow {
     until_unix_ms: u64,
 }
 
-/// Reads the legacy ACME challenge records. The list is empty if the file does not exist.
+/// Reads the ACME challenge records that an older release stored in a file of their own. The list is empty if
+/// the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

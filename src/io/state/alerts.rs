@@ -45,7 +45,8 @@ struct AlertsFile<State, Notification> {
     undelivered: BTreeMap<Arc<str>, Vec<usize>>,
 }
 
-/// Writes the alert state.
+/// Saves the unresolved alerts, undelivered notifications and incidents opened by other fleet servers to the
+/// state `directory`.
 ///
 /// # Errors
 /// Fails on an I/O error, or if the state is too large to be read back.
@@ -71,7 +72,8 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     write_atomically(directory, FILE, text.as_bytes())
 }
 
-/// Reads the alert state, which is empty if the file does not exist.
+/// Reads the unresolved alerts, undelivered notifications and other fleet servers' incidents that the
+/// previous run saved. The result is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

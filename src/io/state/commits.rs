@@ -41,7 +41,8 @@ struct PinRow {
     since_unix_ms: u64,
 }
 
-/// Writes the commit state.
+/// Saves to the state `directory` which git commits of the configuration have been served, and which one an
+/// operator has pinned.
 ///
 /// # Errors
 /// Fails on an I/O error.
@@ -59,7 +60,8 @@ pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()>
     )
 }
 
-/// Reads the commit state, which is empty if the file does not exist.
+/// Reads which git commits of the configuration have been served, and which one an operator has pinned. The
+/// result is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -109,7 +111,8 @@ pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) ->
     }))
 }
 
-/// Recovers from the audit log the branch commits that have been active, newest first.
+/// Recovers from the audit log `entries` the IDs of the configuration branch's git commits that have been
+/// served, newest first.
 pub fn recover_good_commits_from_audit(entries: &[Value]) -> Vec<Arc<str>> {
     let mut good: Vec<Arc<str>> = Vec::new();
     for entry in entries.iter().rev().filter(|entry| entry["what"] == "commit" && entry["done"] == true) {

@@ -29,7 +29,8 @@ struct DemandRow {
     learnt_unix_ms: u64,
 }
 
-/// Writes the learned demand as of `now`.
+/// Saves each cluster's learned demand (the load from its own clients, as a fraction of its capacity) as of
+/// `now`, so that a restarted server does not overload full clusters.
 pub fn write_demand(
     directory: &Path,
     learned: &[(Arc<str>, LearnedDemand)],
@@ -44,7 +45,8 @@ pub fn write_demand(
     write_json(directory, FILE, &DemandFile { steerdns_load: FORMAT_VERSION, clusters })
 }
 
-/// Reads the learned demand, with ages relative to `now`. The list is empty if the file does not exist.
+/// Reads each cluster's saved demand (the load from its own clients, as a fraction of its capacity), with
+/// ages relative to `now`. The list is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

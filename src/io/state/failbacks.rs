@@ -30,7 +30,8 @@ struct FailbackRow {
     back_unix_ms: Option<u64>,
 }
 
-/// Writes which pools with manual failback have failed, as of `now`.
+/// Saves, as of `now`, which pools (a cluster's addresses for one health check and IP family) have failed and
+/// get their clients back only on an operator's command.
 pub fn write_failbacks(directory: &Path, stored: &[StoredFailback], now: SystemTime) -> io::Result<()> {
     let to_unix_ms = |age: Duration| unix_ms_before(now, age);
     let rows = stored.iter().map(|stored| FailbackRow {
@@ -44,7 +45,8 @@ pub fn write_failbacks(directory: &Path, stored: &[StoredFailback], now: SystemT
     write_json(directory, FAILBACKS_FILE, &rows.collect::<Vec<_>>())
 }
 
-/// Reads which pools with manual failback have failed. The list is empty if the file does not exist.
+/// Reads which pools (a cluster's addresses for one health check and IP family) have failed and get their
+/// clients back only on an operator's command. The list is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

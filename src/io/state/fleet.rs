@@ -38,7 +38,8 @@ pub struct StoredFleetState {
     pub upgraded: BTreeSet<Arc<str>>,
 }
 
-/// Reads the fleet state of the previous run, which is empty if the file does not exist.
+/// Reads what this fleet server saved in its previous run: the other servers, and the keys and highest
+/// timestamp of the values that it gossiped. The result is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -46,7 +47,8 @@ pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
     read_json(directory, FLEET_STATE_FILE, "silent servers of the fleet are unknown until heard", Ok)
 }
 
-/// Writes the fleet state for the next run.
+/// Saves what this fleet server needs in its next run: the other servers, and the keys and highest timestamp
+/// of the values that it gossiped.
 pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Result<()> {
     write_json(directory, FLEET_STATE_FILE, state)
 }

@@ -37,7 +37,8 @@ struct HistorySegment {
     mtime: Duration,
 }
 
-/// Lists the history segments in `directory`, oldest first.
+/// Lists the `NUMBER.jsonl` files in `directory` that hold the event history for outage reports, oldest
+/// first.
 fn list_segments(directory: &Path) -> io::Result<Vec<HistorySegment>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -55,8 +56,9 @@ fn list_segments(directory: &Path) -> io::Result<Vec<HistorySegment>> {
     Ok(segments)
 }
 
-/// Appends complete lines to the history in `directory`, and drains from `lines` what has been written. Each
-/// new segment starts with `header`. `now` is the Unix time.
+/// Appends complete lines to the event history for outage reports in `directory`, and drains from `lines`
+/// what has been written. The history is split into files, each of which starts with `header`. `now` is the
+/// Unix time.
 pub fn append_history(directory: &Path, header: &[u8], lines: &mut Vec<u8>, now: Duration) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
     while !lines.is_empty() {
@@ -89,8 +91,8 @@ pub fn append_history(directory: &Path, header: &[u8], lines: &mut Vec<u8>, now:
     Ok(())
 }
 
-/// Deletes the `earlier` segments that have expired or that leave no space for a newest segment of `size`
-/// bytes.
+/// Deletes those of the `earlier` event history files that have expired at Unix time `now`, or that leave no
+/// space within the size limit for a newest file of `size` bytes.
 fn prune_segments(earlier: &[HistorySegment], size: u64, now: Duration) -> io::Result<()> {
     let mut total = earlier.iter().map(|segment| segment.size).sum::<u64>() + size;
     for segment in earlier {

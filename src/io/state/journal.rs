@@ -78,7 +78,8 @@ pub struct StoredJournal {
     pub replica: Option<DotIssuer>,
 }
 
-/// Reads all valid lines of the journal, which is empty if the file does not exist.
+/// Replays all valid lines of the journal of dynamic DNS record changes in the state `directory`. The journal
+/// is empty if the file does not exist.
 pub fn read_journal(directory: &Path) -> StoredJournal {
     let (path, mut stored) = (directory.join(JOURNAL_FILE), StoredJournal::default());
     if let Err(reason) = replay_file(&path, &mut stored) {
@@ -154,7 +155,8 @@ struct JournalReplay {
 }
 
 impl JournalReplay {
-    /// Replays one line into `stored`, and returns whether the line is valid.
+    /// Replays one line of the journal of dynamic records into `stored`, and returns whether the line is
+    /// valid.
     fn apply_line(&mut self, line: &[u8], stored: &mut StoredJournal) -> bool {
         if self.version != Some(LEGACY_VERSION) {
             if let Ok(delta) = self.decoder.decode_line(line) {
@@ -179,8 +181,9 @@ impl JournalReplay {
         true
     }
 
-    /// Completes the replay: imports legacy writes and restores the replica identity. An incomplete last
-    /// delta is applied only if there are corrupt lines.
+    /// Completes the replay of the dynamic record journal into `stored`: imports changes in the legacy
+    /// format, and restores the identity under which this server numbers its changes. An incomplete last
+    /// batch of changes is applied only if there are `corrupt_lines`.
     fn finish(self, stored: &mut StoredJournal, corrupt_lines: &[usize]) {
         let incomplete = self.decoder.into_incomplete();
         stored.is_torn |= !incomplete.is_empty();
@@ -202,7 +205,8 @@ impl JournalReplay {
     }
 }
 
-/// Returns a random seed for a new [`DotIssuer`].
+/// Returns a random seed for a new [`DotIssuer`], which generates unique IDs for this server's changes to
+/// dynamic records.
 pub fn random_replica_seed() -> u64 {
     getrandom::u64().unwrap_or_else(|_| RandomState::new().hash_one(std::time::SystemTime::now()))
 }
@@ -218,7 +222,8 @@ fn file_identity(metadata: &Metadata) -> String {
     format!("{inode}-{}", created.unwrap_or_default().as_nanos())
 }
 
-/// Encodes deltas as journal lines, preceded by a line for `replica` if it is given.
+/// Encodes batches of dynamic record changes as JSON lines for the journal. If `replica` (the source of this
+/// server's change IDs) is given, a line that records it comes first.
 fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<String> {
     let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
     let mut text = replica
@@ -229,8 +234,8 @@ fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Res
     Ok(text)
 }
 
-/// Appends deltas to the existing journal file and syncs them to disk. Pass this server's `replica` if it is
-/// new.
+/// Appends batches of dynamic record changes to the existing journal file and syncs them to disk. Pass
+/// `replica`, the source of this server's change IDs, if it is new.
 pub fn append_to_journal(
     directory: &Path,
     replica: Option<DotIssuer>,
@@ -243,8 +248,8 @@ pub fn append_to_journal(
     result.inspect_err(|_| _ = file.set_len(size))
 }
 
-/// Atomically replaces the journal file with `snapshot` followed by `deltas`. `server` is this server's fleet
-/// name.
+/// Atomically replaces the journal of dynamic records with `snapshot` (the full state) followed by the later
+/// changes in `deltas`. `server` is this server's fleet name, and `replica` is the source of its change IDs.
 pub fn rewrite_journal(
     directory: &Path,
     server: &str,
@@ -273,20 +278,22 @@ pub fn rewrite_journal(
     File::open(directory)?.sync_all()
 }
 
-/// Preserves the legacy journal under another name to allow a downgrade, and returns that name.
+/// Hard-links the journal of dynamic records, which is still in an older release's format, under another name
+/// to allow a downgrade. Returns that name.
 pub fn back_up_legacy_journal(directory: &Path) -> io::Result<&'static str> {
     let _ = fs::remove_file(directory.join(LEGACY_BACKUP_FILE));
     fs::hard_link(directory.join(JOURNAL_FILE), directory.join(LEGACY_BACKUP_FILE))
         .map(|()| LEGACY_BACKUP_FILE)
 }
 
-/// Reads the upper bound for the journal's head. Returns `None` if this directory has never had a journal or
-/// the file is unusable.
+/// Reads the saved upper bound for the dynamic record journal's change counter, on which SOA serials are
+/// based. Returns `None` if this directory has never had a journal or the file is unusable.
 pub fn read_head_limit(directory: &Path) -> Option<u64> {
     read_json(directory, HEAD_LIMIT_FILE, "it is written again", |limit| Ok(Some(limit))).ok()?
 }
 
-/// Writes the upper bound for the journal's head.
+/// Saves an upper bound for the dynamic record journal's change counter, on which SOA serials are based, for
+/// use if the journal is lost.
 pub fn write_head_limit(directory: &Path, limit: u64) -> io::Result<()> {
     write_json(directory, HEAD_LIMIT_FILE, &limit)
 }

@@ -59,7 +59,8 @@ fn wall_clock(now: SystemTime, instant: Instant) -> WallClock {
     WallClock::new(instant, now.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-/// Writes the overrides. `now` and `instant` must be the same point in time.
+/// Saves the `drain`, `down` and `up` overrides that operators set at run time to the state `directory`.
+/// `now` and `instant` must be the same point in time.
 pub fn write_overrides(
     directory: &Path,
     overrides: &[OverrideEntry],
@@ -89,9 +90,10 @@ pub fn write_overrides(
     write_json(directory, OVERRIDES_FILE, &rows.collect::<Vec<_>>())
 }
 
-/// Reads the overrides. Returns the valid ones and a message for each error; both are empty if the file does
-/// not exist. A file with errors is preserved under another name, because it will soon be overwritten. `now`
-/// and `instant` must be the same point in time.
+/// Reads the saved `drain`, `down` and `up` overrides that operators set at run time. Returns the valid ones
+/// and a message for each error; both are empty if the file does not exist. A file with errors is preserved
+/// under another name, because it will soon be overwritten. `now` and `instant` must be the same point in
+/// time.
 pub fn read_overrides(
     directory: &Path,
     now: SystemTime,

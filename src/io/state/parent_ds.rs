@@ -15,7 +15,8 @@ pub type ParentDsExpiry = BTreeMap<Name, Option<u64>>;
 /// The file that stores [`ParentDsExpiry`].
 pub(super) const PARENT_DS_FILE: &str = "trusted.json";
 
-/// Writes the zones whose DS records validators may hold.
+/// Saves which zones have DS records that validating resolvers may have cached, and until when, so that a
+/// restarted server knows that they must stay signed.
 pub fn write_parent_ds(directory: &Path, zones: &ParentDsExpiry) -> io::Result<()> {
     let zones: BTreeMap<String, Option<u64>> =
         zones.iter().map(|(name, until)| (name.to_string(), *until)).collect();

@@ -32,7 +32,8 @@ struct PathBaselineRow {
     measured_unix_ms: u64,
 }
 
-/// Writes the path baselines as of `now`.
+/// Saves the normal latency and loss of the network path to each probed address, as of `now`, so that a
+/// restarted server does not take a slow path for normal.
 pub fn write_path_baselines(directory: &Path, stored: &[StoredBaseline], now: SystemTime) -> io::Result<()> {
     let mut rows: Vec<PathBaselineRow> =
         stored.iter().map(|stored| PathBaselineRow::from_baseline(stored, now)).collect();
@@ -40,7 +41,8 @@ pub fn write_path_baselines(directory: &Path, stored: &[StoredBaseline], now: Sy
     write_json(directory, FILE, &PathBaselinesFile { steerdns_ways: FORMAT_VERSION, ways: rows })
 }
 
-/// Reads the path baselines, with ages relative to `now`. The list is empty if the file does not exist.
+/// Reads the saved normal latency and loss of the network path to each probed address, with ages relative to
+/// `now`. The list is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -52,7 +54,8 @@ pub fn read_path_baselines(directory: &Path, now: SystemTime) -> Result<Vec<Stor
 }
 
 impl PathBaselineRow {
-    /// Converts a baseline to its on-disk form, turning its age at `now` into a Unix timestamp.
+    /// Converts a probed address's normal latency and loss to their on-disk form, turning their age at `now`
+    /// into a Unix timestamp.
     fn from_baseline(stored: &StoredBaseline, now: SystemTime) -> PathBaselineRow {
         PathBaselineRow {
             target: StoredTarget::new(&stored.key, &stored.kind, stored.probe_addr),
@@ -69,8 +72,8 @@ impl PathBaselineRow {
         (cluster, node, *address, check)
     }
 
-    /// Converts the row to a baseline, with its age relative to `now`. Returns `None` if a value is out of
-    /// range.
+    /// Converts the on-disk row to a probed address's normal latency and loss, with their age relative to
+    /// `now`. Returns `None` if a value is out of range.
     fn into_baseline(self, now: SystemTime) -> Option<StoredBaseline> {
         let is_valid = self.usual_ms.is_finite()
             && self.usual_ms >= 0.0

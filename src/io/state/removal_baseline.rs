@@ -37,7 +37,8 @@ struct RemovalBaselineFile {
     hold: bool,
 }
 
-/// Writes the removal baseline.
+/// Saves the services and clusters that a new configuration is compared with to detect destructive removals,
+/// so that the check also works at startup.
 ///
 /// # Errors
 /// Fails on an I/O error.
@@ -52,7 +53,8 @@ pub fn write_removal_baseline(directory: &Path, stored: &StoredRemovalBaseline) 
     write_atomically(directory, REMOVAL_BASELINE_FILE, (serde_json::to_string(&file)? + "\n").as_bytes())
 }
 
-/// Reads the removal baseline. Returns `None` if the file does not exist.
+/// Reads the saved services and clusters that a new configuration is compared with to detect destructive
+/// removals. Returns `None` if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

@@ -11,7 +11,8 @@ use steerdns_core::dns::zone::version::ZoneCheckpoint;
 /// The file that stores the SOA serials.
 pub const SERIALS_FILE: &str = "serials.json";
 
-/// Writes the serials that secondaries have seen.
+/// Saves each zone's SOA serial and content digest, so that secondaries never see a serial decrease after a
+/// restart.
 pub fn write_serials(directory: &Path, checkpoints: &HashMap<Name, ZoneCheckpoint>) -> io::Result<()> {
     let row = |checkpoint: &ZoneCheckpoint| {
         [
@@ -26,7 +27,8 @@ pub fn write_serials(directory: &Path, checkpoints: &HashMap<Name, ZoneCheckpoin
     write_json(directory, SERIALS_FILE, &sorted)
 }
 
-/// Reads the serials. The map is empty if the file does not exist.
+/// Reads each zone's SOA serial and content digest as the previous run saved them. The map is empty if the
+/// file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

@@ -16,13 +16,14 @@ use steerdns_core::health::target_status::StoredVerdict;
 /// The file that stores the verdicts.
 pub const VERDICTS_FILE: &str = "verdicts.json";
 
-/// Writes the verdicts as of `now`, creating the directory if necessary. After a power failure the file has
-/// either the old or the new contents.
+/// Saves the health verdict (such as up or down) of each probed address as of `now`, creating the directory
+/// if necessary. After a power failure the file has either the old or the new contents.
 pub fn write_verdicts(directory: &Path, stored: &[StoredVerdict], now: SystemTime) -> io::Result<()> {
     write_json(directory, VERDICTS_FILE, &build_verdicts_file(stored, now))
 }
 
-/// Reads the verdicts, with ages relative to `now`. The list is empty if the file does not exist.
+/// Reads the saved health verdict (such as up or down) of each probed address, with ages relative to `now`.
+/// The list is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -75,7 +76,7 @@ enum StoredUpOrDown {
     Down,
 }
 
-/// Converts verdicts to the file format, as of `now`.
+/// Converts the health verdicts of probed addresses to the format of `verdicts.json`, as of `now`.
 fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFile {
     let rows = stored.iter().map(|stored| VerdictRow {
         target: StoredTarget::new(&stored.key, &stored.kind, stored.probe_addr),
@@ -93,7 +94,8 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
     VerdictsFile { steerdns_state: FORMAT_VERSION, verdicts: rows.collect() }
 }
 
-/// Parses the verdicts file, with ages relative to `now`. The error is a one-line message.
+/// Parses `verdicts.json` into the health verdicts of probed addresses, with ages relative to `now`. The
+/// error is a one-line message.
 fn parse_verdicts(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
     let file: VerdictsFile =
         serde_json::from_str(text).map_err(|error| format!("not a state file of steerdns: {error}"))?;

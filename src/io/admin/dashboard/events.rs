@@ -40,7 +40,8 @@ pub fn is_minor_verdict_change(event: &Value) -> bool {
     event["kind"] == "verdict" && is_minor(&event["from"]) && is_minor(&event["to"])
 }
 
-/// Returns whether two events are verdict changes that belong in the same row.
+/// Returns whether two events belong in the same dashboard row: both are health changes in the same cluster,
+/// to the same state, with a similar cause, and close in time.
 fn is_same_group(one: &Value, other: &Value) -> bool {
     // An ID is the event's time in milliseconds, or slightly more.
     let apart_ms = one["id"].as_u64().zip(other["id"].as_u64()).map_or(0, |(one, other)| one.abs_diff(other));

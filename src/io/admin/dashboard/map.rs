@@ -301,8 +301,8 @@ fn layout_labels(markers: &[MapMarker]) -> Vec<LabelPosition> {
     markers.iter().map(label).collect()
 }
 
-/// Returns the SVG path for the grid cells of `holder`. Each run of adjacent cells is one line, which is
-/// stroked as dots.
+/// Returns the SVG path for the world map's land cells whose clients go to `holder`: a cluster, no cluster,
+/// or unknown. Each run of adjacent cells is one line, which is stroked as dots.
 fn land_path(map: &CoverageMap, holder: CellOwner) -> String {
     use std::fmt::Write;
     let mut cells =

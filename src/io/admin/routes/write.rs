@@ -83,7 +83,8 @@ fn parse_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest>
     deserialize(params, "an override", Some("override")).map(ChangeRequest::Override)
 }
 
-/// Converts the query to the equivalent POST body, from which lost overrides can be replayed.
+/// Parses the query of a DELETE request that clears an override. Rewrites `params` to the equivalent POST
+/// body, from which lost overrides can be replayed.
 fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     let ClearOverrideRequest { target, here, who, why } =
         deserialize(params, "an override", Some("override"))?;
