@@ -366,8 +366,8 @@ fn spawn_background_tasks(
     [control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
 }
 
-/// Creates the removal guard and the initial alert inputs, including any destructive change since the
-/// previous run.
+/// Creates the guard against reloads that remove many services or addresses, and the initial inputs for
+/// alerting, which include any such removal since the previous run.
 ///
 /// If the last good configuration is in use, `pending_removals` is what the files on disk would remove, or
 /// `rejection_errors` holds their errors.

@@ -30,6 +30,8 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditLog {
+    /// Creates an audit log that appends to its file in `state_dir` through `state_writer`, and copies each
+    /// entry to `history_writer` for `steerdns report`.
     pub(crate) fn new(
         state_dir: PathBuf,
         state_writer: Arc<StateWriter>,
@@ -70,7 +72,8 @@ impl AuditLog {
         }
     }
 
-    /// Async version of [`AuditLog::record_blocking`].
+    /// Appends an entry saying that `actor` requested `action`, and with what result, and waits for the first
+    /// write attempt. This is the async version of [`AuditLog::record_blocking`].
     pub(crate) async fn record(
         self: &Arc<AuditLog>,
         action: &'static str,

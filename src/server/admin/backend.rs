@@ -49,6 +49,8 @@ pub(crate) struct ServerBackend {
 }
 
 impl ServerBackend {
+    /// Creates the backend that executes admin API requests on the running server. `addresses` are the DNS
+    /// listen addresses, to which the test queries of a failover drill are sent.
     pub(crate) fn new(
         config: &ServerConfig,
         handle: ServerHandle,
@@ -211,7 +213,8 @@ impl AdminBackend for ServerBackend {
     }
 }
 
-/// Validates and records a load report. Returns the keys of the reporting node's cluster and of the node.
+/// Validates the utilization that a node pushed to the admin API, and records it in `quality` for load
+/// balancing. Returns the keys of the reporting node's cluster and of the node.
 fn record_load_report(
     report: &PushedLoad,
     plan: &Plan,

@@ -53,6 +53,8 @@ struct RouteClients {
 }
 
 impl WorldMapBuilder {
+    /// Creates a builder for the world map that shows which cluster serves each location. Client locations
+    /// are not read until the first request.
     pub(crate) fn new(snapshot_cell: &Arc<SnapshotCell>, stats: &Arc<ServerStats>) -> WorldMapBuilder {
         WorldMapBuilder {
             snapshot_cell: Arc::clone(snapshot_cell),
@@ -61,7 +63,8 @@ impl WorldMapBuilder {
         }
     }
 
-    /// Computes the map of a service. This can be slow and reads from disk.
+    /// Computes the world map of the requested service, which shows the cluster that serves each client
+    /// location. This can be slow and reads from disk.
     ///
     /// # Errors
     /// Fails if the service does not exist, or if the GeoIP files on disk differ from the active ones.
@@ -82,8 +85,8 @@ impl WorldMapBuilder {
         Ok(if is_country_level { map.with_country_only_hint() } else { map })
     }
 
-    /// Returns the locations of a route's clients, loading them if they are not cached. Concurrent callers
-    /// wait for the load.
+    /// Returns where in the world the clients of `route` (one service in one address family) are, loading the
+    /// GeoIP locations if they are not cached. Concurrent callers wait for the load.
     fn load_route_clients(&self, snapshot: &Snapshot, route: &ServiceRoute) -> Result<RouteClients, String> {
         let mut cache = lock_ignore_poison(&self.cache);
         let plan = &snapshot.plan;
@@ -112,7 +115,8 @@ impl WorldMapBuilder {
         Ok(RouteClients { locations, clients, is_country_level: cache.is_country_level })
     }
 
-    /// Drops the cached locations when no map has been requested for `LOCATION_CACHE_TTL`. Never returns.
+    /// Frees the cached GeoIP client locations whenever no world map has been requested for
+    /// `LOCATION_CACHE_TTL`. Never returns.
     pub(crate) async fn evict_idle_cache(self: Arc<WorldMapBuilder>) {
         let mut tick = tokio::time::interval(LOCATION_CACHE_TTL / 10);
         loop {
@@ -129,8 +133,9 @@ impl WorldMapBuilder {
     }
 }
 
-/// Finds the route of a service for `family`. Without a service name, picks the service with the highest
-/// demand, excluding single-cluster names.
+/// Finds the route (how one service is answered in one address family) for `service` and `family`. Without a
+/// service name, picks the service with the highest demand, excluding names that always answer with a single
+/// cluster.
 fn find_route<'s>(
     snapshot: &'s Snapshot,
     service: Option<&str>,

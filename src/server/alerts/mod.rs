@@ -87,7 +87,8 @@ pub(crate) struct AlertInputs {
 }
 
 impl AlertInputs {
-    /// Builds the inputs for a newly activated configuration.
+    /// Collects what alerting needs from a newly activated configuration: the alert settings, GeoIP
+    /// databases, unusable files and failed expectations.
     pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
         AlertInputs {
             config: loaded.alerts.clone(),

@@ -14,7 +14,8 @@ pub(super) struct ArchiveFs<'a> {
 }
 
 impl<'a> ArchiveFs<'a> {
-    /// Creates the view. `paths` has one absolute path for each file in the archive.
+    /// Creates a read-only file system view of a backup archive. `paths` has the absolute path at which each
+    /// archived file appears, in archive order.
     pub(super) fn new(archive: &'a BackupArchive, paths: &'a [PathBuf]) -> ArchiveFs<'a> {
         ArchiveFs { archive, index_by_path: paths.iter().map(|path| &**path).zip(0..).collect() }
     }

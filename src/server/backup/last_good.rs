@@ -35,8 +35,9 @@ use steerdns_io::load::{ConfigLoader, LoadedConfig};
 /// The name of the last known good archive in the state directory.
 pub const LAST_GOOD_FILE: &str = "last-good.tar";
 
-/// Archives the active configuration. `seen` describes the files as they were loaded, and `unusable` lists
-/// those whose last good version is being served.
+/// Archives the active configuration in the state directory, as a fallback for a later start with invalid
+/// files. `seen` describes the files as they were loaded, and `unusable` lists those whose last good version
+/// is being served.
 ///
 /// # Errors
 /// Usually, a file has changed since it was loaded. The old archive is then left in place.
@@ -245,8 +246,8 @@ impl LastGoodConfig {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }
 
-    /// Loads and compiles the archived configuration. If a GeoIP database is missing or corrupt, its compiled
-    /// maps are still used.
+    /// Loads and compiles the archived configuration. If a GeoIP database is missing or corrupt, the cached
+    /// routing maps that were compiled from it are still used.
     ///
     /// # Errors
     /// The configuration is invalid, for example after an upgrade or because its repository is gone.

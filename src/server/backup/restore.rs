@@ -198,7 +198,8 @@ fn load_and_validate(
 }
 
 impl RestorePlan {
-    /// Returns the number of files that will be restored.
+    /// Returns the number of files that will be restored. `replace` says whether existing files are replaced,
+    /// which affects whether the TLS certificate and key are skipped.
     pub fn file_count(&self, replace: bool) -> usize {
         self.paths.len() - self.skipped_tls_files(replace).len()
     }

@@ -29,8 +29,8 @@ impl ServerDirs {
         }
     }
 
-    /// Returns the entry path for a local file. Returns `None` if the path is not UTF-8, has control
-    /// characters, or enters `.git`.
+    /// Returns the name under which the local file `path` is stored in a backup archive. Returns `None` if
+    /// the path is not UTF-8, has control characters, or enters `.git`.
     pub(super) fn entry_path(&self, path: &Path) -> Option<EntryPath> {
         let path = normalize_path(path);
         let relative_to = |root: &Path| path.strip_prefix(root).ok()?.to_str().map(str::to_owned);
@@ -49,8 +49,8 @@ impl ServerDirs {
         entry_path.is_valid().then_some(entry_path)
     }
 
-    /// Returns the local path for an entry. Returns `None` if the entry is in a working copy but
-    /// steerdns.toml configures no repository.
+    /// Returns the path on this machine for a file in a backup archive. Returns `None` if the file belongs to
+    /// a git working copy but steerdns.toml configures no repository.
     pub(super) fn local_path(&self, entry_path: &EntryPath) -> Option<PathBuf> {
         Some(match entry_path {
             EntryPath::Config => self.config.clone(),

@@ -15,7 +15,8 @@ use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::mirror::GitMirror;
 use steerdns_io::state::{self, COMMITS, StoredCommits};
 
-/// Reads the good commits and the pin from the state directory, or reconstructs them if their file is lost.
+/// Reads from the state directory which git commits loaded successfully and which one, if any, a rollback
+/// pinned. If that file is lost, reconstructs them from the audit log, stored fleet commands and `mirror`.
 pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCommits {
     let read = state::read_commits(state_dir);
     let is_damaged = read.is_err() || state_dir.join(format!("{COMMITS}.unusable")).exists();
@@ -34,8 +35,8 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
     StoredCommits { known_good: state::recover_good_commits_from_audit(&audit_entries), pin }
 }
 
-/// Returns the pin state from the last pin command sent to any server in the fleet. `None` means that there
-/// was no such command, and `Some(None)` that the pin was removed.
+/// Recovers which git commit a rollback pinned, from the last pin command sent to any server in the fleet.
+/// `None` means that there was no such command, and `Some(None)` that the pin was removed.
 fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
     let (credentials, now) = (read_credentials(state_dir).ok()?, unix_now());
     let commands = state::read_fleet_commands(state_dir).ok()?;

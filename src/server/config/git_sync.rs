@@ -376,7 +376,8 @@ impl GitSync {
         }
     }
 
-    /// Activates a commit, now and for the next start. Returns any warnings about destructive changes and
+    /// Verifies, checks out and activates commit `id`, now and for the next start. `expectation_mode` says
+    /// whether a violated routing expectation rejects it. Returns any warnings about destructive changes and
     /// about zones whose secondaries will not see the change.
     pub(crate) fn apply_commit(
         &mut self,
@@ -431,7 +432,8 @@ impl GitSync {
         self.mirror.collect_garbage(&retained.collect::<BTreeSet<_>>(), self.git_limit());
     }
 
-    /// Writes the good commits and the pin to the state directory, and waits for the first attempt.
+    /// Writes the list of commits that loaded successfully, and the commit pinned by a rollback (if any), to
+    /// the state directory. Waits for the first write attempt.
     pub(crate) fn persist_commits(&self) -> Result<(), String> {
         let GitSyncState { good_commits: good, pin, .. } = &self.status;
         let (state_dir, stored) =

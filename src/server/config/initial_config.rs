@@ -136,7 +136,8 @@ fn find_unconfirmed_removals(loaded: &LoadedConfig) -> Option<(Vec<Diagnostic>, 
     Some((errors, check.pending_removals?))
 }
 
-/// Rejects the configuration if the stored dynamic records would exceed a cluster's probe limit.
+/// Rejects the configuration if, under it, the stored dynamic records (added by DNS UPDATE) would give a
+/// cluster more nodes to health check than its limit allows.
 fn check_stored_record_limits(loaded: LoadedConfig) -> Result<LoadedConfig, Vec<Diagnostic>> {
     let mut zones = loaded.plan.served_zones.iter().filter_map(|zone| zone.dynamic.as_ref());
     if !zones.any(|dynamic| dynamic.may_multiply_nodes()) {

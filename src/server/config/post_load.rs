@@ -32,9 +32,10 @@ pub(crate) struct LastGoodSource {
     pub(crate) unusable_sources: Vec<FileFault>,
 }
 
-/// Starts the background work for a newly activated configuration: saves its compiled maps, locations and
-/// files, and frees memory. Also verifies that databases the load skipped are unchanged, and reloads if they
-/// are not.
+/// Starts the background work for a newly activated configuration: caches its compiled routing maps and
+/// client locations (`work`), archives its files as the last good configuration (`source`), and frees memory.
+/// Also verifies that GeoIP databases that the load did not reread are unchanged, and reloads if they are
+/// not.
 pub(crate) fn spawn_post_load_work(
     work: Option<MapCacheUpdate>,
     source: Option<LastGoodSource>,
@@ -67,8 +68,8 @@ pub(crate) fn spawn_post_load_work(
     }
 }
 
-/// Saves the compiled maps and verifies the databases. Logs a failed write, and reloads if a database has
-/// changed unnoticed.
+/// Saves the compiled routing maps for the next start, and verifies that the GeoIP databases they came from
+/// are unchanged. Logs a failed write, and reloads if a database has changed unnoticed.
 fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_log: &AuditLog) {
     match work.run() {
         Ok(()) => {}

@@ -377,8 +377,8 @@ fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     TrackedLoad { result: loaded, stamps: FileStamps::default() }
 }
 
-/// Returns what the `ReloadHeld` alert reports about the files on disk after `steerdns reload --last-good`:
-/// the removals they caused, if known.
+/// Returns the details for the `ReloadHeld` alert after `steerdns reload --last-good` has set aside the files
+/// on disk: the services or addresses that those files removed, if known, or else a generic message.
 fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     let previous = inputs.applied_removals.as_ref().or(inputs.pending_removals.as_ref()).cloned();
     let message = "an operator brought back the last good files".into();

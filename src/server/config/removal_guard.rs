@@ -33,7 +33,9 @@ pub(crate) struct RemovalCheck {
 }
 
 impl RemovalCheck {
-    /// Like [`RemovalCheck::evaluate`], but reads the dynamic records from the state directory.
+    /// Finds the services, addresses and records that `loaded` removes from `baseline`, the last accepted
+    /// configuration. Like [`RemovalCheck::evaluate`], but reads the dynamic records from the state
+    /// directory.
     pub(crate) fn evaluate_at_startup(
         baseline: &StoredRemovalBaseline,
         loaded: &LoadedConfig,
@@ -41,8 +43,8 @@ impl RemovalCheck {
         RemovalCheck::evaluate(baseline, &loaded.plan, || Arc::new(read_stored_records(&loaded.server.state)))
     }
 
-    /// Compares what `plan` serves with `baseline`. Calls `records` only if the plan serves dynamic records
-    /// differently.
+    /// Finds the services, addresses and records that `plan` would stop serving, compared with `baseline`,
+    /// the last accepted configuration. Calls `records` only if the plan serves dynamic records differently.
     pub(crate) fn evaluate(
         baseline: &StoredRemovalBaseline,
         plan: &Plan,
@@ -60,7 +62,8 @@ impl RemovalCheck {
         RemovalCheck { removals, served, pending_removals: None }
     }
 
-    /// Rejects a destructive change if `baseline` or steerdns.toml requires operator confirmation.
+    /// Rejects a reload that removes many services or addresses, if `baseline` (the stored record of the last
+    /// accepted configuration) or steerdns.toml requires operator confirmation for that.
     ///
     /// # Errors
     /// Lists what would be removed, and the command that confirms it.
@@ -95,13 +98,15 @@ pub(crate) struct RemovalGuard {
 }
 
 impl RemovalGuard {
-    /// Loads the baseline that the previous run saved, if any.
+    /// Creates the guard against reloads that remove many services or addresses. Loads the baseline (what was
+    /// being served) that the previous run saved, if any.
     pub(crate) fn new(state_dir: &Path, state_writer: &Arc<StateWriter>) -> RemovalGuard {
         RemovalGuard { baseline: Arc::new(read_baseline(state_dir)), state_writer: Arc::clone(state_writer) }
     }
 
-    /// Makes a newly activated configuration the baseline, unless it is destructive and unconfirmed. In that
-    /// case, keeps the old baseline and returns the removals.
+    /// Makes a newly activated configuration the baseline that later reloads are checked against for mass
+    /// removals. If it removes many services or addresses itself and is unconfirmed, keeps the old baseline
+    /// and returns the removals.
     pub(crate) fn update_baseline(
         &mut self,
         check: RemovalCheck,
@@ -141,7 +146,8 @@ impl RemovalGuard {
     }
 }
 
-/// Rejects a configuration under which the dynamic `records` would exceed a cluster's probe limit.
+/// Rejects a configuration under which the dynamic `records` (added by DNS UPDATE) would give a cluster more
+/// nodes to health check than its limit allows.
 ///
 /// # Errors
 /// Returns one diagnostic per affected cluster.
@@ -161,7 +167,8 @@ pub(crate) fn read_stored_records(state_dir: &Path) -> DynamicZones {
     DynamicZones::from_journal(&state::read_journal(state_dir).journal, &Plan::default())
 }
 
-/// Reads the baseline that the previous run saved. Returns an empty baseline if there is none.
+/// Reads the previous run's record of what it served, against which a new configuration is checked for mass
+/// removals. Returns an empty baseline if there is none.
 pub(crate) fn read_baseline(state_dir: &Path) -> StoredRemovalBaseline {
     let baseline = state::read_removal_baseline(state_dir).unwrap_or_else(|error| {
         tracing::warn!(target: "steerdns::server::offering", "{error}");

@@ -13,7 +13,8 @@ use steerdns_io::admin::requests::RollbackRequest;
 use steerdns_io::git::command::GitError;
 
 impl GitSync {
-    /// Activates and pins the requested commit. Returns the reply for the operator.
+    /// Activates the requested git commit, or the previous good one if none is given, and pins it so that
+    /// newer commits on the branch are not applied. Returns the reply for the operator.
     pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
@@ -83,7 +84,8 @@ impl GitSync {
         }
     }
 
-    /// Removes the pin and resumes following the branch. Returns the reply for the operator.
+    /// Unpins the commit that a rollback pinned, and resumes applying the branch's newest commit. Returns the
+    /// reply for the operator.
     pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let Some(pin) = self.status.pin.take() else {
             return Err(AdminError::conflict(format!(
@@ -126,7 +128,8 @@ impl GitSync {
     }
 }
 
-/// Converts the error of a commit lookup.
+/// Converts a failed git lookup of a commit ID to an admin API error. If git exited with an error status, the
+/// commit counts as not found.
 fn lookup_error(error: &GitError) -> AdminError {
     match error {
         GitError::Exited { .. } | GitError::InvalidCommitId(_) => AdminError::not_found(error.to_string()),

@@ -58,6 +58,8 @@ struct KeyFileCache {
 }
 
 impl KeyManager {
+    /// Creates a manager for the DNSSEC keys in the state directory, and loads the stored status of the
+    /// parents' DS records. Keys are read on first use.
     pub(crate) fn new(config: &ServerConfig) -> KeyManager {
         let (state_dir, is_in_fleet) = (config.state.clone(), config.fleet.is_some());
         KeyManager {

@@ -292,8 +292,9 @@ fn is_unsigned(plan: &Plan, origin: &Name) -> bool {
     plan.apexes.get(origin).is_some_and(|zone| plan.served_zones[*zone as usize].dnssec.is_none())
 }
 
-/// Returns whether validators may have a zone's DS records at `now` (Unix seconds), given its entry in
-/// [`ParentDsExpiry`].
+/// Returns whether validators may have a zone's DS records at `now` (Unix seconds). `until` is the zone's
+/// entry in [`ParentDsExpiry`], if any: when the removed records expire from caches, or `None` while the
+/// parent still publishes them.
 fn is_ds_in_effect(until: Option<&Option<u64>>, now: u64) -> bool {
     until.is_some_and(|until| until.is_none_or(|until| until > now))
 }

@@ -41,7 +41,8 @@ pub(crate) fn start_presigner(
     Ok(trigger)
 }
 
-/// Presigns the current snapshot each time the trigger fires.
+/// Computes DNSSEC signatures for the current snapshot's answers ahead of queries, each time `changes`
+/// receives a message. Returns when the channel closes.
 fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Receiver<()>) {
     let mut last_counts = HashMap::new();
     while changes.recv().is_ok() {
@@ -53,8 +54,8 @@ fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Re
     }
 }
 
-/// Returns the route indexes of signed services, ordered by responses since the last call, busiest first.
-/// Updates `last_counts`.
+/// Returns the indexes in `plan.routes` (one per service and address family) of the DNSSEC-signed services,
+/// ordered by responses since the last call, busiest first. Updates `last_counts`.
 fn routes_by_demand(
     snapshot: &Snapshot,
     stats: &ServerStats,
@@ -81,8 +82,9 @@ fn routes_by_demand(
     routes.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Presigns the address sets of `routes` and the denial proofs, until done, the limit is reached, or the
-/// snapshot is outdated.
+/// Fills the DNSSEC signature cache ahead of queries: first for the A and AAAA RRsets of `routes` (indexes in
+/// `plan.routes`), then for the denial-of-existence records. Stops early at `MAX_PRESIGNED` signatures, or
+/// when `is_outdated` reports a newer snapshot.
 fn presign_snapshot(snapshot: &Snapshot, routes: &[usize], is_outdated: &dyn Fn() -> bool) {
     let (plan, signature_counter) = (&snapshot.plan, &snapshot.signing.cache.generated);
     let before = signature_counter.count();

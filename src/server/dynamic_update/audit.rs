@@ -66,6 +66,8 @@ impl RejectionLogLimiter {
 }
 
 impl UpdateAuditor {
+    /// Creates an auditor that writes record changes and rejections to `audit_log`, with per-client rate
+    /// limits.
     pub(super) fn new(audit_log: &Arc<AuditLog>) -> UpdateAuditor {
         UpdateAuditor {
             audit_log: Arc::clone(audit_log),
@@ -100,8 +102,9 @@ impl UpdateAuditor {
         }
     }
 
-    /// Counts an update, and returns whether it gets its own audit log entry. When the window ends, one entry
-    /// summarizes those that did not.
+    /// Counts a record update by `actor`, and returns whether it is within that actor's quota of audit log
+    /// entries for the current time window. When the window ends, one entry summarizes the updates over the
+    /// quota.
     fn consume_audit_quota(self: &Arc<UpdateAuditor>, actor: &AuditActor) -> bool {
         let mut updates = lock_ignore_poison(&self.updates);
         let count = updates.entry(actor.name.clone()).or_default();
@@ -185,7 +188,8 @@ pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &U
         .map_or(cause.clone(), |(owner, rtype)| format!("{owner} {}: {cause}", type_mnemonic(*rtype)))
 }
 
-/// Formats a write for the log.
+/// Formats the new content of a changed RRset or ACME challenge for the log, such as
+/// `www.example.com. has A 192.0.2.1 and 2 more`.
 fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
     let (owner, rtype) = (&subject.owner, subject.rtype);
     if let RrsetWriter::AcmeChallenge(rdata) = &subject.writer {

@@ -84,7 +84,8 @@ pub(crate) struct UpdateCommitter {
 }
 
 impl CommittedChange {
-    /// Adds the RRsets that a delta changed, and returns the part of the delta that was new.
+    /// Adds to this change the RRsets that were affected by applying a delta (a set of record edits) to the
+    /// journal. Returns the part of the delta that the journal did not have yet.
     fn absorb_delta(&mut self, applied: AppliedDelta) -> JournalDelta {
         self.writes.extend(applied.writes);
         self.changed.extend(applied.changed);
@@ -118,7 +119,9 @@ impl UpdateCommitter {
         }
     }
 
-    /// Commits a change that was requested from this server.
+    /// Persists and activates a change to dynamic records that was requested from this server rather than
+    /// replicated from a peer. `derive_edits` computes the edits from a snapshot that includes all earlier
+    /// changes, or rejects the change.
     pub(super) async fn commit_local(
         &self,
         derive_edits: impl FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, UpdateRejection> + Send + 'static,
@@ -126,13 +129,14 @@ impl UpdateCommitter {
         self.submit(ChangeSource::Local(Box::new(derive_edits))).await
     }
 
-    /// Commits a peer's deltas. Returns `None` if the server is shutting down.
+    /// Applies and persists changes to dynamic records that were replicated from a fleet peer. Returns `None`
+    /// if the server is shutting down.
     pub(crate) async fn commit_remote(&self, deltas: Vec<JournalDelta>) -> Option<CommittedChange> {
         self.submit(ChangeSource::Remote(deltas)).await.ok()
     }
 
-    /// Commits those of a legacy peer's writes that supersede the current RRsets. Returns `None` if the
-    /// server is shutting down.
+    /// Applies and persists RRsets from a fleet peer that runs an older, last-writer-wins release, skipping
+    /// those that do not supersede the current ones. Returns `None` if the server is shutting down.
     pub(crate) async fn commit_legacy(&self, writes: Vec<RrsetWrite>) -> Option<CommittedChange> {
         self.submit(ChangeSource::Legacy(writes)).await.ok()
     }
@@ -198,7 +202,8 @@ async fn run_commit_loop(
     }
 }
 
-/// Applies a batch of changes to the journal, and returns the result of each and the journal's head.
+/// Applies a batch of changes to the journal of dynamic records. Returns the result of each, and the
+/// journal's head (the change counter that SOA serials are based on).
 ///
 /// Changes from peers must come first, and take effect even if the disk write fails. Local changes take
 /// effect only once they are on disk.
@@ -261,7 +266,8 @@ fn commit_batch(
     (outcomes, journal.head())
 }
 
-/// Applies `writes` to the scratch snapshot that the next change is validated against.
+/// Applies RRset `writes` that are not yet committed to the scratch snapshot that the next change in the
+/// batch is validated against. `head` is the journal's change counter to record them under.
 fn stage_writes(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<RrsetWrite>>, head: u64) {
     let (now, now_ms) = (Instant::now(), duration_to_millis(unix_now()));
     for write in writes {

@@ -19,8 +19,9 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(7);
 /// The maximum time that an UPDATE is delayed.
 const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
 
-/// Tracks whether the server is catching up, and informs the publisher of each change, until shutdown.
-/// `peer_count` is the number of addresses in `peers`.
+/// Tracks whether this server is still waiting for dynamic records from its fleet peers, as after a start or
+/// partition, and informs the publisher whenever that changes, until shutdown. `peer_count` is the number of
+/// addresses in the `peers` setting.
 pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer_count: usize) {
     let mut catch_up = CatchUpState::new(if peer_count == 0 { ACCEPT_TIMEOUT } else { DIAL_TIMEOUT });
     let (started_at, mut was_waiting) = (Instant::now(), shared.snapshot_cell.load().dynamic.is_catching_up);
@@ -44,7 +45,8 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer
     }
 }
 
-/// Waits for a limited time until the server has caught up.
+/// Waits up to `MAX_UPDATE_DELAY` until this server has received the dynamic records that it is missing from
+/// its fleet peers. Call this before changing records.
 pub(super) async fn wait_for_sync(shared: &ServerContext) {
     let started_at = Instant::now();
     while shared.snapshot_cell.load().dynamic.is_catching_up && started_at.elapsed() < MAX_UPDATE_DELAY {

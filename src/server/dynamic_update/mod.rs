@@ -66,6 +66,8 @@ pub(crate) struct UpdateService {
 }
 
 impl UpdateService {
+    /// Creates the service that applies DNS UPDATEs and operators' record changes, and replicates them to
+    /// `fleet`.
     pub(crate) fn new(context: &ServerContext, fleet: FleetHandle) -> UpdateService {
         UpdateService { context: context.clone(), fleet }
     }

@@ -54,7 +54,8 @@ impl RecordFilter {
         })
     }
 
-    /// Returns whether `write` matches the filter and has not expired.
+    /// Returns whether the dynamic RRset `write` has a record that matches the filter, and its lease, if any,
+    /// has not expired.
     fn matches_write(&self, write: &RrsetWrite) -> bool {
         let RrsetKey { owner, rtype, writer, .. } = &write.key;
         self.name
@@ -72,7 +73,9 @@ impl RecordFilter {
         self.data.as_ref().is_none_or(|data| trim(data) == trim(&format_wire_rdata(rtype, rdata)))
     }
 
-    /// Returns the records in `writes` that match the filter, sorted by name, type and writer.
+    /// Lists the records in the dynamic RRsets `writes` that match the filter, sorted by name, type and
+    /// writer (the cluster, zone keys or ACME client that added them). `zones` and `plan` determine whether
+    /// each is served and steered.
     pub fn matching_records(
         &self,
         writes: &[Arc<RrsetWrite>],
@@ -106,7 +109,8 @@ impl RecordFilter {
     }
 }
 
-/// Returns the name that requests and listings use for a writer.
+/// Returns the name that requests and listings use for whoever added a dynamic record: the cluster's key,
+/// `keys` for the zone's own TSIG keys, or `acme`.
 fn writer_name(writer: &RrsetWriter) -> &str {
     match writer {
         RrsetWriter::ZoneKeys => "keys",
@@ -124,7 +128,8 @@ impl UpdateService {
         Ok(filter.matching_records(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
-    /// Deletes the records of one writer that match `query`. Returns a message that describes the outcome.
+    /// Deletes the dynamic records that match `query`, which must all come from one writer (a cluster, the
+    /// zone's TSIG keys, or ACME). Returns a message that describes the outcome.
     pub(crate) async fn delete_records(
         &self,
         query: &RecordQuery,

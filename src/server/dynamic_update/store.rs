@@ -66,8 +66,8 @@ pub(crate) struct JournalStore {
 }
 
 impl JournalStore {
-    /// Reads the journal, migrating it from the legacy format if needed. Reports a missing or corrupt file,
-    /// and serves the valid lines of a corrupt one.
+    /// Reads the journal of dynamic records from the state `directory`, migrating it from the legacy format
+    /// if needed. Reports a missing or corrupt file, and serves the valid lines of a corrupt one.
     pub(crate) fn open(directory: &Path, fleet_name: Option<&str>, stats: &Arc<ServerStats>) -> JournalStore {
         let StoredJournal {
             mut journal,
@@ -131,7 +131,9 @@ impl JournalStore {
         store
     }
 
-    /// Calls `build_delta` to create a local delta under this run's replica identity.
+    /// Calls `build_delta` to create a local change to the journal, passing it the issuer of dots (unique
+    /// change IDs made of a replica ID and a sequence number). On first use, resumes the stored replica ID if
+    /// that is safe, or else creates one.
     pub(super) fn with_replica(
         &mut self,
         build_delta: impl FnOnce(&RecordJournal, &mut DotIssuer) -> JournalDelta,
@@ -149,7 +151,8 @@ impl JournalStore {
         delta
     }
 
-    /// Writes deltas to disk. Returns whether they and the rest of the journal are now durable.
+    /// Writes `deltas` (changes to dynamic records) to the journal file. Returns whether they and the rest of
+    /// the journal are now durable.
     pub(super) fn persist(&mut self, deltas: &[&JournalDelta]) -> bool {
         let started_at = Instant::now();
         let result = match self.rewrite_at {
@@ -190,7 +193,8 @@ impl JournalStore {
         result.is_ok()
     }
 
-    /// Collects garbage, compacts the file once most of it is outdated, and replaces it if it was deleted.
+    /// Removes obsolete journal entries such as expired ACME challenges, compacts the journal file once most
+    /// of it is outdated, and rewrites it if it was deleted.
     pub(super) fn run_maintenance(&mut self) {
         if self.entries_until_compaction == 0 || self.last_gc.0.elapsed() >= GC_INTERVAL {
             // Use the time of the previous collection, so that a clock that has just jumped ahead does not
@@ -220,7 +224,8 @@ impl JournalStore {
         }
     }
 
-    /// Appends `deltas` to the file, along with the replica identity if the file does not have it yet.
+    /// Appends the record changes `deltas` to the journal file, along with the replica ID that this server
+    /// issues changes under, if the file does not have it yet.
     fn append_deltas(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let new = self
             .replica
@@ -240,10 +245,11 @@ impl JournalStore {
         Ok(())
     }
 
-    /// Switches to a new replica identity if the current one has issued dots that the journal will not get.
+    /// Switches to a new replica ID if, after a failed write, the current one has issued dots (sequentially
+    /// numbered change IDs) that the journal will not get.
     ///
     /// Those dots may have reached the disk, so they cannot be reissued, and skipping them would leave a gap
-    /// in every causal context.
+    /// in every server's record of the dots it has seen.
     fn abandon_replica(&mut self) {
         let Some(replica) = self.replica else { return };
         if DotIssuer::resume(replica.peek_dot(), lock_ignore_poison(&self.journal).context()) != Some(replica)
@@ -252,7 +258,9 @@ impl JournalStore {
         }
     }
 
-    /// Keeps the stored limit above the head that the journal will have after `deltas`.
+    /// Keeps a separately stored upper bound above the value that the journal's head (the change counter
+    /// behind SOA serials) will have after `deltas`. The bound keeps serials from going backward if the
+    /// journal is lost.
     fn reserve_head(&mut self, deltas: &[&JournalDelta]) {
         let dots: u64 = deltas.iter().map(|delta| delta.added.len() as u64 + 1).sum();
         let head = lock_ignore_poison(&self.journal).head().saturating_add(dots);

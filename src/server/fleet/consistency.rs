@@ -55,7 +55,8 @@ fn config_digest(plan: &Plan) -> u64 {
     stable_digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
 }
 
-/// Returns a digest of the verdicts used for answers. Suspect counts as up.
+/// Returns a digest of the health verdicts (up, down or unknown) that answers are based on, for comparison
+/// with other fleet servers. Suspect counts as up.
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
@@ -67,7 +68,9 @@ fn verdicts_digest(snapshot: &Snapshot) -> u64 {
 }
 
 impl Fleet {
-    /// Publishes a summary of what this server serves, if it has changed.
+    /// Gossips a summary of what this server serves (version, commit, zone serials, and digests of its
+    /// configuration, GeoIP data and health verdicts), if it has changed, so that peers can detect
+    /// differences.
     pub(super) async fn publish_summary(&self, tracker: &mut votes::PublishTracker) {
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
         let plan = &snapshot.plan;
@@ -297,8 +300,9 @@ impl FleetView {
         Some((stale.into_iter().map(|(name, _)| name).collect(), longest))
     }
 
-    /// Returns each aspect in which the reachable servers differ, with its grace period and the servers in
-    /// the minority. Clears differences that have been resolved.
+    /// Compares the configuration files, GeoIP databases and health verdicts of the reachable servers.
+    /// Returns each of these aspects that differs, with how long it may differ before an alert and the
+    /// servers in the minority. Clears differences that have been resolved.
     fn find_outliers(
         &mut self,
         local_name: &Arc<str>,

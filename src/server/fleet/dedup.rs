@@ -44,19 +44,22 @@ struct PendingNotification {
 }
 
 impl AlertDeduplicator {
-    /// Creates a deduplicator that continues the incidents from the previous run.
+    /// Creates the state that keeps fleet servers from sending the same alert twice. `incidents` holds the
+    /// keys of incidents that peers opened at alert receivers, as saved by the previous run.
     pub(crate) fn new(incidents: Arc<PeerIncidents>) -> AlertDeduplicator {
         let (pending, peer_progress) = Default::default();
         AlertDeduplicator { pending, sent: NotificationLog::new(), incidents, peer_progress }
     }
 
-    /// Returns the open incidents, to be persisted for the next run.
+    /// Returns the keys of the unresolved incidents that peers opened at alert receivers, to be persisted so
+    /// that the next run can resolve them.
     pub(crate) fn incidents(&self) -> Arc<PeerIncidents> {
         Arc::clone(&self.incidents)
     }
 
-    /// Queues the notifications in `due`, sends those for which it is this server's turn, and publishes the
-    /// delivery progress. Without a fleet, sends all of them immediately.
+    /// Queues the alert notifications in `due`, sends those that no peer has handled by this server's turn
+    /// (fleet servers take turns in name order), and gossips the delivery progress. Without a fleet, sends
+    /// all of them immediately.
     pub(crate) fn dispatch(
         &mut self,
         due: Vec<Notification>,
@@ -105,7 +108,9 @@ impl AlertDeduplicator {
         }
     }
 
-    /// Sends a pending notification to the receivers that no peer is handling, once it is this server's turn.
+    /// Sends a pending alert notification to the receivers that no fleet peer is handling, once this server's
+    /// turn to send has come. `reports` and `legacy` say what peers on the current and previous release have
+    /// delivered. Receivers that are done are removed from `pending`.
     fn process_pending(
         &mut self,
         pending: &mut PendingNotification,
@@ -147,8 +152,9 @@ impl AlertDeduplicator {
         }
     }
 
-    /// Returns whether the peer `server` has recently made progress with `notifier`. `next` is the next
-    /// notice that it has to deliver.
+    /// Returns whether the peer `server` has advanced within `TURN_INTERVAL` in delivering alerts to the
+    /// receiver with ID `notifier`. `next` is the sequence number of the next notification that it has to
+    /// deliver there.
     fn is_peer_progressing(&mut self, server: &Arc<str>, notifier: u32, next: u64, now: Instant) -> bool {
         let last = self.peer_progress.entry((Arc::clone(server), notifier)).or_insert((next, now));
         if last.0 != next {
@@ -157,7 +163,9 @@ impl AlertDeduplicator {
         now.saturating_duration_since(last.1) < TURN_INTERVAL
     }
 
-    /// Remembers a peer's incident until the last alert of the group resolves.
+    /// Remembers the incident key under which a peer sent `notification` through `notifier`, so that this
+    /// server can continue that incident. Forgets it when the last alert of the notification's group
+    /// resolves.
     fn track_incident(&mut self, notifier: &Arc<str>, notification: &Notification, incident: Arc<str>) {
         let group = &notification.group.name;
         let is_resolved = notification.event == AlertEvent::Resolved && notification.firing == 0;
@@ -171,8 +179,8 @@ impl AlertDeduplicator {
         }
     }
 
-    /// Returns the incident to send a notification under: the one that a peer opened, if any, or else a new
-    /// one.
+    /// Returns the key by which the receiver of `notifier` ties `notification` to an incident: the key that a
+    /// peer already used for this alert group, if any, or else a new one.
     fn choose_incident(&mut self, notifier: &Arc<str>, notification: &Notification) -> Arc<str> {
         let group = &notification.group.name;
         let existing = self.incidents.get(notifier).and_then(|groups| groups.get(group)).cloned();
@@ -185,15 +193,16 @@ impl AlertDeduplicator {
 }
 
 impl Fleet {
-    /// Returns how many servers take their turn before this one.
+    /// Returns how many reachable peers get a chance to send an alert notification before this server does.
+    /// Servers take turns in name order.
     fn turn_index(&self) -> u32 {
         let view = lock_ignore_poison(&self.view);
         let earlier_voters = view.quorum.peers.iter().filter(|voter| voter.name < self.signer.name);
         u32::try_from(earlier_voters.count()).unwrap_or(u32::MAX)
     }
 
-    /// Returns the delivery reports of current and legacy peers. A silent peer's report remains valid for
-    /// [`NOTICE_RETENTION`].
+    /// Returns what peers have gossiped about the alert notifications they delivered, separately for peers on
+    /// the current and the previous release. A silent peer's report remains valid for [`NOTICE_RETENTION`].
     fn peer_delivery_reports(&self, now: Instant) -> (PeerNotificationIndex, LegacyDeliveries) {
         let (mut reports, mut legacy) = (Vec::new(), LegacyDeliveries::default());
         let view = lock_ignore_poison(&self.view);

@@ -214,8 +214,9 @@ impl Fleet {
         }
     }
 
-    /// Sets or clears an override as a peer's command specifies. A `verdict` that is not an override kind
-    /// clears it.
+    /// Sets or clears an operator's override (such as a drain) on the nodes that `target` selects, as a
+    /// peer's command specifies. `verdict` names the override kind, and any other value clears it. Returns
+    /// the outcome message.
     async fn apply_override(
         &self,
         envelope: &CommandEnvelope,

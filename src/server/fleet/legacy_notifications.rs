@@ -62,7 +62,8 @@ pub(super) struct LegacyDeliveries {
 }
 
 impl LegacyDeliveries {
-    /// Adds the delivered alerts and incidents that `member` has published.
+    /// Adds the IDs of the alerts that `member`, a peer on the previous release, reports as delivered, and
+    /// the incident keys that it sent them under.
     pub(super) fn add_member(&mut self, member: &FleetMember) {
         let delivered_ids =
             member.raw_value(DELIVERED_KEY).into_iter().flat_map(|delivered_ids| delivered_ids.split(' '));

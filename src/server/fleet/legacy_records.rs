@@ -72,8 +72,9 @@ struct LegacyProgress {
 }
 
 impl LegacyProgress {
-    /// Updates the progress from the peer's `reply` to the writes up to sequence number `sent`. `head` and
-    /// `digest` describe the local journal.
+    /// Updates how far a peer on an older release has replicated our dynamic records, from its `reply` to the
+    /// writes up to sequence number `sent`. Starts over if the digests differ and the peer has restarted or
+    /// stayed different too long. `head` and `digest` are the local journal's revision and digest.
     fn record_reply(
         &mut self,
         reply: &LegacyReply,
@@ -107,8 +108,9 @@ pub(super) struct LegacyStream {
 }
 
 impl Fleet {
-    /// Sends `new_writes` and the next page of the journal. Returns whether the peer has them on disk, or
-    /// `None` if the request failed.
+    /// Sends the changed RRsets `new_writes` to a peer on an older release, along with the next page of the
+    /// record journal if the peer is behind. Returns whether the peer has them on disk, or `None` if the
+    /// request failed.
     pub(super) async fn send_legacy(
         &self,
         peer: &ReplicationPeer,
@@ -146,8 +148,9 @@ impl Fleet {
         Some(reply.is_durable)
     }
 
-    /// Sends writes to a peer in as few requests as possible, and returns its last reply. Returns `None` if
-    /// the peer is unreachable or runs an even older release.
+    /// Sends dynamic RRsets to a peer that uses the legacy replication protocol, in as few requests as
+    /// possible, and returns its last reply. Returns `None` if the peer is unreachable or runs an even older
+    /// release.
     async fn send_writes(
         &self,
         peer_name: &str,
@@ -182,8 +185,8 @@ impl Fleet {
         last
     }
 
-    /// Imports the writes in a legacy request, and returns the reply. Returns `None` if the request is
-    /// rejected or this server is shutting down.
+    /// Commits the dynamic RRsets that a peer on an older release sent in `request`, and returns the encoded
+    /// reply. Returns `None` if the request is rejected or this server is shutting down.
     pub(super) async fn serve_legacy(&self, peer: &ReplicationPeer, request: &[u8]) -> Option<Vec<u8>> {
         let mut lines = request.split_inclusive(|byte| *byte == b'\n');
         let header = serde_json::from_slice(lines.next()?)
@@ -210,8 +213,8 @@ impl Fleet {
     }
 }
 
-/// Returns the next page of `remaining`. The page ends on a change boundary, so that the peer applies each
-/// change atomically.
+/// Takes about `MAX_PAGE_WRITES` RRset writes, with their sequence numbers, from `remaining` to send to a
+/// peer. The page never splits the writes of one change, so that the peer applies each change atomically.
 fn next_page<'j>(remaining: impl Iterator<Item = (u64, &'j Arc<RrsetWrite>)>) -> Vec<(u64, Arc<RrsetWrite>)> {
     let mut page: Vec<(u64, Arc<RrsetWrite>)> = Vec::new();
     for (sequence, write) in remaining {

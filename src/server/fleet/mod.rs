@@ -160,7 +160,8 @@ struct JoinContext {
     gossip: Arc<OnceLock<GossipHandle>>,
 }
 
-/// Reads the credentials, and creates the signer and the mesh from them.
+/// Reads this server's fleet credentials, and creates from them the signer for its gossip values and the mesh
+/// that manages connections to peers.
 ///
 /// # Errors
 /// The credentials are missing or unusable.
@@ -442,7 +443,8 @@ impl Fleet {
         addresses.iter().for_each(|address| self.mesh.start_dialer(&address.to_string()));
     }
 
-    /// Persists the fleet state that the next run of this server needs.
+    /// Queues a write of what the next run needs to know about the fleet: the logical clock, the members'
+    /// certificates, the gossip keys to retract eventually, and which peers are upgraded.
     fn persist_fleet_state(&self) {
         let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
         let saved_state = {

@@ -43,7 +43,8 @@ pub(super) struct SentNotification {
     pub(super) is_in_flight: bool,
 }
 
-/// Returns the gossip key for notice `number`. Keys are reused cyclically.
+/// Returns the gossip key under which this server tells peers about its alert notification with sequence
+/// number `number`. Keys are reused cyclically.
 fn notice_key(number: u64) -> String {
     format!("{NOTIFICATION_KEY_PREFIX}{}", number % MAX_NOTICES)
 }
@@ -54,8 +55,8 @@ fn to_json(value: &impl serde::Serialize) -> String {
 }
 
 impl NotificationLog {
-    /// Creates an empty log whose notice numbers start at the current Unix time in milliseconds, and queues
-    /// its delivery progress for publication.
+    /// Creates an empty log of sent alert notifications, whose sequence numbers start at the current Unix
+    /// time in milliseconds, and queues its delivery progress to be gossiped to peers.
     pub(super) fn new() -> NotificationLog {
         let first_number = duration_to_millis(unix_now());
         let delivered = DeliveryProgress { from: first_number, next: first_number, waiting: BTreeMap::new() };
@@ -63,7 +64,8 @@ impl NotificationLog {
         NotificationLog { entries: VecDeque::new(), delivered, unpublished }
     }
 
-    /// Records a notification that has just been queued with `notifiers`.
+    /// Records an alert notification that has just been queued with `notifiers` (name and ID of each), and
+    /// queues a gossip notice so that peers do not send it too. `alerts` has the IDs of its alerts.
     pub(super) fn record_sent(
         &mut self,
         notification: Arc<Notification>,
@@ -93,7 +95,8 @@ impl NotificationLog {
         });
     }
 
-    /// Records that these alerts have resolved.
+    /// Marks the alerts with the IDs in `ended` as resolved in the notifications that reported them firing,
+    /// so that those entries can be pruned later.
     pub(super) fn mark_resolved(&mut self, ended: &HashSet<u64>) {
         for SentNotification { notice, resolved, .. } in self.entries.iter_mut().filter(|_| !ended.is_empty())
         {
@@ -133,7 +136,9 @@ impl NotificationLog {
         }
     }
 
-    /// Returns the gossip values that have changed since the last call.
+    /// Updates the delivery progress from `undelivered`, the notifications still queued, and returns the
+    /// gossip keys and values about sent notifications that have changed since the last call.
+    /// `has_legacy_peer` adds them in the previous release's format.
     pub(super) fn take_gossip_updates(
         &mut self,
         undelivered: &QueuedNotifications,
@@ -174,7 +179,8 @@ impl NotificationLog {
         }
     }
 
-    /// Drops the notices that no peer needs anymore.
+    /// Drops the entries for sent notifications that no peer needs anymore, and queues their removal from
+    /// gossip. An entry stays while it is undelivered or recent, or one of its alerts is still firing.
     fn prune(&mut self, now: Instant) {
         let unpublished = &mut self.unpublished;
         self.entries.retain_mut(|SentNotification { queued_at, notice, resolved, is_in_flight, .. }| {

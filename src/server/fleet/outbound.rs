@@ -27,7 +27,8 @@ const DIRECT_SEND_MAX_AGE: Duration = Duration::from_secs(60);
 /// How long an operator waits for a command to reach the peers.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns whether `member` has republished this exact command.
+/// Returns whether the peer `member` has republished this exact operator command, which confirms that it has
+/// applied it.
 pub(super) fn has_command(member: &FleetMember, signed: &SignedCommand) -> bool {
     member.raw_value(&format!("{COMMAND_PREFIX}{}", signed.envelope.subject)) == Some(&signed.wire_json)
 }
@@ -39,7 +40,8 @@ pub(crate) struct CommandGuard<'f> {
 }
 
 impl Fleet {
-    /// Waits for the exclusive right to issue commands.
+    /// Waits for the lock that serializes this server's fleet-wide operator commands, such as overrides and
+    /// rollbacks. The guard issues them.
     pub(crate) async fn lock_commands(&self) -> CommandGuard<'_> {
         CommandGuard { fleet: self, _guard: self.command_lock.lock().await }
     }
@@ -127,8 +129,8 @@ impl Fleet {
         view.commands.commands().map(|signed| Arc::clone(&signed.wire_json)).collect()
     }
 
-    /// Waits up to `timeout` until all reachable peers have the commands for `subjects`. Returns the peers
-    /// that still lack one.
+    /// Waits up to `timeout` until all reachable peers have the latest operator command for each of
+    /// `subjects` (keys that name what a command changes). Returns the peers that still lack one.
     async fn wait_for_propagation(&self, subjects: &[String], timeout: Duration) -> Vec<Arc<str>> {
         let (mut gossip_received, deadline) =
             (self.gossip_received.subscribe(), tokio::time::Instant::now() + timeout);
@@ -144,7 +146,8 @@ impl Fleet {
         }
     }
 
-    /// Returns the reachable peers that do not have all the commands for `subjects`.
+    /// Returns the reachable peers that lack the latest operator command for any of `subjects` (keys that
+    /// name what a command changes).
     fn lagging_peers(&self, subjects: &[String]) -> Vec<Arc<str>> {
         let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
         let commands: Vec<&SignedCommand> =
@@ -155,8 +158,8 @@ impl Fleet {
         lagging.map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Waits for the commands for `subjects` to propagate, and returns a line that says which servers have
-    /// them.
+    /// Waits a limited time for peers to receive the latest operator command for each of `subjects` (keys
+    /// that name what a command changes). Returns a line for the operator that says which servers have them.
     async fn report_propagation(&self, subjects: &[String]) -> String {
         let mut lagging = self.wait_for_propagation(subjects, PROPAGATION_TIMEOUT).await;
         let (is_reachable, view) = (self.reachability_check(), lock_ignore_poison(&self.view));
@@ -181,7 +184,8 @@ impl Fleet {
 }
 
 impl CommandGuard<'_> {
-    /// Returns the stamp for the next override.
+    /// Returns the logical timestamp and author name for the next operator override, by which all fleet
+    /// servers put overrides in the same order.
     pub(crate) fn next_stamp(&self) -> FleetStamp {
         FleetStamp { clock: self.fleet.next_command_clock(), author: Arc::clone(&self.fleet.signer.name) }
     }
@@ -232,8 +236,8 @@ impl CommandGuard<'_> {
         Some(fleet.report_propagation(&subjects).await)
     }
 
-    /// Returns the commands that clear `target`: one for its immediate override, and one for each scheduled
-    /// override.
+    /// Returns the fleet commands that clear the operator overrides on the nodes named by `target`: one for
+    /// its immediate override, and one for each scheduled override.
     fn clear_commands(&self, target: &str) -> Vec<FleetCommand> {
         let (view, now_ms, clear) =
             (lock_ignore_poison(&self.fleet.view), duration_to_millis(unix_now()), || "clear".to_owned());
@@ -311,7 +315,8 @@ impl CommandGuard<'_> {
         fleet.report_propagation(&[subject]).await
     }
 
-    /// Signs, persists and publishes a command. Returns its subject.
+    /// Signs an operator's command, persists it, and gossips it to the fleet. `clock` is its logical
+    /// timestamp. Returns its subject, the key under which it supersedes older commands.
     async fn issue_command(&self, command: FleetCommand, clock: u64, who: &str, reason: &str) -> String {
         let fleet = self.fleet;
         let subject = command.subject();

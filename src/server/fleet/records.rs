@@ -88,7 +88,9 @@ impl ReplicationPeer {
         lock_ignore_poison(&self.state).last_progress = Instant::now();
     }
 
-    /// Records the peer's journal digest from a message in the legacy protocol.
+    /// Records the digest of the peer's dynamic records from a message in the legacy protocol, and marks the
+    /// peer as using that protocol. `has_all_records` says that this server now has all of the peer's
+    /// records.
     pub(super) fn record_legacy_digest(&self, digest: u64, has_all_records: bool) {
         let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::Legacy), Some(digest));
@@ -162,8 +164,9 @@ impl Fleet {
             .collect()
     }
 
-    /// Updates the merge rules for local changes. Legacy rules apply as long as any server of the fleet may
-    /// need them, even one that is down.
+    /// Chooses how local changes to dynamic records are merged across the fleet: record by record, or by the
+    /// legacy rule that the last write replaces the RRset. The legacy rule applies as long as any server may
+    /// need it, even one that is down.
     pub(crate) fn update_replication_policy(self: &Arc<Fleet>) {
         let announced = |(name, member): (&Arc<str>, &FleetMember)| {
             (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
@@ -266,8 +269,8 @@ impl Fleet {
         })
     }
 
-    /// Pushes changes to a peer for as long as their clients are waiting. A legacy peer also receives the
-    /// journal this way.
+    /// Pushes the record changes from `pending` to a peer, retrying for as long as the clients that made them
+    /// are waiting. A peer on a legacy release also receives all other dynamic records this way.
     async fn run_push_loop(
         self: Arc<Fleet>,
         peer: Arc<ReplicationPeer>,
@@ -322,7 +325,8 @@ impl Fleet {
         None
     }
 
-    /// Pulls from a peer periodically. This also detects when a legacy peer is upgraded.
+    /// Periodically fetches from a peer the changes to dynamic records that this server is missing. This also
+    /// detects when a peer on a legacy release is upgraded.
     async fn run_pull_loop(self: Arc<Fleet>, peer: Arc<ReplicationPeer>) {
         let (mut due, mut last_connected) = (Instant::now(), Instant::now());
         loop {
@@ -342,8 +346,8 @@ impl Fleet {
         }
     }
 
-    /// Sends one pull request and applies the result. Returns the pause before the next one, or `None` on
-    /// failure.
+    /// Asks a peer once for the dynamic record changes that this server is missing, and applies them when the
+    /// transfer is complete. Returns the pause before the next request, or `None` on failure.
     async fn pull_once(&self, peer: &ReplicationPeer) -> Option<Duration> {
         let request = {
             let journal = lock_ignore_poison(&self.shared.committer.journal);
@@ -374,8 +378,8 @@ impl Fleet {
         })
     }
 
-    /// Sends a sync request, and returns the reply and its body. Returns `None` if the peer is unreachable or
-    /// runs a legacy release.
+    /// Sends a record replication request to a peer, and returns the reply's header and body. Returns `None`
+    /// if the peer is unreachable or runs a legacy release.
     async fn send_sync_request(
         &self,
         peer: &ReplicationPeer,
@@ -436,7 +440,8 @@ impl Fleet {
         Some(encode_message("", &reply, &body))
     }
 
-    /// Applies a completed transfer, and audits its changes.
+    /// Decodes and commits the dynamic record changes received from a peer, and writes them to the audit log.
+    /// Returns `None` if they are malformed or the server is shutting down.
     async fn apply_transfer(&self, received: ReceivedTransfer) -> Option<CommittedChange> {
         let deltas = spawn_blocking(move || received.decode(duration_to_millis(unix_now()))).await.ok()??;
         let mut committed = self.shared.committer.commit_remote(deltas).await?;

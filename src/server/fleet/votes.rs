@@ -46,7 +46,8 @@ pub(super) struct PublishTracker {
 }
 
 impl Fleet {
-    /// Publishes changes to the failback state of clusters that have failed.
+    /// Gossips changes to the failback state of failed clusters, whose clients return only after an operator
+    /// releases them.
     fn publish_failbacks(&self, failbacks: &FailbackRecords) {
         let values = encode_failback_values(failbacks);
         // Clusters that are no longer configured as `manual` have no failback state.
@@ -56,7 +57,9 @@ impl Fleet {
         }
     }
 
-    /// Publishes the votes that have changed since the last snapshot.
+    /// Gossips this server's health votes (its own view of each probed node) for the clusters that have
+    /// changed since the last call. Also publishes its failback state and whether it is isolated from the
+    /// network.
     pub(super) fn publish_votes(&self, tracker: &mut PublishTracker) {
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
         let last = tracker.snapshot.replace(Arc::clone(&snapshot));
@@ -117,7 +120,8 @@ impl Fleet {
         move |name, member| member.is_alive(now) || links.iter().any(|(linked, _)| linked == name)
     }
 
-    /// Rebuilds the quorum from the reachable peers, and returns it if it has changed.
+    /// Rebuilds the quorum, the set of reachable peers and their votes on node health, and returns it if it
+    /// has changed.
     pub(super) fn update_quorum(&self) -> Option<Arc<Quorum>> {
         let (now, is_reachable) = (Instant::now(), self.reachability_check());
         let is_starting = self.started_at.elapsed() < DISCOVERY_PERIOD;
@@ -163,7 +167,8 @@ impl Fleet {
 /// traffic.
 const LATENCY_STEP_MS: f32 = 5.0;
 
-/// Formats each address family's latency increase over its baseline, such as `35 -`.
+/// Formats how many milliseconds a cluster's latency is above its usual level, for IPv4 and then IPv6, such
+/// as `35 -`. A dash means no measurement.
 fn format_latency_rises(paths: &PathQualityByFamily) -> String {
     let rise = |path: &Option<PathQuality>| match path {
         Some(path) => ((path.rise_ms / LATENCY_STEP_MS).round() * LATENCY_STEP_MS).max(0.0).to_string(),
@@ -173,10 +178,11 @@ fn format_latency_rises(paths: &PathQualityByFamily) -> String {
 }
 
 impl Fleet {
-    /// Publishes the latency changes in `local_paths`, which has the paths from here to each cluster.
+    /// Gossips how far the latency from this server to each cluster (`local_paths`) has risen above its usual
+    /// level.
     ///
-    /// Returns the median measurement of each region's vantage points, including this one, by region and then
-    /// by cluster. The result is empty if no regions are configured or no peer is reachable.
+    /// Returns the median rise measured by the nameservers in each region, including this one, by region and
+    /// then by cluster. The result is empty if no regions are configured or no peer is reachable.
     pub(crate) fn exchange_path_stats(
         &self,
         snapshot: &Snapshot,

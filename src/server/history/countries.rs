@@ -30,7 +30,8 @@ type CountryShares = Vec<BTreeMap<Option<Country>, f64>>;
 pub(super) struct MoveLocator(mpsc::SyncSender<(TrafficShiftState, ShiftedClients)>);
 
 impl MoveLocator {
-    /// Starts the thread.
+    /// Starts the background thread that looks up which countries the clients are in when traffic moves
+    /// between clusters, and records them in `history`.
     pub(super) fn start(
         history: &Arc<HistoryWriter>,
         stats: &Arc<ServerStats>,
@@ -73,13 +74,15 @@ impl MoveLocator {
         MoveLocator(sender)
     }
 
-    /// Queues a move so that its clients' countries are added to the history. Drops it if the queue is full.
+    /// Queues a traffic move (clients shifting between clusters), so that its clients' countries are looked
+    /// up and added to the history. Drops it if the queue is full.
     pub(super) fn queue_move(&self, moved: TrafficShiftState, clients: ShiftedClients) {
         let _ = self.0.try_send((moved, clients));
     }
 }
 
-/// Computes the share of all clients that each ranked list of `map` has in each country.
+/// Computes, for each cluster preference order in `map`, the share of all clients that use that order and are
+/// in each country.
 fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> CountryShares {
     let mut by_list = vec![BTreeMap::new(); map.policy_map.lists.len()];
     for residents in distribution.compute_populations(&map.policy_map) {
@@ -89,8 +92,9 @@ fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> C
     by_list
 }
 
-/// Returns the countries with the most clients of `lists`, each with its share of those clients. `lists`
-/// pairs each list's index with the fraction that moved.
+/// Returns the main countries of the clients that moved between clusters, largest first, each with its share
+/// of those clients. `by_list` has the clients per country for each cluster preference order, and `lists`
+/// pairs the index of each affected order with the fraction of its clients that moved.
 fn top_countries(by_list: &CountryShares, lists: &[(u32, f64)]) -> Vec<(String, f64)> {
     let mut shares: BTreeMap<Option<Country>, f64> = BTreeMap::new();
     for (list, fraction) in lists {

@@ -210,7 +210,8 @@ impl HistoryQueue {
     }
 }
 
-/// Converts an event to a history entry. Returns `None` if outages or the audit log already cover it.
+/// Converts an event from the server's event stream to an entry in the history behind `steerdns report`.
+/// Returns `None` if the history's outage entries or the audit log already cover it.
 fn event_to_entry(kind: EventKind, message: &str, details: &Value) -> Option<HistoryEvent> {
     let event =
         || Some(HistoryEvent::Event { event_kind: kind.as_str().into(), what: sanitize_line(message) });

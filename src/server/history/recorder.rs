@@ -141,8 +141,9 @@ struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
-    /// Records updates from `inbox`, traffic moves and periodic entries, at reduced thread priority. Returns
-    /// once a stop is requested and `inbox` is empty.
+    /// Writes to the history the outages and traffic moves between clusters that the snapshots in `inbox`
+    /// show, plus periodic heartbeats and checkpoints, at reduced thread priority. Returns once a stop is
+    /// requested and `inbox` is empty.
     fn run(mut self, inbox: &RecorderInbox) {
         lower_thread_priority();
         loop {
@@ -166,7 +167,8 @@ impl HistoryRecorder {
         }
     }
 
-    /// Records the outages and moves that one snapshot starts, changes or ends.
+    /// Records in the history the outages and traffic moves between clusters that one newly published
+    /// snapshot starts, changes or ends.
     fn process_update(
         &mut self,
         SnapshotUpdate { snapshot, time, failures, skipped_since_ms }: SnapshotUpdate,
@@ -181,7 +183,8 @@ impl HistoryRecorder {
         self.record_due_moves(time);
     }
 
-    /// Records the move changes that are due, and queues their country lookups.
+    /// Writes to the history the traffic moves (clients shifting between clusters) whose start, change or end
+    /// is due to be reported at `now`. Queues a lookup of their clients' countries.
     fn record_due_moves(&mut self, now: ClockReading) {
         for TrafficShiftChange { state, clients } in self.moves.poll_changes(now) {
             self.history.record(HistoryEvent::Move(state.clone().into()));
@@ -191,8 +194,8 @@ impl HistoryRecorder {
         }
     }
 
-    /// Records a heartbeat when one is due. Also records all ongoing outages and moves again if their earlier
-    /// entries are old or may have been lost.
+    /// Writes a heartbeat entry to the history when one is due. Also repeats all ongoing outages and traffic
+    /// moves between clusters if their earlier entries are old or may have been lost.
     fn write_periodic_entries(&mut self, now: Instant) {
         if now >= self.last_heartbeat + HISTORY_HEARTBEAT_INTERVAL {
             self.last_heartbeat = now;

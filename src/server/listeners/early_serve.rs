@@ -159,8 +159,8 @@ pub struct EarlyServeTimer {
 }
 
 impl EarlyServeTimer {
-    /// Starts the timer. Call this when loading of the steerdns.toml at `config_path` begins. If the load is
-    /// slow, a [`EarlyServer`] starts.
+    /// Starts a timer that launches an [`EarlyServer`], which answers for static names, if the initial load
+    /// is slow. Call this when loading of the steerdns.toml at `config_path` begins.
     pub fn start(config_path: PathBuf) -> EarlyServeTimer {
         let (loading_tx, load_done) = channel();
         let early_server = Arc::new(Mutex::new(Ok(None)));

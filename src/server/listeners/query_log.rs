@@ -51,7 +51,7 @@ pub(crate) struct QueryLoggerHandle {
 }
 
 impl QueryLoggerHandle {
-    /// Flushes the queues and stops the thread.
+    /// Flushes the queued queries to dnstap and the query log, and waits for the logger thread to stop.
     pub(crate) fn shutdown(self) {
         let _ = self.shutdown_tx.send(());
         let _ = self.thread.join();
@@ -59,19 +59,22 @@ impl QueryLoggerHandle {
 }
 
 impl QueryTapSet {
-    /// Creates an empty set. Workers report authentication failures to `auth_failures`.
+    /// Creates an empty set of query taps, the per-thread queues that feed dnstap and the query log. Workers
+    /// that get a tap report authentication failures to `auth_failures`.
     pub(crate) fn new(auth_failures: &Arc<AuthFailureTracker>) -> QueryTapSet {
         QueryTapSet { auth_failures: Arc::clone(auth_failures), ..QueryTapSet::default() }
     }
 
-    /// Adds a query tap with its own queue to `worker`, and returns the worker.
+    /// Gives `worker` (the state of one DNS thread) its own queue for copying sampled queries and responses
+    /// to dnstap and the query log, and returns the worker.
     pub(crate) fn attach_tap(&mut self, worker: Worker) -> Result<Worker, StartError> {
         let (tap, queue) = QueryTap::new(Arc::clone(&self.sampling), random_u64()?);
         self.queues.push(queue);
         Ok(Worker { tap: Some(tap.into()), auth_failures: Some(Arc::clone(&self.auth_failures)), ..worker })
     }
 
-    /// Starts the thread that drains the queues. It applies configuration changes as they arrive.
+    /// Starts the thread that forwards the queries captured by the DNS threads to dnstap and the query log.
+    /// It applies configuration changes from `config_rx` as they arrive.
     pub(crate) fn start_logger(
         self,
         mut config_rx: watch::Receiver<Arc<ServerConfig>>,

@@ -49,7 +49,8 @@ const UPDATE_BUSY: UpdateResponse = UpdateResponse {
 /// Maximum size of a DNS message, in bytes.
 const MAX_MESSAGE_LEN: usize = 65_535;
 
-/// Answers deferred queries one at a time until the queue closes. Explanations and UPDATEs need the disk, so
+/// Answers the queries that the DNS threads deferred, such as those that need a new signature, one at a time
+/// until the queue closes. UPDATEs and `_why` queries (which explain a steering decision) need the disk, so
 /// they run as background jobs.
 pub(crate) async fn run_slow_path(
     mut queue: mpsc::Receiver<SlowPathJob>,
@@ -139,7 +140,8 @@ impl SlowJobSpawner {
         });
     }
 
-    /// Computes the explanation for a `_why` query on a blocking thread, and releases `permit` when done.
+    /// Computes on a blocking thread the answer to a `_why` query, which explains how a client is steered,
+    /// and sends it back to the slow path loop. Releases `permit` when done.
     fn spawn_explain(
         &self,
         deferred: SlowPathJob,
@@ -187,8 +189,8 @@ struct SlowPathResponder {
 }
 
 impl SlowPathResponder {
-    /// Answers and counts a query. Returns the query instead if its explanation or UPDATE must run first. A
-    /// panic loses only this response.
+    /// Answers and counts a deferred query. Returns the query instead if a background job must first run its
+    /// UPDATE or compute its `_why` steering explanation. A panic loses only this response.
     fn try_answer(
         &mut self,
         snapshot: &Snapshot,
@@ -233,8 +235,8 @@ struct SlowPathCounters {
 }
 
 impl SlowPathCounters {
-    /// Drops and counts an explanation query because too many are queued. Queries that only need a signature
-    /// must not wait for them.
+    /// Drops and counts a `_why` query (a request to explain steering) because too many are queued. Queries
+    /// that only need a DNSSEC signature must not wait for them.
     fn drop_query(&mut self, deferred: SlowPathJob) {
         self.get_or_create(deferred.endpoints.transport, deferred.endpoints.peer.ip()).counts
             [QueryEvent::DeferredDropped]

@@ -11,8 +11,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of polls in one sampling period (one minute).
 const POLLS_PER_PERIOD: u32 = 120;
 
-/// Logs each new sample, and once per minute the number of failures that were not logged. Runs until the
-/// runtime shuts down.
+/// Logs a sample of TSIG authentication failures as they occur, and once per minute the number of failures
+/// that were not logged. Runs until the runtime shuts down.
 pub(crate) async fn log_auth_failures(failures: Arc<AuthFailureTracker>) {
     let mut reported = 0;
     loop {

@@ -31,8 +31,9 @@ pub(crate) fn check_clock_at_startup(state_dir: &Path, stats: &ServerStats) {
     }
 }
 
-/// Periodically records the current time in the state directory for the next run. Skips the write while the
-/// clock appears to be behind, so that the suspicion does not outlive its cause.
+/// Periodically records the current time in the state directory, so that the next run can detect a system
+/// clock that is behind. Skips the write while the clock already appears to be behind, so that the suspicion
+/// does not outlive its cause.
 pub(crate) async fn record_time_periodically(state_dir: PathBuf, stats: Arc<ServerStats>) {
     loop {
         tokio::time::sleep(TIMESTAMP_INTERVAL).await;

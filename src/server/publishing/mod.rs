@@ -86,8 +86,9 @@ struct PostPublishWork {
 }
 
 impl PublishingTask {
-    /// Runs until shutdown. `changes` accompanied the first snapshot, and includes for example overrides that
-    /// expired while the server was stopped.
+    /// Feeds probe results and requests to the publisher, and publishes the resulting snapshots to the DNS
+    /// threads, until shutdown. `changes` accompanied the first snapshot, and includes for example overrides
+    /// that expired while the server was stopped.
     pub(crate) async fn run(mut self, changes: StateChanges) {
         let reaper = spawn_snapshot_reaper();
         let mut tick = tokio::time::interval(TICK_INTERVAL);
@@ -177,7 +178,8 @@ impl PublishingTask {
         }
     }
 
-    /// Signals the heartbeat and advances the publisher's time.
+    /// Handles the periodic timer: signals that this task is alive, lets the publisher process what is due,
+    /// and checks whether the system clock was stepped.
     fn handle_tick(&mut self, deferred: &mut PostPublishWork) {
         self.heartbeat.send_replace(());
         self.publisher.handle_event(PublisherEvent::Tick, Instant::now());
@@ -308,7 +310,8 @@ impl PublishingTask {
         deferred.update_reply.into_iter().for_each(|reply| _ = reply.send(Ok(())));
     }
 
-    /// Queues a write of the verdicts to the state file.
+    /// Queues a write of the probed nodes' health verdicts to the state directory, so that a restart can
+    /// restore them.
     fn persist_verdicts(&self) {
         let (state_dir, now) = (self.context.state_dir.clone(), SystemTime::now());
         let verdicts = self.publisher.health_table().to_stored(Instant::now());

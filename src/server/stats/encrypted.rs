@@ -43,7 +43,8 @@ impl EncryptedStats {
         self.players.write_metrics(text);
     }
 
-    /// Returns the player reports of the last few minutes, for `/status`. `unix_secs` is the current time.
+    /// Returns the throughput that video players reported in the last few minutes, by cluster and country,
+    /// for `/status`. `unix_secs` is the current time.
     pub(super) fn player_status(&self, unix_secs: u64) -> Vec<status::PlayerReportStatus> {
         let recent = self.players.recent_totals(unix_secs).into_iter();
         let rows = recent.map(|(cluster, country, sum)| status::PlayerReportStatus {

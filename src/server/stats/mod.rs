@@ -195,7 +195,8 @@ impl ServerStats {
         *lock_ignore_poison(&self.lagging_secondaries) = lagging;
     }
 
-    /// Returns the number of steered answers for each counter ID.
+    /// Returns how many answers were steered to a cluster, summed over all threads, for each counter ID (a
+    /// combination of zone, service and cluster).
     pub fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
         for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.query_counters)).steered_counts() {
@@ -256,8 +257,8 @@ impl ServerStats {
         lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
     }
 
-    /// Assigns a plan's answer counters by zone, service and cluster, and sets the detection bounds that
-    /// failures are compared against.
+    /// Assigns a plan's answer counters by zone, service and cluster, and stores how quickly each health
+    /// check must remove a failed node, to measure failures against. Call this before the plan is served.
     pub fn register_plan(&self, plan: &mut Plan) {
         lock_ignore_poison(&self.answer_labels).assign_counters(plan);
         self.health.set_detection_deadlines(plan.detection_deadlines());
@@ -269,8 +270,8 @@ impl ServerStats {
         *lock_ignore_poison(&self.database_ages) = databases;
     }
 
-    /// Stores the unusable third-party files from a configuration load, and returns them with the time at
-    /// which each first became unusable.
+    /// Stores the third-party files (such as GeoIP databases) that a configuration load could not use, and
+    /// returns them with the time at which each first became unusable.
     pub fn set_unusable_files(&self, mut faults: Vec<FileFault>) -> Vec<FileFault> {
         let mut last = lock_ignore_poison(&self.unusable_files);
         for fault in &mut faults {
@@ -306,7 +307,8 @@ impl ServerStats {
         });
     }
 
-    /// Stores the current load balance and the paths to clusters.
+    /// Stores the balancer's latest results under `plan`, for status and metrics: its adjustments to the
+    /// cluster preference orders, and the measured latency and loss to each cluster.
     pub fn set_balance(
         &self,
         plan: &Arc<Plan>,
@@ -317,8 +319,8 @@ impl ServerStats {
         *lock_ignore_poison(&self.balance) = Some(Arc::new(balance));
     }
 
-    /// Returns the paths to the clusters of `plan`, in order. The result is empty if nothing has been
-    /// measured under that plan yet.
+    /// Returns the measured latency and loss from this server to each cluster of `plan`, in cluster order.
+    /// The result is empty if nothing has been measured under that plan yet.
     pub fn cluster_paths(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
         let balance = lock_ignore_poison(&self.balance);
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, plan));
@@ -364,7 +366,8 @@ impl ServerStats {
         lock_ignore_poison(&self.tcp_counters).push(Arc::clone(counts));
     }
 
-    /// Returns the number of steered answers, and how many were for clients without a known location.
+    /// Returns how many answers have been steered to a cluster since startup, and how many of those were for
+    /// clients without a known location.
     pub fn answer_counts(&self) -> AnswerCounts {
         let all_counters = lock_ignore_poison(&self.query_counters);
         let [located, unlocated] = [0, 1].map(|index| {
@@ -389,7 +392,8 @@ impl ServerStats {
         self.encrypted.get()?.identity.as_deref()
     }
 
-    /// Locks and returns the evidence about the system clock from nodes and state files.
+    /// Locks and returns the detector of a wrong system clock, which collects evidence from probed nodes and
+    /// state files.
     pub fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {
         lock_ignore_poison(&self.clock_monitor)
     }
@@ -419,13 +423,14 @@ impl ServerStats {
         self.health.record_result(result);
     }
 
-    /// Counts a verdict change. `now` is when the answers changed.
+    /// Counts a change in a probed node's health verdict, such as from up to down. `now` is when the DNS
+    /// answers changed.
     pub fn record_verdict_change(&self, turned: &VerdictChange, now: Instant) {
         self.health.record_verdict_change(&turned.spec, turned.to, turned.failure.as_ref(), now);
     }
 
-    /// Counts the failure of a target that is removed from answers late because this server was isolated.
-    /// `now` is when the answers changed.
+    /// Counts the failure of a probed node that is removed from answers late, because this server had frozen
+    /// its health verdicts while it was cut off from the network. `now` is when the answers changed.
     pub fn record_delayed_failure(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
         self.health.record_removal(spec, failure, now);
     }

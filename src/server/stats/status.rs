@@ -171,6 +171,8 @@ pub fn target_statuses(
     selected.collect()
 }
 
+/// Returns each zone's entry for `/status`: its serial, what it exports to secondaries, and whether it is
+/// signed.
 fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
     let zones = snapshot.plan.served_zones.iter().zip(0..).map(|(zone, index)| {
         let export = if zone.secondaries.follows_health { "health" } else { "plan" };
@@ -184,6 +186,8 @@ fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
     zones.collect()
 }
 
+/// Returns each service's entry for `/status`: its name, policy and TTL, and whether all of its nodes are
+/// down in any address family.
 fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     let (plan, down) = (&snapshot.plan, all_down_services(snapshot));
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {

@@ -124,7 +124,7 @@ impl UpdateStats {
         }
     }
 
-    /// Increments the counter for `result` under the attempt's zone and writer.
+    /// Increments the UPDATE counter for `result`, labeled with the attempt's zone and who sent it.
     fn count_result(&self, attempt: &UpdateAttempt, result: UpdateResult) {
         let labels = (Arc::clone(&attempt.source.zone), Arc::clone(&attempt.writer));
         lock_ignore_poison(&self.counts).entry(labels).or_default()[result as usize] += 1;

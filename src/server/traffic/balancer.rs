@@ -30,12 +30,13 @@ const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Latencies and loads measured by probes or reported by nodes. The balancer reads them once per second.
 pub(crate) type SharedQuality = Arc<Mutex<QualityMonitor>>;
 
-/// Locks the shared measurements, ignoring mutex poisoning.
+/// Locks the shared latency, loss and load measurements of the nodes, ignoring mutex poisoning.
 pub(crate) fn lock_quality(quality: &SharedQuality) -> std::sync::MutexGuard<'_, QualityMonitor> {
     lock_ignore_poison(quality)
 }
 
-/// Creates the shared measurements, seeded with the baseline latencies from the state directory.
+/// Creates the shared store of latency, loss and load measurements, seeded with the usual latency to each of
+/// the plan's probed nodes, as saved in the state directory.
 pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> SharedQuality {
     let mut quality = QualityMonitor::new(now);
     match path_baselines::read_path_baselines(state_dir, SystemTime::now()) {
@@ -45,7 +46,9 @@ pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> Sh
     Arc::new(Mutex::new(quality))
 }
 
-/// Reranks the ranked lists once per second until shutdown.
+/// Once per second until shutdown, adjusts the order in which clients prefer clusters, based on measured
+/// latency and load, and sends changes to the publisher. Periodically persists the usual latencies and
+/// learned demand.
 pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     let ServerContext {
         snapshot_cell, quality, stats, requests, state_dir, state_writer, mut shutdown, ..
@@ -112,7 +115,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     persist_loads(&state_writer, &state_dir, learned_loads);
 }
 
-/// Queues a write of the learned loads for the next run. Does nothing if no node reports its load.
+/// Queues a write of each cluster's demand, as learned from its nodes' load reports, for the next run. Does
+/// nothing if no node reports its load.
 fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<str>, LearnedDemand)>) {
     if !loads.is_empty() {
         let (state_dir, now) = (state_dir.to_owned(), SystemTime::now());
@@ -122,8 +126,9 @@ fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<s
     }
 }
 
-/// Returns the current measurements, excluding those that are no longer valid. Holds the lock only briefly,
-/// because the publishing task waits for it.
+/// Returns the current latency and loss to each cluster and the nodes' reported loads, for the balancer,
+/// excluding measurements that are no longer valid. Holds the lock only briefly, because the publishing task
+/// waits for it.
 fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Instant) -> RerankMeasurements {
     if snapshot.isolated_since.is_some() {
         let mut quality = lock_quality(quality);
@@ -145,7 +150,8 @@ fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Insta
     RerankMeasurements { paths: compute_path_quality(&recent, &clusters), regional_paths: Vec::new(), loads }
 }
 
-/// Queues a write of the baseline latencies for the next run.
+/// Queues a write of the usual (baseline) latency to each probed node, so that the next run can recognize
+/// latency increases right away.
 fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &SharedQuality) {
     let (state_dir, quality) = (state_dir.to_owned(), Arc::clone(quality));
     state_writer.enqueue(path_baselines::FILE, move || {

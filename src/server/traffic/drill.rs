@@ -80,13 +80,15 @@ struct AddressTimeline {
 }
 
 impl DrillRunner {
-    /// Creates an idle runner, and the receiver from which the prober learns the drilled nodes.
+    /// Creates an idle runner for drills (simulated node failures), and the receiver from which the prober
+    /// learns whose health checks to fail.
     pub(crate) fn new(stats: Arc<ServerStats>) -> (DrillRunner, DrillReceiver) {
         let (nodes, drill) = watch::channel(None);
         (DrillRunner { stats, drilled_nodes: nodes, latest: None }, drill)
     }
 
-    /// Returns the status of the latest drill. With an ID, also keeps that drill alive.
+    /// Returns the status of the latest drill (a simulated node failure). If `id` is given, it must be that
+    /// drill's, and the poll keeps the drill alive: one that nobody polls ends early.
     pub(crate) fn poll_drill(&mut self, id: Option<u64>, now: Instant) -> Result<DrillStatus, AdminError> {
         id.map_or(Ok(()), |id| self.check_id(id))?;
         if let Some(run) = self.active_drill().filter(|_| id.is_some()) {
@@ -118,8 +120,8 @@ impl DrillRunner {
         self.latest.as_mut().filter(|run| run.ended.is_none())
     }
 
-    /// Validates a drill request and starts the drill, unless it is a dry run. Returns its expected
-    /// impact. `before` is the current snapshot.
+    /// Validates a request for a drill, which makes the health checks of selected nodes fail, and starts it
+    /// unless it is a dry run. Returns its expected impact. `before` is the current snapshot.
     pub(crate) fn start_drill(
         &mut self,
         request: &DrillRequest,
@@ -264,7 +266,8 @@ impl DrillRunner {
         self.log_event(&kill, &who, &format!("drill of {kill} ended: {reason}"));
     }
 
-    /// Logs a drill message and adds it to the event stream.
+    /// Logs a message about a drill (a simulated node failure) and adds it to the event stream. `kill` names
+    /// the affected nodes, and `who` the operator.
     fn log_event(&self, kill: &str, who: &str, message: &str) {
         tracing::warn!(target: "steerdns::server::drilling", %kill, %who, "{message}");
         self.stats.events().publish(
@@ -275,8 +278,9 @@ impl DrillRunner {
         );
     }
 
-    /// Records when targets and addresses react to the drill. Stops the drill if it has expired, is no longer
-    /// polled, or the server is isolated.
+    /// Records when the nodes in a drill (a simulated failure) change health, and when their addresses leave
+    /// and rejoin the answers. Stops the drill if it has expired or is no longer polled, or if this server is
+    /// cut off from the network.
     pub(crate) fn observe_changes(&mut self, snapshot: &Snapshot, changes: &StateChanges, now: Instant) {
         let Some(run) = &mut self.latest else { return };
         let is_over = run.ended.is_some();

@@ -98,7 +98,8 @@ fn local_query_address(listen_addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen_addr.port())
 }
 
-/// Parses the drill targets and resolves them against the inventory, for example `sin-1` to `sin/sin-1`.
+/// Parses `kill`, the nodes whose failure a drill should simulate, and resolves them against the inventory,
+/// for example `sin-1` to `sin/sin-1`.
 pub(crate) fn resolve_selectors(
     kill: &[String],
     inventory: &Inventory,

@@ -172,7 +172,8 @@ pub(crate) fn sanitize_line(text: &str) -> String {
     plain.trim().to_owned()
 }
 
-/// Resolves the target of a change (`sin-1` to `sin/sin-1`) and computes its effect, without applying it.
+/// Resolves the nodes named in a request to set or clear an override (`sin-1` to `sin/sin-1`), and computes
+/// its effect on clients, without applying it.
 ///
 /// # Errors
 /// Fails if the target matches nothing, or if there are too many overrides.

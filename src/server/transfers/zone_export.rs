@@ -79,8 +79,8 @@ impl SerialStore {
         self.checkpoints.lock().ok()?.get(origin).copied()
     }
 
-    /// Records the serials of zone versions and waits for the write. The flag marks zones with generated
-    /// serials, for which only newer serials are recorded.
+    /// Records the SOA serials of the zone versions offered to secondaries, and waits for the disk write. The
+    /// flag marks zones whose serials this server generates, for which only newer serials are recorded.
     fn record_versions<'e>(&self, versions: impl Iterator<Item = (&'e ZoneVersion, bool)>) {
         let Ok(mut checkpoints) = self.checkpoints.lock() else { return };
         let mut changed = false;
@@ -112,8 +112,9 @@ impl SerialStore {
     }
 }
 
-/// Builds the zone versions of a loaded configuration. They succeed those in `previous`, or at startup those
-/// in `serial_store`. Returns a warning for each zone that changed without a serial increase.
+/// Builds the zone contents that secondaries can transfer under a loaded configuration, and stores them in
+/// its plan. They succeed the versions in `previous`, or at startup those in `serial_store`. Returns a
+/// warning for each zone that changed without a serial increase.
 pub(crate) fn build_zone_versions(
     loaded: &mut LoadedConfig,
     previous: Option<&Snapshot>,
@@ -241,7 +242,8 @@ enum ExportScope {
     Forced,
 }
 
-/// Builds the next version of each zone in `scope` that needs one.
+/// Builds a new version, for transfer to secondaries, of each zone in `scope` that needs one. Covers only
+/// zones whose serials this server generates, because their content changes with health, updates or signing.
 fn build_due_versions(
     snapshot: &Snapshot,
     scope: ExportScope,
