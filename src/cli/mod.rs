@@ -218,7 +218,7 @@ impl CommandLine {
     }
 }
 
-/// Prints the version. With `verbose`, also describes each built-in table.
+/// Prints the version. With `verbose`, also describes each built-in GeoIP table.
 fn print_version(verbose: bool) -> ExitCode {
     let details = if verbose {
         BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.info())).concat()

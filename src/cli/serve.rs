@@ -43,8 +43,8 @@ impl ServeArgs {
 
 /// Serves until SIGTERM or SIGINT, and reloads on SIGHUP.
 ///
-/// Fails if the server cannot start, or if verdicts no longer reach the answers, in which case a restart is
-/// the better option.
+/// Fails if the server cannot start, or if health check results stop being applied to DNS answers, in which
+/// case a restart is the better option.
 fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
     let signal_error = |error: io::Error| format!("signals cannot be received: {error}");
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(signal_error)?;

@@ -45,8 +45,9 @@ pub(super) fn notify_stopping() {
     send_notification(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-/// Refreshes the status line and pings the watchdog for as long as verdicts reach the answers. If they stop,
-/// systemd restarts the server, which would otherwise serve stale verdicts forever.
+/// Refreshes the systemd status line and pings its watchdog for as long as health check results are being
+/// applied to DNS answers. If that stops, systemd restarts the server, which would otherwise answer from
+/// stale health data forever.
 pub(super) async fn run_watchdog(server: &Server) {
     let interval = watchdog_enabled().map_or(STATUS_INTERVAL, |timeout| (timeout / 4).min(STATUS_INTERVAL));
     let mut last = String::new();

@@ -162,8 +162,9 @@ impl DiffArgs {
             .map_err(|message| format!("{} does not load:\n{message}", revision.short_id()))
     }
 
-    /// Returns the guarantees that `new` violates, and that `old` met or violated for fewer clients:
-    /// expectations, N-1 redundancy, and failure detection within one TTL.
+    /// Returns a message for each guarantee that `new` violates, and that `old` met or violated for fewer
+    /// clients. The guarantees are the expected answers in the `.expect.toml` files, surviving the loss of
+    /// any one node, cluster or region (N-1 redundancy), and failure detection within one TTL.
     fn find_regressions(&self, old: &ConfigVersion, new: &ConfigVersion) -> Vec<String> {
         let mut regressions: Vec<String> = Vec::new();
         let already_slow = slow_detection_services(&old.plan);
@@ -258,7 +259,8 @@ impl DiffArgs {
 }
 
 impl ConfigVersion {
-    /// Returns a message for each name that has expectations in `old` that this version no longer has.
+    /// Returns a message for each DNS name that has expectations (assertions about its answers, from an
+    /// `.expect.toml` file) in `old` that this configuration version no longer has.
     fn removed_expectations(&self, old: &ConfigVersion) -> Vec<String> {
         let mut removed: BTreeMap<&Name, usize> = BTreeMap::new();
         for (_, name) in
@@ -273,7 +275,8 @@ impl ConfigVersion {
         removed.into_iter().map(format_message).collect()
     }
 
-    /// Borrows this version as one side of a comparison.
+    /// Borrows this configuration version's snapshot, GeoIP table and zones as the old or new side of a
+    /// `steerdns diff` comparison.
     fn as_side(&self) -> DiffSide<'_> {
         let ConfigVersion { locations, zones, simulation, .. } = self;
         DiffSide { snapshot: &simulation.snapshot, locations, zones, format_record: &render::format_record }

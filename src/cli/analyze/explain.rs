@@ -145,8 +145,9 @@ impl ExplainArgs {
         Ok(request.format_explanation(&explanation))
     }
 
-    /// Returns the targets that probes or an operator have taken out of rotation on the running server, each
-    /// as `cluster node address check`. The result is empty without a server.
+    /// Returns the probe targets (one health check of one node address) that probes or an operator have
+    /// removed from answers on the running server, each as `cluster node address check`. The result is empty
+    /// without a server.
     fn fetch_unavailable_targets(&self) -> HashSet<String> {
         let nodes = self.server.get_json("/nodes").unwrap_or_default();
         let is_out = |target: &&Value| match target["override"]["verdict"].as_str() {

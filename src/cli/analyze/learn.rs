@@ -48,8 +48,8 @@ fn parse_recent_window(text: &str) -> Result<Duration, String> {
 }
 
 impl LearnArgs {
-    /// Builds an RTT table and writes it to the output file or standard output. Prints a summary to standard
-    /// error.
+    /// Builds a table of round-trip times from clients to clusters out of access logs, and writes it to the
+    /// output file or standard output. Prints a summary to standard error.
     pub(crate) fn run(self) -> ExitCode {
         match self.build_table() {
             Ok((table, summary)) => {
@@ -103,7 +103,8 @@ impl LearnArgs {
     }
 }
 
-/// Formats how many networks were used and how many were skipped, with one line for each reason.
+/// Formats how many client networks were used to build the RTT table and how many were skipped, with one line
+/// for each reason.
 fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     let LearnStats {
         networks,

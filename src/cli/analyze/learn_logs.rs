@@ -117,8 +117,9 @@ impl<'i> AccessLogReader<'i> {
         read.map_err(|error| error.to_string())
     }
 
-    /// Returns the samples, the Unix time of the newest one, and a summary of the lines. If no line has a
-    /// timestamp, uses the hour in which the newest log was modified.
+    /// Returns the RTT samples from the access logs, the Unix time of the newest one, and a summary of the
+    /// lines read and skipped. If no line has a timestamp, the time is the hour in which the newest log was
+    /// modified.
     pub(crate) fn finish(self) -> (SampleCollector, Duration, String) {
         let until =
             self.samples.newest_timestamp().map_or(self.newest_mtime.as_secs() / 3600 * 3600, u64::from);

@@ -34,7 +34,8 @@ pub(crate) struct SimulationBaseline {
 }
 
 impl SimulationBaseline {
-    /// Creates a baseline with the nodes in `down` down, and all others up.
+    /// Creates the starting state for failure simulations of `plan`: the nodes that `down` selects are down,
+    /// and all others are up.
     pub(crate) fn new(plan: &Arc<Plan>, down: &[NodeSelector]) -> SimulationBaseline {
         let now = Instant::now();
         let is_down = |target: &ProbeTarget| {
@@ -45,7 +46,8 @@ impl SimulationBaseline {
         SimulationBaseline { publisher, snapshot: before.unwrap_or_default(), down: down.to_vec(), now }
     }
 
-    /// Returns a simulator that computes the impact of failures on the clients of `stage`.
+    /// Returns a simulator that computes how further node failures affect clients. `stage` holds the
+    /// assignment of clients to clusters before those failures.
     pub(crate) fn failure_simulator<'p>(&'p self, stage: &'p ImpactBaseline<'p>) -> FailureSimulator<'p> {
         let health = RefCell::new(self.publisher.health_table().clone());
         FailureSimulator { baseline: self, stage, health, equilibrium: OnceCell::new() }
@@ -80,7 +82,8 @@ impl FailureSimulator<'_> {
         targets.into_iter().filter_map(simulate).collect()
     }
 
-    /// Returns the most severe failures, as many as the rebalancing budget allows, in their original order.
+    /// Returns the selectors of the most severe of `failures`, in their original order. Simulating load
+    /// rebalancing for a failure is slow, so this returns only as many as a fixed work budget allows.
     pub(crate) fn most_severe(&self, failures: Vec<SimulatedFailure>) -> Vec<NodeSelector> {
         let limit = (REBALANCE_BUDGET / self.stage.list_count().max(1)).clamp(1, MAX_REBALANCED_FAILURES);
         let mut ranked: Vec<(usize, SimulatedFailure)> = failures.into_iter().enumerate().collect();
@@ -110,7 +113,8 @@ impl FailureSimulator<'_> {
         }
     }
 
-    /// Returns the snapshot with the targets in `kill` also down.
+    /// Returns the snapshot that the server would answer from if the nodes that `kill` selects failed, in
+    /// addition to those already down.
     fn snapshot_after_failure(&self, kill: &[NodeSelector]) -> Snapshot {
         let inventory = &self.baseline.snapshot.plan.inventory;
         let is_down =

@@ -70,7 +70,8 @@ enum FleetSubcommand {
 }
 
 impl FleetArgs {
-    /// Creates or joins a fleet, or adds or removes a member. A removal is sent to the running server.
+    /// Creates or joins a fleet (a group of steerdns servers that share state), or adds or removes one of its
+    /// servers. A removal is sent to the running server.
     pub(crate) fn run(self) -> ExitCode {
         let output = match self.subcommand {
             FleetSubcommand::Init { name, config } => init_fleet(name, &config),
@@ -214,7 +215,8 @@ fn fleet_config_hint(
     }
 }
 
-/// Formats the fleet's part of `/status`: whether the servers agree, and one line for each.
+/// Formats the `fleet` part of the `/status` reply: whether the fleet's nameservers agree on their
+/// configuration and state, and one line for each server.
 pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     let fleet = &status["fleet"];
     if fleet.is_null() {

@@ -42,7 +42,8 @@ pub(crate) struct SetOverrideArgs {
 }
 
 impl SetOverrideArgs {
-    /// Sets an override with this `verdict`: `drain`, `down` or `up`.
+    /// Asks the running server to override the health of the selected nodes with `verdict`: `drain`, `down`
+    /// or `up`. Prompts if the server requires confirmation, and prints the outcome.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
         let (length, who) = (self.length.unwrap_or_default(), self.change.operator_name());
         let mut request = OverrideRequest {

@@ -22,7 +22,8 @@ pub(crate) struct MockNodeSet {
 }
 
 impl MockNodeSet {
-    /// Starts the runtime. [`MockNodeSet::redirect_probes`] starts the servers.
+    /// Creates an empty set of mock nodes with its own Tokio runtime. `has_ipv6` says whether IPv6 loopback
+    /// is available. [`MockNodeSet::redirect_probes`] starts the servers.
     ///
     /// # Errors
     /// The runtime cannot start its thread.

@@ -52,13 +52,15 @@ impl MockNode {
         Ok(MockNode { addresses, state })
     }
 
-    /// Kills, freezes or revives the node.
+    /// Sets how the mock node behaves: it responds normally (alive), refuses connections (killed), or lets
+    /// connections open but never responds (frozen).
     pub(crate) fn set_state(&self, state: MockNodeState) {
         self.state.send_replace(state);
     }
 }
 
-/// Serves one address of a node according to the node's state.
+/// Serves one address of a mock node, following changes to `state`. Closes the port while the node is killed,
+/// stops accepting while it is frozen, and binds `address` again when it is revived.
 async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: watch::Receiver<MockNodeState>) {
     let mut listening = Some(listener);
     loop {

@@ -310,7 +310,8 @@ fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
     addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.contains(ip) && pool.pool.open_slots != 0))
 }
 
-/// Prints one line for each probe target, with its verdict and the cause, if any.
+/// Prints one line for each health check of each node address, with its verdict (such as `up` or `down`) and
+/// the cause, if any.
 fn print_nodes(server: &Server) {
     let snapshot = server.snapshot_cell().load();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {

@@ -11,8 +11,8 @@ use steerdns_core::authority::snapshot::SnapshotCell;
 
 const PAGE_TEMPLATE: &str = include_str!("player.html");
 
-/// Serves the page to any client on this machine. `steering` is the address of the HTTPS listener, which uses
-/// plain HTTP in the demo.
+/// Serves the demo's video player page to any client on this machine. `steering` is the address of the
+/// server's HTTPS listener, which uses plain HTTP in the demo.
 pub(crate) async fn serve_player(
     listener: std::net::TcpListener,
     snapshot_cell: Arc<SnapshotCell>,
@@ -31,7 +31,8 @@ async fn handle_connection(mut stream: TcpStream, page: String) -> std::io::Resu
     send_response(stream, "text/html; charset=utf-8", page.as_bytes()).await
 }
 
-/// Renders the page, including the local mock server for each node address.
+/// Renders the HTML of the demo's video player page. Fills in the URL of the server's listener at `steering`,
+/// and the URL of the local mock server for each node address.
 fn render_page(snapshot_cell: &SnapshotCell, steering: SocketAddr) -> String {
     let snapshot = snapshot_cell.load();
     let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);

@@ -145,7 +145,8 @@ impl From<String> for DrillError {
 }
 
 impl DrillArgs {
-    /// Runs a simulated or live drill, and returns the exit status for its outcome, or 2 for a usage error.
+    /// Runs a failover drill, either simulated or live on the running server. Returns the exit status for its
+    /// outcome, or 2 for a usage error.
     pub(super) fn run(self) -> ExitCode {
         let usage = |message| {
             report_failure(message);
@@ -174,7 +175,8 @@ impl DrillArgs {
         self.scheduled.finish(&self.server, period, outcome)
     }
 
-    /// Simulates the drill from the configuration and prints the result.
+    /// Simulates a failover drill from the configuration, and prints the impact on clients. An error holds
+    /// the exit status and a message.
     fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
         let config = self.server.config_path()?;
         let loaded = ConfigLoader::new(config).load();
@@ -214,8 +216,8 @@ impl DrillArgs {
         })
     }
 
-    /// Returns the impact of the failure in `kill`, or if that is empty, of the worst single failure of each
-    /// kind.
+    /// Returns the impact of the nodes in `kill` failing together. If `kill` is empty, returns the impact of
+    /// the worst single node, cluster and region failure, or only of the kind that --worst selects.
     fn compute_impacts(
         &self,
         kill: &[NodeSelector],
@@ -335,7 +337,8 @@ pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc
     }
 }
 
-/// Explains why there is no worst failure of this kind.
+/// Returns the error message for a drill that finds no node, cluster or region (`kind`) to fail: all are
+/// already down, or no cluster has a region.
 fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
     match kind {
         FailureDomain::Region if inventory.clusters.iter().all(|cluster| cluster.region.is_none()) => {

@@ -51,7 +51,8 @@ impl LiveDrillArgs {
         self.real
     }
 
-    /// Runs the drill, and prints its results.
+    /// Runs a live failover drill, in which the running server treats the nodes in `kill` as failed, and
+    /// prints the results.
     ///
     /// # Errors
     /// The drill did not start, or was aborted.
@@ -199,7 +200,8 @@ fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, Strin
     Ok(line.trim() == "yes")
 }
 
-/// Returns whether all removed addresses are back in rotation, and all failed targets are up again.
+/// Returns whether a live drill's effects are over: every address that left the DNS answers is back, and
+/// every health check that went down is up again.
 fn has_recovered(status: &DrillStatus) -> bool {
     status.addresses.iter().all(|times| times.removed_secs.is_none() || times.restored_secs.is_some())
         && status.targets.iter().all(|times| times.down_secs.is_none() || times.up_secs.is_some())
@@ -219,7 +221,8 @@ struct DrillMonitor {
 }
 
 impl DrillMonitor {
-    /// Creates a monitor from the server's description of the drill.
+    /// Creates a monitor that sends a live drill's test queries, to measure how long the failed addresses
+    /// stay in DNS answers. Fails if `description` lacks the server's DNS address.
     fn new(description: &DrillDescription) -> Result<DrillMonitor, String> {
         let server = description.query_addr.ok_or("the server does not say where it answers")?;
         let new_stats = |test_query: &DrillTestQuery| {
@@ -248,8 +251,9 @@ impl DrillMonitor {
         })
     }
 
-    /// Repeats each query until its answer contains a node that will fail, at most once for each slot. A
-    /// resolver gets the slots' addresses in rotation.
+    /// Repeats each test query until its answer contains an address that the drill will fail, and records
+    /// whether it did. Tries at most once per slot (an equal share of the clients), because a resolver gets
+    /// the slots' addresses in rotation.
     async fn find_affected_answers(&mut self) {
         for stats in &mut self.queries {
             for _ in 0..SLOTS {
@@ -262,7 +266,8 @@ impl DrillMonitor {
         }
     }
 
-    /// Sends each query once. If `is_over`, only counts whether there is an answer.
+    /// Sends each of the drill's test queries once, and records when an answer last contained a failed
+    /// address. If the drill `is_over`, only counts whether there is an answer.
     async fn send_queries(&mut self, is_over: bool) {
         for stats in &mut self.queries {
             let answer = self.client.resolve(&stats.query).await;

@@ -70,7 +70,9 @@ pub(crate) struct DrillQueryStats {
 }
 
 impl LiveDrillReport {
-    /// Sets `faults` and `passed` from the measurements.
+    /// Decides whether the drill passed, and sets `faults` and `passed`. It fails if failed addresses stayed
+    /// in answers longer than the TTL, a query went unanswered, nothing was measured, a node did not recover,
+    /// or it was `interrupted`.
     pub(crate) fn evaluate(&mut self, interrupted: bool) {
         let mut faults = Vec::new();
         let ttl_secs = self.ttl_s.unwrap_or(0) as f64;

@@ -70,7 +70,9 @@ struct AlertTestResult {
 }
 
 impl ScheduledDrillArgs {
-    /// Validates the options before a drill starts, and returns the report period so far.
+    /// Validates the report options before a drill starts, and returns the period that the report covers so
+    /// far. Without --since, that period starts now for a live drill (`is_real`), and earlier for a simulated
+    /// one.
     ///
     /// # Errors
     /// The report directory does not exist, or --since is invalid.
@@ -88,8 +90,8 @@ impl ScheduledDrillArgs {
         parse_period(self.since.as_deref().unwrap_or(default_since), None, unix_now())
     }
 
-    /// Tests the receivers and writes the report, if requested, and returns the exit status. Both steps also
-    /// run after a drill that failed or could not start, because scheduled drills are unattended.
+    /// Sends test alerts and writes the drill report, if requested, and returns the exit status. Both steps
+    /// also run after a drill that failed or could not start, because scheduled drills are unattended.
     pub(crate) fn finish(
         &self,
         server: &ControlClient,

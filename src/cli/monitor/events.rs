@@ -95,7 +95,8 @@ impl EventsArgs {
         self.all || self.format == OutputFormat::Json || !io::stdout().is_terminal()
     }
 
-    /// Returns `false` for a minor verdict change, unless the options ask for all events.
+    /// Returns whether to print `event`. Health changes among `up`, `suspect` and `unknown` are hidden,
+    /// unless the options ask for all events.
     fn should_show(&self, event: &Value) -> bool {
         self.shows_all_events() || !is_minor_verdict_change(event)
     }

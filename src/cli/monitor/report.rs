@@ -72,8 +72,8 @@ enum ReportFormat {
 }
 
 impl ReportArgs {
-    /// Collects the histories for the period, and prints the report. Lists servers whose history is missing
-    /// on standard error.
+    /// Prints an incident report for the requested period, built from the servers' history logs. Lists
+    /// servers whose history is missing on standard error.
     pub(crate) fn run(self) -> ExitCode {
         let ParsedPeriod { period, offset_secs } =
             match parse_period(&self.since, self.until.as_deref(), unix_now()) {
@@ -102,7 +102,8 @@ impl ReportArgs {
         })
     }
 
-    /// Collects the histories that the options select: local, from --with, and from the fleet.
+    /// Collects the history logs for `period` that the options select: this server's, those given with
+    /// --with, and those of the other servers in the fleet.
     fn collect_histories(&self, period: ReportPeriod) -> Result<HistoryCollection, String> {
         let mut histories = HistoryCollection::new(period);
         if self.only {
@@ -138,7 +139,7 @@ impl HistoryCollection {
         HistoryCollection { period, logs: Vec::new(), missing: Vec::new() }
     }
 
-    /// Merges the histories into the data for one report.
+    /// Merges the history logs of all collected servers into the data for one incident report.
     pub(crate) fn merge(&self) -> IncidentReport {
         IncidentReport::from_logs(&self.logs, &self.missing, self.period)
     }
@@ -170,7 +171,8 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Adds the histories in a file, or the history in a directory.
+    /// Adds the server history logs at `path`: either a file from `steerdns report --format log`, which may
+    /// cover several servers, or one server's state or history directory.
     fn add_path(&mut self, path: &Path) -> Result<(), String> {
         let display_path = path.display();
         let lines = match path.is_dir() {

@@ -27,7 +27,8 @@ pub(crate) fn json_array<'v>(json: &'v Value, key: &str) -> &'v [Value] {
     json[key].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Returns how many times the server has answered with each cluster, summed over all reasons.
+/// Returns how many DNS answers the server has given with each cluster, by cluster name, whatever the reason
+/// the cluster was chosen.
 pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {
     let mut counts = BTreeMap::new();
     for row in &status.answers_by_cluster {
@@ -36,7 +37,8 @@ pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {
     counts
 }
 
-/// Returns rows for recent player reports, most reports first: cluster, country, report count, throughput.
+/// Returns table rows for the recent throughput reports from video players: cluster, country, report count,
+/// throughput. Keeps only the rows with the most reports, in descending order.
 pub(crate) fn player_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let mut players: Vec<&PlayerReportStatus> = status.players.iter().flatten().collect();
     players.sort_by_key(|row| Reverse(row.reports));

@@ -94,7 +94,8 @@ impl InitArgs {
         }
     }
 
-    /// Builds the starter configuration from the flags. The zone and all lists may still be empty.
+    /// Builds the starter configuration for `steerdns init` from the command-line flags. The zone, clusters,
+    /// services and nameservers may still be empty.
     fn starter_from_flags(&self) -> Result<InitConfig, String> {
         let zone = self.zone.clone().unwrap_or_default();
         let nameservers = input::parse_nameservers(&self.nameservers.join(","), &zone);
