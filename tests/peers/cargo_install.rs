@@ -36,7 +36,7 @@ fn run_cargo(directory: &Path, args: &[&str]) {
 fn assert_installs(args: &[&str]) {
     let dir = TempDir::new().unwrap();
     let root = dir.path().join("root");
-    let install_args = ["install", "--locked", "--debug", "--root", root.to_str().unwrap()];
+    let install_args = ["install", "--locked", "--root", root.to_str().unwrap()];
     run_cargo(dir.path(), &[&install_args, args].concat());
     let programs: Vec<_> =
         fs::read_dir(root.join("bin")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -70,12 +70,13 @@ fn installs_from_a_git_url() {
     // The clone contains only the current commit, without uncommitted edits.
     let cloned = Command::new("git").args(["clone", "--quiet", MANIFEST_DIR]).arg(&clone).status();
     assert!(cloned.unwrap().success());
-    assert_installs(&["--git", &format!("file://{}", clone.display())]);
+    assert_installs(&["--debug", "--git", &format!("file://{}", clone.display())]);
 }
 
 #[test]
 fn installs_from_a_directory() {
-    assert_installs(&["--path", MANIFEST_DIR]);
+    // With this profile, cargo reuses the build of the tests.
+    assert_installs(&["--profile", "test", "--path", MANIFEST_DIR]);
 }
 
 #[test]
@@ -97,5 +98,5 @@ fn installs_from_the_packaged_crate() {
     fs::write(program.join("Cargo.toml"), format!("{manifest}\n[patch.crates-io]\n{patches}")).unwrap();
     fs::copy(format!("{MANIFEST_DIR}/Cargo.lock"), program.join("Cargo.lock")).unwrap();
     run_cargo(&program, &["update", "--workspace", "--offline", "--quiet"]);
-    assert_installs(&["--path", program.to_str().unwrap()]);
+    assert_installs(&["--debug", "--path", program.to_str().unwrap()]);
 }
