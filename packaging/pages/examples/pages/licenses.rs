@@ -19,9 +19,10 @@ pub(crate) fn collect_license_texts() -> io::Result<String> {
     let metadata: Value = serde_json::from_str(&command_stdout("cargo", &metadata)?)?;
     let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let linked = linked_package_ids(&metadata);
-    for package in
-        json_items(&metadata["packages"]).filter(|package| linked.contains(json_str(&package["id"])))
-    {
+    // The crates of this workspace have no `source`.
+    let is_third_party =
+        |package: &&Value| linked.contains(json_str(&package["id"])) && !package["source"].is_null();
+    for package in json_items(&metadata["packages"]).filter(is_third_party) {
         let name = format!(
             "{} {} ({})",
             json_str(&package["name"]),
