@@ -1,15 +1,15 @@
 //! The command-line interface: the commands, grouped into modules by purpose, and shared helpers.
 #![deny(clippy::print_stdout)] // `println!` panics on a closed pipe. Use `print_stdout` instead.
 
-pub mod analyze;
-pub mod control;
-pub mod demo;
-pub mod drill;
-pub mod monitor;
+pub(crate) mod analyze;
+pub(crate) mod control;
+pub(crate) mod demo;
+pub(crate) mod drill;
+pub(crate) mod monitor;
 mod serve;
-pub mod setup;
-pub mod storage;
-pub mod support;
+pub(crate) mod setup;
+pub(crate) mod storage;
+pub(crate) mod support;
 mod systemd;
 
 use std::io::{self, Write};

@@ -29,14 +29,14 @@
 //! | `state_writer` | writes the state directory |
 //! | `process` | threads, privileges, resource limits, process metrics, the clock check, and the status line |
 
-pub mod alerts;
+mod alerts;
 pub mod backup;
 pub mod config;
 pub mod dnssec;
 pub mod traffic;
-pub mod transfers;
+mod transfers;
 
-pub mod admin;
+mod admin;
 mod context;
 pub mod dynamic_update;
 pub mod fleet;
@@ -44,7 +44,7 @@ pub mod history;
 mod lifecycle;
 pub mod listeners;
 pub mod process;
-pub mod publishing;
+mod publishing;
 mod start;
 mod state_writer;
 pub mod stats;

@@ -1,9 +1,9 @@
 //! Commands that validate and analyze a configuration, and the `learn` command.
 
-pub mod check;
-pub mod diff;
-pub mod explain;
-pub mod git_revision;
-pub mod learn;
-pub mod learn_logs;
-pub mod simulation;
+pub(crate) mod check;
+pub(crate) mod diff;
+pub(crate) mod explain;
+pub(crate) mod git_revision;
+pub(crate) mod learn;
+pub(crate) mod learn_logs;
+pub(crate) mod simulation;

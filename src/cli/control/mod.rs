@@ -1,9 +1,9 @@
 //! Commands that change a running server or its fleet.
 
-pub mod challenge;
-pub mod change_args;
-pub mod fleet;
-pub mod overrides;
-pub mod records;
-pub mod reload;
-pub mod rollback;
+pub(crate) mod challenge;
+pub(crate) mod change_args;
+pub(crate) mod fleet;
+pub(crate) mod overrides;
+pub(crate) mod records;
+pub(crate) mod reload;
+pub(crate) mod rollback;

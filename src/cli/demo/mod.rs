@@ -1,11 +1,11 @@
 //! `steerdns demo`: runs an interactive example with mock nodes on this machine.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-pub mod dirs;
-pub mod learn;
-pub mod mock_cluster;
-pub mod mock_node;
-pub mod player;
+pub(crate) mod dirs;
+pub(crate) mod learn;
+pub(crate) mod mock_cluster;
+pub(crate) mod mock_node;
+pub(crate) mod player;
 
 use std::cell::Cell;
 use std::io;

@@ -1,10 +1,10 @@
 //! `steerdns drill`: simulates a failure, or injects one into the running server.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-pub mod dns_client;
-pub mod real;
-pub mod report;
-pub mod scheduled;
+pub(crate) mod dns_client;
+pub(crate) mod real;
+pub(crate) mod report;
+pub(crate) mod scheduled;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -175,8 +175,7 @@ impl DrillArgs {
         self.scheduled.finish(&self.server, period, outcome)
     }
 
-    /// Simulates a failover drill from the configuration, and prints the impact on clients. An error holds
-    /// the exit status and a message.
+    /// Simulates a failover drill from the configuration, and prints the impact on clients.
     fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
         let config = self.server.config_path()?;
         let loaded = ConfigLoader::new(config).load();

@@ -1,11 +1,11 @@
 //! Commands that show the state and history of a running server.
 
-pub mod alert;
-pub mod audit;
-pub mod events;
-pub mod nodes;
-pub mod report;
-pub mod report_period;
-pub mod status;
-pub mod status_text;
-pub mod top;
+pub(crate) mod alert;
+pub(crate) mod audit;
+pub(crate) mod events;
+pub(crate) mod nodes;
+pub(crate) mod report;
+pub(crate) mod report_period;
+pub(crate) mod status;
+pub(crate) mod status_text;
+pub(crate) mod top;

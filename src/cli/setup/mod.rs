@@ -1,8 +1,8 @@
 //! Commands that create configuration files, schemas and shell completions.
 
-pub mod completions;
-pub mod import;
-pub mod init;
-pub mod init_files;
-pub mod init_prompts;
-pub mod schema;
+pub(crate) mod completions;
+pub(crate) mod import;
+pub(crate) mod init;
+pub(crate) mod init_files;
+pub(crate) mod init_prompts;
+pub(crate) mod schema;

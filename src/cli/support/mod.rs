@@ -1,5 +1,5 @@
 //! Code that several commands share: the control socket client and terminal output.
 
-pub mod control_client;
-pub mod screen;
-pub mod table;
+pub(crate) mod control_client;
+pub(crate) mod screen;
+pub(crate) mod table;

@@ -17,7 +17,7 @@ pub struct BalanceSection {
 
 /// Takes `[balance]`, the settings for capacity-based load balancing between clusters, from the root table of
 /// clusters.toml and parses it.
-pub fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> BalanceSection {
+pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> BalanceSection {
     let is_present = root.peek("balance").is_some();
     let mut table = root.take_table_or_default("balance", diagnostics);
     let span = is_present.then(|| table.span().clone());

@@ -1,12 +1,12 @@
 //! Parses zones/clusters.toml: the clusters, nodes, checks and policies that all zones share.
 
-pub mod balance;
-pub mod checks;
+pub(crate) mod balance;
+pub(crate) mod checks;
 pub mod location;
-pub mod nodes;
-pub mod policies;
+pub(crate) mod nodes;
+pub(crate) mod policies;
 pub mod selectors;
-pub mod shares;
+pub(crate) mod shares;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::location::GeoPoint;
 
 /// Maximum number of checks; keeps check IDs small.
-pub const CHECKS_MAX: usize = 1024;
+pub(crate) const CHECKS_MAX: usize = 1024;
 /// The parsed clusters.toml. References are still names, not IDs.
 #[derive(Clone, Debug)]
 pub struct ClustersConfig {
@@ -93,13 +93,7 @@ pub struct RawCluster {
     pub has_node_diagnostics: bool,
 }
 
-impl RawCluster {
-    /// Returns whether any node has an address of `family`.
-    pub fn has_family(&self, family: IpFamily) -> bool {
-        let mut addresses = self.nodes.iter().flat_map(|node| &node.node.addresses);
-        addresses.any(|address| IpFamily::from_address(address.ip) == family)
-    }
-}
+impl RawCluster {}
 
 /// Parses clusters.toml.
 pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
@@ -108,7 +102,7 @@ pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Dia
 }
 
 /// Returns the empty configuration that is used when clusters.toml does not exist.
-pub fn missing_clusters_config() -> ClustersConfig {
+pub(crate) fn missing_clusters_config() -> ClustersConfig {
     let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
     ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
 }

@@ -40,7 +40,7 @@ pub struct RawPolicy {
 
 impl RawPolicy {
     /// Creates a policy that gives each client the nearest of `clusters`.
-    pub fn by_distance(
+    pub(crate) fn by_distance(
         key: SpannedValue<Arc<str>>,
         clusters: SpannedValue<Vec<SpannedValue<Arc<str>>>>,
     ) -> RawPolicy {
@@ -92,7 +92,7 @@ pub enum RawClusterOrder {
 
 impl RawClusterOrder {
     /// Returns the clusters that the rule names.
-    pub fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
+    pub(crate) fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
         match self {
             RawClusterOrder::Prefer(clusters) => clusters,
             RawClusterOrder::Only(clusters) => &clusters.value,
@@ -102,7 +102,7 @@ impl RawClusterOrder {
 }
 
 /// Parses one `[policy.…]` entry.
-pub fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawPolicy> {
+pub(crate) fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawPolicy> {
     let key = value.parse_key_as_label("policy", diagnostics);
     let mut table = value.parse_named_table("policy", diagnostics)?;
     let policy = parse_policy_settings(&mut table, key, diagnostics);
@@ -112,7 +112,7 @@ pub fn parse_policy(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) 
 
 /// Takes the settings of a steering policy (its clusters, rules, traffic shares and so on) from `table`, and
 /// names the policy `key`. `table` is a `[policy.…]` table, or a service's table with the settings inline.
-pub fn parse_policy_settings(
+pub(crate) fn parse_policy_settings(
     table: &mut TableReader<'_>,
     key: SpannedValue<Arc<str>>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -57,7 +57,7 @@ pub enum SelectorError {
 
 impl SelectorError {
     /// Returns the error message, without a hint.
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         match self {
             SelectorError::NoMatch { selector, .. } => format!("no node matches `{selector}`"),
             SelectorError::Ambiguous { selector, nodes } => match nodes.get(LISTED_NODES_MAX..) {
@@ -71,7 +71,7 @@ impl SelectorError {
     }
 
     /// Returns a suggested fix, worded as a diagnostic hint.
-    pub fn hint(&self) -> Option<String> {
+    pub(crate) fn hint(&self) -> Option<String> {
         match self {
             SelectorError::NoMatch { suggestion, .. } => {
                 suggestion.as_ref().map(|suggestion| format!("there is `{suggestion}`"))

@@ -9,7 +9,7 @@ use crate::text::wording::format_value;
 use steerdns_core::steering::slots::SHARE_BUCKETS;
 
 /// The group name for all of a policy's clusters that have their own nodes.
-pub const OWN_GROUP: &str = "own";
+pub(crate) const OWN_GROUP: &str = "own";
 
 /// A parsed `share` table.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct RawShare {
 }
 
 /// Parses a table such as `share = { own = 90, cdn-a = 10 }`. The percentages must add up to 100.
-pub fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawShare> {
+pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawShare> {
     let start_index = diagnostics.len();
     let mut groups = Vec::new();
     let mut end = 0;

@@ -69,7 +69,7 @@ pub fn has_errors(diagnostics: &[Diagnostic]) -> bool {
 ///
 /// Release 0.1 did not validate such clusters, so deployed configurations may contain these errors. The
 /// configuration is rejected once clients can reach the addresses.
-pub fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
+pub(crate) fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
     for diagnostic in diagnostics.iter_mut().filter(|diagnostic| diagnostic.severity == Severity::Error) {
         diagnostic.severity = Severity::Warning;
         diagnostic.message =

@@ -6,7 +6,7 @@
 //!                         └──finish(): reports unknown keys, and suggests the closest known one
 //! ```
 
-pub mod syntax;
+pub(crate) mod syntax;
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -25,17 +25,18 @@ mod spanned;
 mod table;
 mod value;
 
-pub use paths::{normalize_path, resolve_relative_path};
+pub use paths::normalize_path;
+pub(crate) use paths::resolve_relative_path;
 use spanned::DocumentContext;
 pub use spanned::{ParseStatus, SpannedValue};
-pub use table::TableReader;
-pub use value::ConfigValue;
+pub(crate) use table::TableReader;
+pub(crate) use value::ConfigValue;
 
 /// Parses a TOML document and passes its root table to `visit`. Reports syntax errors together with the
 /// diagnostics from `visit`.
 ///
 /// Drops diagnostics from `visit` on lines with syntax errors, because the parser only guessed those values.
-pub fn parse_document<T>(
+pub(crate) fn parse_document<T>(
     source: &Arc<SourceFile>,
     schema: &schema::FileSchema,
     diagnostics: &mut Vec<Diagnostic>,
@@ -67,7 +68,7 @@ pub fn parse_document<T>(
 }
 
 /// Removes duplicates from a list, and reports each as an error.
-pub fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
+pub(crate) fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
     list: Vec<SpannedValue<T>>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<SpannedValue<T>> {
@@ -88,7 +89,7 @@ pub fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
 }
 
 /// Reports keys that differ only in case. `noun` is what the keys name, such as "cluster".
-pub fn reject_case_collisions<'k>(
+pub(crate) fn reject_case_collisions<'k>(
     keys: impl Iterator<Item = &'k SpannedValue<Arc<str>>>,
     noun: &str,
     diagnostics: &mut Vec<Diagnostic>,
@@ -107,7 +108,7 @@ pub fn reject_case_collisions<'k>(
 }
 
 /// Reports an error at `span` if `count` exceeds `max`. `plural_noun` names what is counted.
-pub fn enforce_max_count(
+pub(crate) fn enforce_max_count(
     count: usize,
     max: usize,
     plural_noun: &str,

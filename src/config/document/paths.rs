@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 /// Resolves `text` relative to the directory of the file `config_path`.
-pub fn resolve_relative_path(config_path: &str, text: &str) -> PathBuf {
+pub(crate) fn resolve_relative_path(config_path: &str, text: &str) -> PathBuf {
     Path::new(config_path).parent().unwrap_or(Path::new("")).join(text)
 }
 

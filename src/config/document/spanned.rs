@@ -17,7 +17,7 @@ pub struct SpannedValue<T> {
 
 impl<T> SpannedValue<T> {
     /// Applies `f` to the value and keeps the span.
-    pub fn map<U>(self, f: impl FnOnce(T) -> U) -> SpannedValue<U> {
+    pub(crate) fn map<U>(self, f: impl FnOnce(T) -> U) -> SpannedValue<U> {
         SpannedValue { value: f(self.value), span: self.span }
     }
 }

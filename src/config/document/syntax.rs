@@ -20,7 +20,7 @@ const SYNTAX_ERRORS_MAX: usize = 20;
 const DUPLICATE_KEY_MESSAGE: &str = "duplicate key";
 
 /// The syntax errors of a file, and the lines that they affect.
-pub struct SyntaxReport {
+pub(crate) struct SyntaxReport {
     /// The first error on each line, in file order.
     pub diagnostics: Vec<Diagnostic>,
     /// The sorted indices of the lines that did not parse.
@@ -29,7 +29,7 @@ pub struct SyntaxReport {
 
 impl SyntaxReport {
     /// Converts the parser's `errors` into diagnostics.
-    pub fn new(
+    pub(crate) fn new(
         source: &Arc<SourceFile>,
         lines: &LineIndex<'_>,
         root: &DeTable<'_>,
@@ -71,7 +71,7 @@ impl SyntaxReport {
     }
 
     /// Returns whether the line with this index has a syntax error.
-    pub fn has_error_on_line(&self, line: usize) -> bool {
+    pub(crate) fn has_error_on_line(&self, line: usize) -> bool {
         self.invalid_lines.binary_search(&line).is_ok()
     }
 }

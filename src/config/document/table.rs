@@ -17,7 +17,7 @@ use crate::text::wording::{closest_match, format_list, format_value};
 type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
 
 /// A TOML table whose keys are consumed one at a time. Keys that are left over are reported as errors.
-pub struct TableReader<'d> {
+pub(crate) struct TableReader<'d> {
     document: DocumentContext<'d>,
     schema: &'static schema::TableSchema,
     /// The value of `kind`, once read. It determines which other keys are allowed.
@@ -57,12 +57,12 @@ impl<'d> TableReader<'d> {
     }
 
     /// Returns the span of the table: its key, or its braces if it is inline.
-    pub fn span(&self) -> &SourceSpan {
+    pub(crate) fn span(&self) -> &SourceSpan {
         &self.span
     }
 
     /// Returns whether the table has no keys in the file.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.is_empty
     }
 
@@ -76,13 +76,13 @@ impl<'d> TableReader<'d> {
     }
 
     /// Returns the value of a key without consuming it.
-    pub fn peek(&self, name: &'static str) -> Option<ConfigValue<'d>> {
+    pub(crate) fn peek(&self, name: &'static str) -> Option<ConfigValue<'d>> {
         let (key, value) = self.remaining.iter().find(|(key, _)| key.get_ref() == name)?;
         Some(ConfigValue::new(self.document, key, value, &self.key_schema(name).value_type))
     }
 
     /// Consumes a key and returns its value, if present.
-    pub fn take(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
+    pub(crate) fn take(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
         let value_type = &self.key_schema(name).value_type;
         self.requested_keys.push(name);
         let index = self.remaining.iter().position(|(key, _)| key.get_ref() == name)?;
@@ -91,7 +91,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Consumes a required key and returns its value. Reports an error if it is missing.
-    pub fn take_required(
+    pub(crate) fn take_required(
         &mut self,
         name: &'static str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -104,7 +104,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Reports a missing key, unless the file has syntax errors that may hide it.
-    pub fn report_missing(&self, name: &str, diagnostics: &mut Vec<Diagnostic>) {
+    pub(crate) fn report_missing(&self, name: &str, diagnostics: &mut Vec<Diagnostic>) {
         if self.document.parse_status == ParseStatus::Partial {
             return;
         }
@@ -118,7 +118,7 @@ impl<'d> TableReader<'d> {
 
     /// Returns the schema's default for the key `name`, converted by `parse`. Panics if there is no valid
     /// default.
-    pub fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
+    pub(crate) fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
         let default = match self.key_schema(name).presence {
             KeyPresence::HasDefault(default) => parse(default),
             KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
@@ -127,7 +127,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Takes a non-empty string. Returns the default if the key is absent or invalid.
-    pub fn take_string(
+    pub(crate) fn take_string(
         &mut self,
         name: &'static str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -142,13 +142,13 @@ impl<'d> TableReader<'d> {
     }
 
     /// Takes a boolean. Returns the default if the key is absent or invalid.
-    pub fn take_bool(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> bool {
+    pub(crate) fn take_bool(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> bool {
         let explicit = self.take(name).and_then(|value| value.parse_bool(diagnostics));
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
     /// Takes an integer. Returns the default if the key is absent or invalid.
-    pub fn take_integer<T: TryFrom<i64>>(
+    pub(crate) fn take_integer<T: TryFrom<i64>>(
         &mut self,
         name: &'static str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -160,19 +160,23 @@ impl<'d> TableReader<'d> {
     }
 
     /// Takes a number. Returns the default if the key is absent or invalid.
-    pub fn take_number(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> f64 {
+    pub(crate) fn take_number(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> f64 {
         let explicit = self.take(name).and_then(|value| value.parse_number(diagnostics));
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
     /// Takes a duration. Returns the default if the key is absent or invalid.
-    pub fn take_duration(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> Duration {
+    pub(crate) fn take_duration(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Duration {
         let explicit = self.take(name).and_then(|value| value.parse_duration(diagnostics));
         explicit.unwrap_or_else(|| self.default_value(name, duration::parse_duration))
     }
 
     /// Takes a keyword and maps it through `variants`. Returns the default if the key is absent or invalid.
-    pub fn take_enum<T: Copy>(
+    pub(crate) fn take_enum<T: Copy>(
         &mut self,
         name: &'static str,
         variants: &[(&'static str, T)],
@@ -185,7 +189,7 @@ impl<'d> TableReader<'d> {
 
     /// Takes the required `kind` key and maps it through `variants`. The kind determines which other keys are
     /// allowed.
-    pub fn take_kind<T: Copy>(
+    pub(crate) fn take_kind<T: Copy>(
         &mut self,
         variants: &[(&'static str, T)],
         diagnostics: &mut Vec<Diagnostic>,
@@ -198,7 +202,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Takes a nested table, if present. `title` names it in diagnostics.
-    pub fn take_table(
+    pub(crate) fn take_table(
         &mut self,
         name: &'static str,
         title: &str,
@@ -208,12 +212,16 @@ impl<'d> TableReader<'d> {
     }
 
     /// Takes the section `[name]` of steerdns.toml. Returns an empty table if it is absent.
-    pub fn take_section(&mut self, name: &'static str, diagnostics: &mut Vec<Diagnostic>) -> TableReader<'d> {
+    pub(crate) fn take_section(
+        &mut self,
+        name: &'static str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> TableReader<'d> {
         self.take_titled_table_or_default(name, format!("`[{name}]`"), diagnostics)
     }
 
     /// Takes a nested table, which diagnostics call `name`. Returns an empty table if it is absent.
-    pub fn take_table_or_default(
+    pub(crate) fn take_table_or_default(
         &mut self,
         name: &'static str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -241,7 +249,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Parses each `[name.…]` entry with `parse`, in file order, and collects the valid ones.
-    pub fn take_named_entries<T>(
+    pub(crate) fn take_named_entries<T>(
         &mut self,
         name: &'static str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -252,7 +260,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Returns the span of the first remaining key that belongs to the schema `other`.
-    pub fn find_key_in_schema(&self, other: &schema::TableSchema) -> Option<SourceSpan> {
+    pub(crate) fn find_key_in_schema(&self, other: &schema::TableSchema) -> Option<SourceSpan> {
         let (key, _) = self
             .remaining
             .iter()
@@ -261,7 +269,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Consumes all remaining nested tables, and returns their keys and spans.
-    pub fn take_remaining_tables(&mut self) -> Vec<(&'d str, SourceSpan)> {
+    pub(crate) fn take_remaining_tables(&mut self) -> Vec<(&'d str, SourceSpan)> {
         let (tables, remaining) = std::mem::take(&mut self.remaining)
             .into_iter()
             .partition(|(_, value)| value.get_ref().is_table());
@@ -271,7 +279,13 @@ impl<'d> TableReader<'d> {
     }
 
     /// If the key `name` is present, consumes it and reports an error with `message` and `hint`.
-    pub fn reject_key(&mut self, name: &str, message: &str, hint: &str, diagnostics: &mut Vec<Diagnostic>) {
+    pub(crate) fn reject_key(
+        &mut self,
+        name: &str,
+        message: &str,
+        hint: &str,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
         if let Some(index) = self.remaining.iter().position(|(key, _)| key.get_ref() == name) {
             let (key, _) = self.remaining.remove(index);
             diagnostics
@@ -280,7 +294,7 @@ impl<'d> TableReader<'d> {
     }
 
     /// Reports every key that has not been taken as an error.
-    pub fn finish(self, diagnostics: &mut Vec<Diagnostic>) {
+    pub(crate) fn finish(self, diagnostics: &mut Vec<Diagnostic>) {
         let has_kinds = self.schema.all_keys().any(|key| key.name == "kind");
         let mut known_keys: Vec<&str> = self.schema.keys_for_kind(self.kind).map(|key| key.name).collect();
         known_keys.dedup();
@@ -347,7 +361,7 @@ fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema 
 
 impl<'d> ConfigValue<'d> {
     /// Returns a reader for this value, which must be a table. `title` names it in diagnostics.
-    pub fn parse_table(
+    pub(crate) fn parse_table(
         &self,
         title: impl Into<String>,
         diagnostics: &mut Vec<Diagnostic>,
@@ -363,7 +377,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Returns a reader for a table with a user-defined name. `noun` is what it defines, such as "cluster".
-    pub fn parse_named_table(
+    pub(crate) fn parse_named_table(
         &self,
         noun: &str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -372,12 +386,12 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Returns an empty table in place of this value, in which every key has its default.
-    pub fn empty_table(&self) -> TableReader<'d> {
+    pub(crate) fn empty_table(&self) -> TableReader<'d> {
         TableReader::new(self.document, table_schema(self.value_type), None, String::new(), self.span.clone())
     }
 
     /// Returns the entries of a table with user-defined keys, in file order.
-    pub fn parse_entries(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+    pub(crate) fn parse_entries(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
         let element = self.select_type(|value_type| match value_type {
             ValueType::Map(_, element) => Some(*element),
             _ => None,

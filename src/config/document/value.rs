@@ -19,7 +19,7 @@ use crate::text::wording::{
 
 /// A TOML value with its key, spans and expected type.
 #[derive(Clone)]
-pub struct ConfigValue<'d> {
+pub(crate) struct ConfigValue<'d> {
     /// The key. A list element has the key of its list.
     pub key: &'d str,
     /// The span of the key. For a list element, the span of the element.
@@ -79,13 +79,13 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Returns whether the value, or part of it, may be a secret.
-    pub fn may_contain_secret(&self) -> bool {
+    pub(crate) fn may_contain_secret(&self) -> bool {
         self.value_type.may_contain_secret()
     }
 
     /// Formats the value for a message: a string without its quotes, anything else as in the file. Secrets
     /// are redacted, because messages reach logs, the dashboard and chats.
-    pub fn format_redacted(&self) -> String {
+    pub(crate) fn format_redacted(&self) -> String {
         match self.value {
             _ if self.may_contain_secret() => "…".into(),
             DeValue::String(text) => format_value(&redact_query_string(text)),
@@ -94,7 +94,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Builds the error "`key` must be `expected`", which includes the actual value unless it is a secret.
-    pub fn invalid_value_error(&self, expected: &str) -> Diagnostic {
+    pub(crate) fn invalid_value_error(&self, expected: &str) -> Diagnostic {
         let actual = if self.may_contain_secret() {
             String::new()
         } else {
@@ -107,43 +107,43 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Attaches this value's span to `value`.
-    pub fn with_span<T>(&self, value: T) -> SpannedValue<T> {
+    pub(crate) fn with_span<T>(&self, value: T) -> SpannedValue<T> {
         SpannedValue { value, span: self.span.clone() }
     }
 
     /// Returns the value if it is a string, without reporting an error otherwise.
-    pub fn as_str(&self) -> Option<&'d str> {
+    pub(crate) fn as_str(&self) -> Option<&'d str> {
         self.value.as_str()
     }
 
     /// Returns the value if it is an integer, without reporting an error otherwise.
-    pub fn as_integer(&self) -> Option<i64> {
+    pub(crate) fn as_integer(&self) -> Option<i64> {
         let integer = self.value.as_integer()?;
         i64::from_str_radix(integer.as_str(), integer.radix()).ok()
     }
 
     /// Returns whether the value is a list.
-    pub fn is_list(&self) -> bool {
+    pub(crate) fn is_list(&self) -> bool {
         self.value.is_array()
     }
 
     /// Returns whether the value is a boolean.
-    pub fn is_bool(&self) -> bool {
+    pub(crate) fn is_bool(&self) -> bool {
         self.value.is_bool()
     }
 
     /// Returns whether the value is an integer or a float.
-    pub fn is_number(&self) -> bool {
+    pub(crate) fn is_number(&self) -> bool {
         self.value.is_integer() || self.value.is_float()
     }
 
     /// Returns whether the value is a table.
-    pub fn is_table(&self) -> bool {
+    pub(crate) fn is_table(&self) -> bool {
         self.value.is_table()
     }
 
     /// Parses a string that has no control characters.
-    pub fn parse_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
+    pub(crate) fn parse_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
         let Some(text) = self.as_str() else {
             let hint = (self.value.is_integer() || self.value.is_float())
                 .then(|| format!("write `{} = \"{}\"`", self.key, self.format_redacted()));
@@ -158,7 +158,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses a non-empty string that has no control characters.
-    pub fn parse_non_empty_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
+    pub(crate) fn parse_non_empty_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
         let text = self.parse_string(diagnostics)?;
         if text.is_empty() {
             diagnostics
@@ -169,7 +169,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses an integer within the schema's range.
-    pub fn parse_integer<T: TryFrom<i64>>(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<T> {
+    pub(crate) fn parse_integer<T: TryFrom<i64>>(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<T> {
         let (min, max) = self.select_type(|value_type| match value_type {
             ValueType::Integer(min, max) => Some((*min, *max)),
             _ => None,
@@ -189,7 +189,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses a finite number within the schema's range.
-    pub fn parse_number(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<f64> {
+    pub(crate) fn parse_number(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<f64> {
         let value_type =
             self.select_type(|value_type| matches!(value_type, ValueType::Number(..)).then_some(value_type));
         let ValueType::Number(min, max, excluded) = value_type else { return None };
@@ -223,7 +223,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses a boolean.
-    pub fn parse_bool(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<bool> {
+    pub(crate) fn parse_bool(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<bool> {
         let boolean = self.value.as_bool();
         if boolean.is_none() {
             let keyword = self.as_str().filter(|text| ["true", "false"].contains(text));
@@ -234,7 +234,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses a duration within the schema's range.
-    pub fn parse_duration(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<Duration> {
+    pub(crate) fn parse_duration(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<Duration> {
         let (min, max) = self.select_type(|value_type| match value_type {
             ValueType::Duration(min, max) => Some((*min, *max)),
             _ => None,
@@ -267,7 +267,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses one of the keywords that the schema allows, and maps it through `variants`.
-    pub fn parse_enum<T: Copy>(
+    pub(crate) fn parse_enum<T: Copy>(
         &self,
         variants: &[(&'static str, T)],
         diagnostics: &mut Vec<Diagnostic>,
@@ -290,7 +290,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Returns the elements of a list. Reports an empty list if the schema requires elements.
-    pub fn parse_list(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
+    pub(crate) fn parse_list(&self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ConfigValue<'d>> {
         let (value_type, example, is_non_empty) = self.select_type(|value_type| match value_type {
             ValueType::List(element) => Some((*element, element.example(), false)),
             ValueType::NonEmptyList(element) => Some((*element, element.example(), true)),
@@ -329,7 +329,7 @@ impl<'d> ConfigValue<'d> {
 
     /// Returns the key, and reports an error unless it is a single LDH label. `noun` is what it names, such
     /// as "cluster".
-    pub fn parse_key_as_label(
+    pub(crate) fn parse_key_as_label(
         &self,
         noun: &str,
         diagnostics: &mut Vec<Diagnostic>,
@@ -342,7 +342,7 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses a string, and reports an error unless it is a single LDH label.
-    pub fn parse_label(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
+    pub(crate) fn parse_label(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
         let text = self.parse_string(diagnostics)?;
         if let Some(problem) = invalid_key_reason(text) {
             let message = format!("`{}` `{}` {problem}", format_value(self.key), format_value(text));
@@ -352,12 +352,15 @@ impl<'d> ConfigValue<'d> {
     }
 
     /// Parses the name of something defined elsewhere, such as a check or a cluster.
-    pub fn parse_reference(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
+    pub(crate) fn parse_reference(
+        &self,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<SpannedValue<Arc<str>>> {
         self.parse_non_empty_string(diagnostics).map(|text| self.with_span(text.into()))
     }
 
     /// Parses a path, and resolves it relative to the document's directory.
-    pub fn parse_path(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<PathBuf>> {
+    pub(crate) fn parse_path(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<PathBuf>> {
         let text = self.parse_non_empty_string(diagnostics)?;
         Some(self.with_span(resolve_relative_path(&self.document.source.path, text)))
     }

@@ -89,7 +89,7 @@ pub enum ImportFormat {
 
 impl ImportFormat {
     /// Returns the name of this format on the command line.
-    pub fn cli_name(self) -> &'static str {
+    pub(crate) fn cli_name(self) -> &'static str {
         match self {
             ImportFormat::Gdnsd => "gdnsd",
             ImportFormat::Knot => "knot",

@@ -22,7 +22,7 @@ pub fn has_config_extension(name: &str) -> bool {
 ///
 /// A slash is escaped because file names cannot contain one. The stem for `0/25.2.0.192.in-addr.arpa`
 /// (RFC 2317) is `0\04725.2.0.192.in-addr.arpa`.
-pub fn zone_file_stem(zone: &Name) -> String {
+pub(crate) fn zone_file_stem(zone: &Name) -> String {
     let name = zone.to_string();
     if name == "." { name } else { name.trim_end_matches('.').replace('/', "\\047") }
 }

@@ -39,10 +39,10 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::topology::cluster::ClusterId;
 
-pub use self::filesystem::{FileSystem, has_config_extension, parent_directory, zone_file_stem};
+pub use self::filesystem::{FileSystem, has_config_extension, parent_directory};
 
 /// The maximum size of a TOML file. The parser needs several times as much memory.
-pub const TOML_BYTES_MAX: usize = 16 << 20;
+pub(crate) const TOML_BYTES_MAX: usize = 16 << 20;
 /// A function that parses a zone file with the given origin, and returns its records and their spans.
 pub type ParseZoneFn<'z> =
     dyn Fn(&Arc<SourceFile>, &Name, &mut Vec<Diagnostic>) -> (Vec<Record>, Vec<SourceSpan>) + 'z;

@@ -4,7 +4,7 @@ use super::key::TableSchema;
 use super::{clusters, expect, server, zone};
 
 /// The suffix that follows the zone name in the name of an expectations file.
-pub const EXPECTATIONS_SUFFIX: &str = ".expect.toml";
+pub(crate) const EXPECTATIONS_SUFFIX: &str = ".expect.toml";
 
 /// The schema of one kind of configuration file.
 #[derive(Clone, Copy, Debug)]
@@ -18,19 +18,19 @@ pub struct FileSchema {
 }
 
 /// The schema of steerdns.toml.
-pub const SERVER: FileSchema =
+pub(crate) const SERVER: FileSchema =
     FileSchema { name: "steerdns.toml", description: "The server itself.", root: &server::ROOT };
 /// The schema of zones/clusters.toml.
-pub const CLUSTERS: FileSchema = FileSchema {
+pub(crate) const CLUSTERS: FileSchema = FileSchema {
     name: "zones/clusters.toml",
     description: "Clusters, their nodes, checks and policies, shared by all zones.",
     root: &clusters::ROOT,
 };
 /// The schema of a zone's TOML file.
-pub const ZONE: FileSchema =
+pub(crate) const ZONE: FileSchema =
     FileSchema { name: "zones/<origin>.toml", description: "What is steered in a zone.", root: &zone::ROOT };
 /// The schema of a zone's expectations file.
-pub const EXPECTATIONS: FileSchema = FileSchema {
+pub(crate) const EXPECTATIONS: FileSchema = FileSchema {
     name: "zones/<origin>.expect.toml",
     description: "Answers that every load of the files is tested for: [expectations](expectations.md).",
     root: &expect::ROOT,

@@ -25,7 +25,7 @@ impl TableSchema {
 
     /// Returns the keys that this TOML table allows when its `kind` key has the given value, such as `http`
     /// for a health check. Returns all keys if `kind` is `None`.
-    pub fn keys_for_kind(&self, kind: Option<&str>) -> impl Iterator<Item = &'static KeySchema> {
+    pub(crate) fn keys_for_kind(&self, kind: Option<&str>) -> impl Iterator<Item = &'static KeySchema> {
         self.all_keys().filter(move |key| kind.is_none() || key.is_allowed_for_kind(kind))
     }
 }
@@ -93,7 +93,7 @@ pub enum ValueType {
 
 impl ValueType {
     /// Returns the alternatives of a [`ValueType::AnyOf`], or else just this type.
-    pub fn alternatives(&'static self) -> &'static [ValueType] {
+    pub(crate) fn alternatives(&'static self) -> &'static [ValueType] {
         match self {
             ValueType::AnyOf(value_types) => value_types,
             single => std::slice::from_ref(single),
@@ -101,7 +101,7 @@ impl ValueType {
     }
 
     /// Returns whether a value of this type, or part of it, may be a secret.
-    pub fn may_contain_secret(&self) -> bool {
+    pub(crate) fn may_contain_secret(&self) -> bool {
         match self {
             ValueType::Secret(..) => true,
             ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
@@ -114,7 +114,7 @@ impl ValueType {
     }
 
     /// Formats `text` as a TOML value of this type: strings are quoted, and everything else is unchanged.
-    pub fn format_toml_value(&self, text: &str) -> String {
+    pub(crate) fn format_toml_value(&self, text: &str) -> String {
         match self {
             ValueType::Text(..) | ValueType::Secret(..) | ValueType::Duration(..) | ValueType::Enum(_) => {
                 format!("{text:?}")
@@ -125,7 +125,7 @@ impl ValueType {
     }
 
     /// Returns an example value in TOML.
-    pub fn example(&self) -> String {
+    pub(crate) fn example(&self) -> String {
         match self {
             ValueType::Boolean => "true".into(),
             ValueType::Text(_, text) | ValueType::Secret(_, text) => format!("{text:?}"),
@@ -154,7 +154,7 @@ impl ValueType {
     }
 
     /// Describes the allowed values, for messages and documentation.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
             ValueType::Boolean => "`true` or `false`".into(),
             ValueType::Text(description, _) | ValueType::Secret(description, _) => (*description).into(),
@@ -249,12 +249,12 @@ impl KeySchema {
 
     /// Returns whether this key may appear in a TOML table whose `kind` key has the given value. For `None`,
     /// only keys that apply to every kind are allowed.
-    pub fn is_allowed_for_kind(&self, kind: Option<&str>) -> bool {
+    pub(crate) fn is_allowed_for_kind(&self, kind: Option<&str>) -> bool {
         self.kinds.is_empty() || kind.is_some_and(|kind| self.kinds.contains(&kind))
     }
 
     /// Returns an example `key = value` line.
-    pub fn example(&self) -> String {
+    pub(crate) fn example(&self) -> String {
         let value = self.example.map_or_else(|| self.value_type.example(), str::to_owned);
         format!("{} = {value}", self.name)
     }

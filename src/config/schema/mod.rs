@@ -21,11 +21,10 @@ mod secret;
 mod server;
 mod zone;
 
-pub use file::{
-    CLUSTERS, EXPECTATIONS, EXPECTATIONS_SUFFIX, FILES, FileSchema, SERVER, ZONE, schema_for_file_name,
-};
+pub(crate) use file::{CLUSTERS, EXPECTATIONS, EXPECTATIONS_SUFFIX, SERVER, ZONE};
+pub use file::{FILES, FileSchema, schema_for_file_name};
 pub use json_schema::{all_json_schemas, file_json_schema};
 pub use key::{KeyPresence, KeySchema, TableSchema, ValueType};
 pub use markdown::{render_file_reference, render_reference};
-pub use policies::POLICY;
-pub use secret::{is_root_key, is_secret_key, is_secret_path};
+pub(crate) use policies::POLICY;
+pub(crate) use secret::{is_root_key, is_secret_key, is_secret_path};

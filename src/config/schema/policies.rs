@@ -6,7 +6,7 @@ use super::key::{KeySchema, TableSchema, ValueType, optional_key, required_key_u
 pub(super) const CLUSTER: ValueType = Text("cluster", "sin");
 
 /// The keys of a policy, which are also allowed inline in a service.
-pub static POLICY: TableSchema = TableSchema::new(&[
+pub(crate) static POLICY: TableSchema = TableSchema::new(&[
     optional_key(
         "clusters",
         NonEmptyList(&CLUSTER),

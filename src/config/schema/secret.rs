@@ -5,20 +5,20 @@ use super::file::FILES;
 use super::key::{TableSchema, ValueType};
 
 /// Returns whether a key called `name` may contain a secret in any table, or `None` if there is no such key.
-pub fn is_secret_key(name: &str) -> Option<bool> {
+pub(crate) fn is_secret_key(name: &str) -> Option<bool> {
     let mut flags = Vec::new();
     FILES.iter().for_each(|file| collect_secret_flags(file.root, name, &mut flags));
     flags.into_iter().reduce(|a, b| a || b)
 }
 
 /// Returns whether any file has a top-level key called `name`.
-pub fn is_root_key(name: &str) -> bool {
+pub(crate) fn is_root_key(name: &str) -> bool {
     FILES.iter().any(|file| file.root.all_keys().any(|key| key.name == name))
 }
 
 /// Returns whether the value at `path`, a key path from the root of a file, may be a secret. An unknown key
 /// may be a typo, so it counts as secret in any table that has secrets.
-pub fn is_secret_path(path: &[&str]) -> bool {
+pub(crate) fn is_secret_path(path: &[&str]) -> bool {
     let Some(first) = path.first() else { return false };
     let mut files = FILES.iter().filter(|file| file.root.all_keys().any(|key| key.name == *first)).peekable();
     files.peek().is_none() || files.any(|file| is_secret_path_in_table(file.root, path))

@@ -49,7 +49,7 @@ pub enum ClientHeader {
 
 impl ClientHeader {
     /// All variants, with their keywords in steerdns.toml.
-    pub const ALL: [(&'static str, ClientHeader); 2] =
+    pub(crate) const ALL: [(&'static str, ClientHeader); 2] =
         [("forwarded", ClientHeader::Forwarded), ("x-forwarded-for", ClientHeader::XForwardedFor)];
 }
 

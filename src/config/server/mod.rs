@@ -1,13 +1,13 @@
 //! Parses steerdns.toml, the server configuration.
 
-pub mod access;
+pub(crate) mod access;
 pub mod admin;
 pub mod alerts;
 pub mod fleet;
 pub mod git;
 pub mod https;
 pub mod logs;
-pub mod rrl_cookies;
+pub(crate) mod rrl_cookies;
 pub mod transfers;
 pub mod udp;
 
@@ -210,7 +210,7 @@ pub enum RemovalPolicy {
 
 impl RemovalPolicy {
     /// All variants, with their keywords in steerdns.toml.
-    pub const ALL: [(&str, RemovalPolicy); 2] =
+    pub(crate) const ALL: [(&str, RemovalPolicy); 2] =
         [("tell", RemovalPolicy::Alert), ("hold", RemovalPolicy::Hold)];
 }
 

@@ -34,7 +34,7 @@ pub struct CookiesSection {
 }
 
 /// Parses `[rrl]`.
-pub fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RrlSection {
+pub(crate) fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RrlSection {
     let rrl = RrlSection {
         rate: table.take_integer("rate", diagnostics),
         slip: table.take_integer("slip", diagnostics),
@@ -47,7 +47,7 @@ pub fn parse_rrl(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) 
 }
 
 /// Parses `[cookies]`.
-pub fn parse_cookies(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> CookiesSection {
+pub(crate) fn parse_cookies(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> CookiesSection {
     let enabled = table.take_bool("enabled", diagnostics);
     let file = table.take("secret_file");
     let secret_file = file.as_ref().and_then(|value| value.parse_path(diagnostics));

@@ -81,7 +81,10 @@ pub struct RawNotifyTarget {
 }
 
 /// Parses one `[key."…"]` entry.
-pub fn parse_tsig_key(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawTsigKey> {
+pub(crate) fn parse_tsig_key(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawTsigKey> {
     let name = parse_key_name_text(value.key, &value.key_span, diagnostics);
     let mut table = value.parse_named_table("key", diagnostics)?;
     let algorithm_span = table.peek("algorithm").map(|value| value.span);
@@ -116,7 +119,10 @@ pub fn parse_tsig_key(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>
 }
 
 /// Parses `[transfer]`.
-pub fn parse_transfer(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawTransferConfig {
+pub(crate) fn parse_transfer(
+    mut table: TableReader<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> RawTransferConfig {
     let allow = table.take("allow").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
     let allow = allow.iter().filter_map(|value| parse_transfer_grant(value, diagnostics)).collect();
     let notify = table.take("notify");

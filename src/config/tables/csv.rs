@@ -15,7 +15,7 @@ use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
 use crate::text::wording::format_count;
 
 /// The possible field separators. `CsvLine::detect_separator` detects the one that a line uses.
-pub const SEPARATORS: [u8; 3] = *b",;\t";
+pub(crate) const SEPARATORS: [u8; 3] = *b",;\t";
 /// Excel declares a file's separator on a separate first line: `sep=;`.
 const SEPARATOR_LINE: &str = "sep=";
 /// Maximum number of warnings per file.
@@ -46,7 +46,7 @@ pub fn decode_text(bytes: Vec<u8>) -> String {
 
 /// A CSV field and its position in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CsvField<'t> {
+pub(crate) struct CsvField<'t> {
     /// The text of the field, without surrounding quotes and whitespace.
     pub text: Cow<'t, str>,
     /// The byte range of the field in the file, including quotes.
@@ -55,7 +55,7 @@ pub struct CsvField<'t> {
 
 /// A line that is neither empty nor a comment.
 #[derive(Clone, Copy, Debug)]
-pub struct CsvLine<'t> {
+pub(crate) struct CsvLine<'t> {
     /// The line without its terminator.
     pub text: &'t str,
     /// The byte offset of the line in the file.
@@ -64,7 +64,7 @@ pub struct CsvLine<'t> {
 
 /// Returns the data lines of `text`. Skips empty lines, comments, lines with only separators, and Excel's
 /// `sep=`.
-pub fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
+pub(crate) fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
     let mut next = 0;
     let all = text.split_inclusive('\n').map(move |line| {
         let start = next;
@@ -85,12 +85,12 @@ pub fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
 
 impl<'t> CsvLine<'t> {
     /// Returns the byte range of the line in the file.
-    pub fn span(&self) -> Range<usize> {
+    pub(crate) fn span(&self) -> Range<usize> {
         self.start..self.start + self.text.len()
     }
 
     /// Returns the first separator outside quotes, or a comma if there is none.
-    pub fn detect_separator(&self) -> u8 {
+    pub(crate) fn detect_separator(&self) -> u8 {
         let mut is_quoted = false;
         let found = self.text.bytes().find(|byte| {
             is_quoted ^= *byte == b'"';
@@ -104,7 +104,11 @@ impl<'t> CsvLine<'t> {
     ///
     /// # Errors
     /// The byte range from an unclosed quote to the end of the line.
-    pub fn split_fields(&self, separator: u8, fields: &mut Vec<CsvField<'t>>) -> Result<(), Range<usize>> {
+    pub(crate) fn split_fields(
+        &self,
+        separator: u8,
+        fields: &mut Vec<CsvField<'t>>,
+    ) -> Result<(), Range<usize>> {
         fields.clear();
         let bytes = self.text.as_bytes();
         let mut offset = 0;
@@ -153,7 +157,7 @@ fn find_closing_quote(bytes: &[u8], mut offset: usize) -> Option<usize> {
 }
 
 /// Collects the warnings about a CSV file, whose invalid lines are skipped while the rest is used.
-pub struct CsvDiagnostics<'s> {
+pub(crate) struct CsvDiagnostics<'s> {
     source: &'s Arc<SourceFile>,
     diagnostics: Vec<Diagnostic>,
     /// The total number of warnings, including those over the limit.
@@ -163,13 +167,13 @@ pub struct CsvDiagnostics<'s> {
 
 impl<'s> CsvDiagnostics<'s> {
     /// Creates an empty collector for `source`.
-    pub fn new(source: &'s Arc<SourceFile>) -> CsvDiagnostics<'s> {
+    pub(crate) fn new(source: &'s Arc<SourceFile>) -> CsvDiagnostics<'s> {
         CsvDiagnostics { source, diagnostics: Vec::new(), warning_count: 0, skipped_lines: 0 }
     }
 
     /// Adds a warning at the byte range `span` of the CSV file. `describe` returns its message and hint. Once
     /// the file has too many warnings, further ones are only counted and `describe` is not called.
-    pub fn warn(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
+    pub(crate) fn warn(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
         self.warning_count += 1;
         if self.warning_count <= WARNINGS_MAX {
             let (message, hint) = describe();
@@ -180,7 +184,7 @@ impl<'s> CsvDiagnostics<'s> {
 
     /// Attaches a second location, labeled `message`, to the last warning, unless that warning was dropped
     /// because the file has too many.
-    pub fn add_related(&mut self, span: impl FnOnce() -> Range<usize>, message: &str) {
+    pub(crate) fn add_related(&mut self, span: impl FnOnce() -> Range<usize>, message: &str) {
         if self.warning_count <= WARNINGS_MAX
             && let Some(last) = self.diagnostics.last_mut()
         {
@@ -190,25 +194,25 @@ impl<'s> CsvDiagnostics<'s> {
     }
 
     /// Counts a skipped line. The caller reports the reason in a warning.
-    pub fn count_skipped_line(&mut self) {
+    pub(crate) fn count_skipped_line(&mut self) {
         self.skipped_lines += 1;
     }
 
     /// Returns the number of skipped lines.
-    pub fn skipped_lines(&self) -> usize {
+    pub(crate) fn skipped_lines(&self) -> usize {
         self.skipped_lines
     }
 
     /// Returns whether the file appears to have another format: many lines were skipped and none was
     /// `accepted`.
-    pub fn should_abort(&self, accepted: usize) -> bool {
+    pub(crate) fn should_abort(&self, accepted: usize) -> bool {
         accepted == 0 && self.skipped_lines >= ABORT_AFTER_INVALID_LINES
     }
 
     /// Returns the file's diagnostics, given the number of `accepted` lines. If all lines were skipped,
     /// returns one error that the file is not a valid `kind`, with `example` as a valid line. If it has no
     /// data lines, returns one warning that it is empty.
-    pub fn finish(mut self, accepted: usize, kind: &str, example: &str) -> Vec<Diagnostic> {
+    pub(crate) fn finish(mut self, accepted: usize, kind: &str, example: &str) -> Vec<Diagnostic> {
         let path = &self.source.path;
         if accepted == 0 {
             let diagnostic = match self.skipped_lines {

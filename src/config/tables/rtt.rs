@@ -55,7 +55,7 @@ const DATE_SEARCH_LINES: usize = 10;
 
 /// A table of round-trip times.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ParsedRttTable {
+pub(crate) struct ParsedRttTable {
     /// The valid rows.
     pub rows: Vec<RttRow>,
     /// The date of the newest measurement, if the table states it.
@@ -64,7 +64,7 @@ pub struct ParsedRttTable {
 
 /// Parses a CSV table of round-trip times from clients to clusters, with warnings for skipped lines. `name`
 /// identifies the table in alerts, and `clusters` maps cluster names to IDs.
-pub fn parse_rtt_table(
+pub(crate) fn parse_rtt_table(
     source: &Arc<SourceFile>,
     name: &str,
     clusters: &BTreeMap<&str, ClusterId>,

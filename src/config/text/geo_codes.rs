@@ -20,14 +20,17 @@ const COUNTRY_CORRECTIONS: [(&str, &str); 4] = [("UK", "GB"), ("EL", "GR"), ("EN
 
 /// Parses a country code in an imported file. Also accepts `UK` and `EL`, which ISO 3166-1 does not assign to
 /// any other country.
-pub fn parse_country_lenient(code: &str) -> Option<Country> {
+pub(crate) fn parse_country_lenient(code: &str) -> Option<Country> {
     let correction = COUNTRY_CORRECTIONS[..2].iter().find(|(wrong, _)| wrong.eq_ignore_ascii_case(code));
     Country::parse(correction.map_or(code, |(_, correct)| correct))
         .filter(|country| is_assigned_country(*country))
 }
 
 /// Parses a two-letter continent code.
-pub fn parse_continent(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Continent> {
+pub(crate) fn parse_continent(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Continent> {
     let text = value.parse_string(diagnostics)?;
     let continent = Continent::parse(text);
     if continent.is_none() {
@@ -42,7 +45,7 @@ pub fn parse_continent(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic
 }
 
 /// Parses a two-letter country code, which must be assigned.
-pub fn parse_country(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Country> {
+pub(crate) fn parse_country(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Country> {
     let text = value.parse_string(diagnostics)?;
     let country = Country::parse(text).filter(|country| is_assigned_country(*country));
     if country.is_none() {
@@ -52,7 +55,10 @@ pub fn parse_country(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>)
 }
 
 /// Parses a subdivision code, such as `US-CA`, whose country code must be assigned.
-pub fn parse_subdivision(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Subdivision> {
+pub(crate) fn parse_subdivision(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<Subdivision> {
     let text = value.parse_string(diagnostics)?;
     let Some(subdivision) = Subdivision::parse(text) else {
         let diagnostic = Diagnostic::error(
@@ -73,12 +79,12 @@ pub fn parse_subdivision(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnost
 }
 
 /// Returns the warning message for a subdivision code that does not exist in its country.
-pub fn unknown_subdivision_message(subdivision: Subdivision) -> String {
+pub(crate) fn unknown_subdivision_message(subdivision: Subdivision) -> String {
     format!("no subdivision of `{}` has the code `{subdivision}`", subdivision.country())
 }
 
 /// Parses an autonomous system number, which must be a TOML integer.
-pub fn parse_asn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u32> {
+pub(crate) fn parse_asn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u32> {
     let digits = value.as_str().map(|text| text.trim_start_matches(['A', 'S', 'a', 's']));
     if let Some(number) = digits.and_then(|digits| digits.parse::<u32>().ok()) {
         diagnostics.push(

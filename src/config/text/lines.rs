@@ -6,7 +6,7 @@ use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 
 /// Returns a warning if a file does not end with a newline, because it may have been truncated while it was
 /// written or copied.
-pub fn lint_missing_final_newline(source: &Arc<SourceFile>) -> Option<Diagnostic> {
+pub(crate) fn lint_missing_final_newline(source: &Arc<SourceFile>) -> Option<Diagnostic> {
     let end = source.text.len();
     let last_line = || SourceSpan {
         source: Arc::clone(source),
@@ -21,7 +21,7 @@ pub fn lint_missing_final_newline(source: &Arc<SourceFile>) -> Option<Diagnostic
 
 /// An index of the line starts in a text.
 #[derive(Debug)]
-pub struct LineIndex<'t> {
+pub(crate) struct LineIndex<'t> {
     text: &'t str,
     /// The byte offset of each line. The first is 0.
     starts: Vec<usize>,
@@ -29,7 +29,7 @@ pub struct LineIndex<'t> {
 
 /// A 1-based line and column. Columns count characters, excluding a byte order mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LineColumn {
+pub(crate) struct LineColumn {
     /// The line number.
     pub line: usize,
     /// The column number.
@@ -38,7 +38,7 @@ pub struct LineColumn {
 
 impl<'t> LineIndex<'t> {
     /// Indexes the lines of `text`.
-    pub fn new(text: &'t str) -> LineIndex<'t> {
+    pub(crate) fn new(text: &'t str) -> LineIndex<'t> {
         let newlines = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(newlines.map(|(offset, _)| offset + 1)).collect();
         LineIndex { text, starts }
@@ -46,22 +46,22 @@ impl<'t> LineIndex<'t> {
 
     /// Returns the 0-based index of the line that contains byte `offset`, or of the last line if `offset` is
     /// past the end.
-    pub fn line_at_offset(&self, offset: usize) -> usize {
+    pub(crate) fn line_at_offset(&self, offset: usize) -> usize {
         self.starts.partition_point(|start| *start <= offset) - 1
     }
 
     /// Returns the number of lines, which is at least one.
-    pub fn line_count(&self) -> usize {
+    pub(crate) fn line_count(&self) -> usize {
         self.starts.len()
     }
 
     /// Returns the byte offset of the line at `index`.
-    pub fn line_start(&self, index: usize) -> usize {
+    pub(crate) fn line_start(&self, index: usize) -> usize {
         self.starts[index.min(self.starts.len() - 1)]
     }
 
     /// Returns the line at `index`, without its line terminator.
-    pub fn line_text(&self, index: usize) -> &'t str {
+    pub(crate) fn line_text(&self, index: usize) -> &'t str {
         let start = self.line_start(index);
         let end = self.starts.get(index + 1).copied().unwrap_or(self.text.len());
         self.text[start..end].trim_end_matches(['\n', '\r'])
@@ -69,7 +69,7 @@ impl<'t> LineIndex<'t> {
 
     /// Returns the line and column of byte `offset`, clamped to the end of the text and rounded down to a
     /// character boundary.
-    pub fn position(&self, offset: usize) -> LineColumn {
+    pub(crate) fn position(&self, offset: usize) -> LineColumn {
         let mut offset = offset.min(self.text.len());
         while !self.text.is_char_boundary(offset) {
             offset -= 1;

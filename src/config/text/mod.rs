@@ -3,9 +3,9 @@
 pub mod archives;
 pub(crate) mod confusables;
 pub mod duration;
-pub mod geo_codes;
+pub(crate) mod geo_codes;
 pub mod idn;
-pub mod lines;
-pub mod networks;
-pub mod values;
+pub(crate) mod lines;
+pub(crate) mod networks;
+pub(crate) mod values;
 pub mod wording;

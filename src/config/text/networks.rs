@@ -10,7 +10,7 @@ use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 
 /// Parses a prefix file. Invalid lines are reported and skipped.
-pub fn parse_prefix_file(
+pub(crate) fn parse_prefix_file(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<SpannedValue<Prefix>> {
@@ -41,7 +41,7 @@ pub fn parse_prefix_file(
 }
 
 /// Parses a TOML string as an IP prefix.
-pub fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Prefix> {
+pub(crate) fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Prefix> {
     let text = value.parse_string(diagnostics)?;
     let prefix = Prefix::parse(text);
     if prefix.is_none() {
@@ -51,7 +51,7 @@ pub fn parse_prefix(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) 
 }
 
 /// Takes `key` from `table` as a list of prefixes, or returns the key's default.
-pub fn take_prefix_list(
+pub(crate) fn take_prefix_list(
     table: &mut TableReader<'_>,
     key: &'static str,
     diagnostics: &mut Vec<Diagnostic>,
@@ -69,7 +69,7 @@ pub fn take_prefix_list(
 }
 
 /// Adds a single warning for all prefixes in the list that are longer than a client subnet.
-pub fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut Vec<Diagnostic>) {
+pub(crate) fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut Vec<Diagnostic>) {
     let mut long = prefixes.iter().filter(|prefix| is_longer_than_client_subnet(prefix.value));
     diagnostics.extend(long.next().map(|first| long_prefix_warning(first, long.count())));
 }
@@ -77,12 +77,12 @@ pub fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut V
 /// Returns whether a prefix is longer than a client subnet (/24 or /56). All clients in such a subnet get the
 /// cluster preference order of the majority of its addresses, so a longer prefix is matched exactly only
 /// against a resolver's own address.
-pub fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
+pub(crate) fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
     prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
 }
 
 /// Builds the warning that the prefix `first` and `more` others are [too long](is_longer_than_client_subnet).
-pub fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
+pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();
     let message =

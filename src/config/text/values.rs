@@ -9,7 +9,7 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// Parses a unicast address and port to listen on.
-pub fn parse_listen_address(
+pub(crate) fn parse_listen_address(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<SocketAddr> {
@@ -32,7 +32,7 @@ pub fn parse_listen_address(
 }
 
 /// Parses an address and port to connect to. `hint` gives examples for the error.
-pub fn parse_peer_address(
+pub(crate) fn parse_peer_address(
     value: &ConfigValue<'_>,
     hint: &str,
     diagnostics: &mut Vec<Diagnostic>,
@@ -49,7 +49,7 @@ pub fn parse_peer_address(
 }
 
 /// Parses `text` as a name relative to `origin`. Reports a name outside the zone with `hint`.
-pub fn parse_name_in_zone(
+pub(crate) fn parse_name_in_zone(
     text: &str,
     span: &SourceSpan,
     origin: &Name,
@@ -84,7 +84,7 @@ pub fn parse_name_in_zone(
 }
 
 /// Takes the `ttl` key from `table`, in whole seconds. The result gets `span` if the default is used.
-pub fn take_ttl(
+pub(crate) fn take_ttl(
     table: &mut TableReader<'_>,
     span: &SourceSpan,
     diagnostics: &mut Vec<Diagnostic>,

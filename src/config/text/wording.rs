@@ -48,7 +48,7 @@ pub fn format_count(count: usize, noun: &str) -> String {
 
 /// Returns a suffix such as ` (and 2 more)` for a message that names only the first item, or an empty string
 /// if `more` is 0.
-pub fn format_and_more(more: usize) -> String {
+pub(crate) fn format_and_more(more: usize) -> String {
     if more == 0 { String::new() } else { format!(" (and {more} more)") }
 }
 
@@ -73,7 +73,7 @@ pub fn format_value(text: &str) -> String {
 }
 
 /// Replaces the query string of a path or URL with an ellipsis, because it may contain a secret.
-pub fn redact_query_string(text: &str) -> Cow<'_, str> {
+pub(crate) fn redact_query_string(text: &str) -> Cow<'_, str> {
     match text.split_once('?') {
         Some((before, _)) => format!("{before}?…").into(),
         None => text.into(),

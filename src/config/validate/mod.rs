@@ -74,8 +74,7 @@ mod shares;
 mod unused;
 
 use self::policies::UniquePolicies;
-pub use parsed_config::{ParsedConfig, RawZone, ReferencedFiles};
-pub use policies::POLICIES_MAX;
+pub(crate) use parsed_config::{ParsedConfig, RawZone, ReferencedFiles};
 
 /// The validated configuration, in which IDs have replaced all references by name.
 #[derive(Clone, Debug)]
@@ -111,7 +110,7 @@ pub struct DefinitionSpans {
 
 /// Validates the parsed files and resolves the references between them. Returns `None` if `diagnostics`
 /// contains an error, whether from validation or from parsing.
-pub fn validate_config(
+pub(crate) fn validate_config(
     mut config: ParsedConfig,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ValidatedConfig> {

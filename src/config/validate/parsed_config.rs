@@ -18,7 +18,7 @@ use steerdns_core::topology::geo::location::Prefix;
 
 /// All configuration files, each parsed and validated on its own.
 #[derive(Debug)]
-pub struct ParsedConfig {
+pub(crate) struct ParsedConfig {
     /// The settings of steerdns.toml.
     pub server: ServerConfig,
     /// The contents of clusters.toml, or the defaults if it does not exist.
@@ -40,7 +40,7 @@ impl ParsedConfig {
 
 /// A parsed zone: its zone file records and its steering configuration.
 #[derive(Debug)]
-pub struct RawZone {
+pub(crate) struct RawZone {
     /// The name of the zone.
     pub origin: Name,
     /// The zone file's records, plus the static records that `expose` adds.
@@ -57,7 +57,7 @@ pub struct RawZone {
 
 /// The contents of the files that TOML files refer to by path. Unreadable files are reported and omitted.
 #[derive(Debug, Default)]
-pub struct ReferencedFiles {
+pub(crate) struct ReferencedFiles {
     /// Tables of measured round-trip times.
     pub rtt: HashMap<PathBuf, ParsedRttTable>,
     /// The prefixes in each prefix file.

@@ -19,7 +19,7 @@ use steerdns_core::steering::shares::{SHARES_MAX, ShareId, TrafficShare};
 use steerdns_core::topology::cluster::ClusterId;
 
 /// The maximum number of distinct policies in use. Each needs a map of the whole address space.
-pub const POLICIES_MAX: usize = 4096;
+pub(crate) const POLICIES_MAX: usize = 4096;
 
 /// All policies in the configuration, used or not.
 pub(super) struct PolicyTable<'w> {

@@ -26,7 +26,7 @@ pub struct RawChallenge {
 
 /// Parses one `[challenge.…]` entry, which names a domain and the TSIG keys that may publish its ACME DNS-01
 /// challenges.
-pub fn parse_challenge(
+pub(crate) fn parse_challenge(
     value: &ConfigValue<'_>,
     origin: &Name,
     diagnostics: &mut Vec<Diagnostic>,

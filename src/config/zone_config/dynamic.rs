@@ -21,7 +21,7 @@ use steerdns_core::topology::geo::location::Prefix;
 const DYNAMIC_NAME_DEMAND: f64 = 1e-6;
 
 /// An entry of `[dynamic.from]`: a cluster's key, and the names of its TSIG keys.
-pub type ClusterTsigKeys = (SpannedValue<Arc<str>>, Vec<SpannedValue<Name>>);
+pub(crate) type ClusterTsigKeys = (SpannedValue<Arc<str>>, Vec<SpannedValue<Name>>);
 
 /// The parsed `[dynamic]` table.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ type ClusterList = SpannedValue<Vec<SpannedValue<Arc<str>>>>;
 
 /// Parses a zone's `[dynamic]` table, which lets TSIG keys and clusters add records by DNS UPDATE. Also
 /// returns the services that steer the names that clusters add: the default first, then one per name pattern.
-pub fn parse_dynamic(
+pub(crate) fn parse_dynamic(
     value: &ConfigValue<'_>,
     origin: &Name,
     diagnostics: &mut Vec<Diagnostic>,

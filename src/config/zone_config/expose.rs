@@ -39,7 +39,10 @@ const CLUSTER_ANSWER_MODES: [(&str, ClusterAnswerMode); 2] =
 
 /// Parses a zone's `expose` setting, which gives each cluster, and optionally each node, its own DNS name. A
 /// string is shorthand for a table with only `names`.
-pub fn parse_expose(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawExposeConfig> {
+pub(crate) fn parse_expose(
+    value: &ConfigValue<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<RawExposeConfig> {
     let span = value.span.clone();
     let is_shorthand = !value.is_table();
     let mut table =

@@ -1,9 +1,9 @@
 //! Parses `zones/<origin>.toml`: a zone's services, policies and other settings.
 
-pub mod acme;
-pub mod dynamic;
-pub mod expose;
-pub mod svcb_srv;
+pub(crate) mod acme;
+pub(crate) mod dynamic;
+pub(crate) mod expose;
+pub(crate) mod svcb_srv;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -27,7 +27,7 @@ pub struct RawServiceBinding {
 
 impl RawServiceBinding {
     /// Returns the mnemonic of the record type.
-    pub fn rtype_name(&self) -> &'static str {
+    pub(crate) fn rtype_name(&self) -> &'static str {
         match self.rtype {
             rtype::HTTPS => "HTTPS",
             rtype::SVCB => "SVCB",
@@ -38,7 +38,7 @@ impl RawServiceBinding {
 
 /// Takes `https`, `svcb` and `srv` from a service's table and parses them. Returns nothing if the service has
 /// no valid `owner`.
-pub fn parse_service_bindings(
+pub(crate) fn parse_service_bindings(
     table: &mut TableReader<'_>,
     owner: Option<&Name>,
     diagnostics: &mut Vec<Diagnostic>,

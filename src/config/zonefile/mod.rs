@@ -13,11 +13,11 @@ pub(crate) mod generate;
 pub(crate) mod integrity;
 pub(crate) mod lexer;
 pub(crate) mod lint_targets;
-pub mod normalize;
+pub(crate) mod normalize;
 pub mod rdata;
 pub(crate) mod record_header;
 pub(crate) mod reverse;
-pub mod ttl;
+pub(crate) mod ttl;
 
 mod directives;
 pub(crate) mod file;
@@ -45,7 +45,7 @@ pub use self::dangling::lint_dangling_targets;
 pub use self::file::ZoneFile;
 
 /// The maximum nesting depth of `$INCLUDE`, the same as in NSD.
-pub const INCLUDE_DEPTH_MAX: usize = 10;
+pub(crate) const INCLUDE_DEPTH_MAX: usize = 10;
 /// The maximum number of files that one zone may include. Nested includes can fan out.
 pub const INCLUDE_FILES_MAX: usize = 1000;
 /// The maximum number of records that all `$GENERATE` directives of a zone may create: four /16 networks.
@@ -57,7 +57,7 @@ pub type IncludeLoader<'a> = &'a mut dyn FnMut(&str, &str) -> Result<Arc<SourceF
 
 /// The nonstandard extensions in another server's zone files.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ZoneDialect {
+pub(crate) struct ZoneDialect {
     /// The record types specific to that server, in uppercase. Their entries are returned as `VendorRecord`.
     pub vendor_types: &'static [&'static str],
     /// The TTL for records without one, before any `$TTL`.
@@ -69,7 +69,7 @@ pub struct ZoneDialect {
 
 /// An entry with a server-specific record type, such as gdnsd's `www 300/30 DYNA geoip!www`.
 #[derive(Clone, Debug)]
-pub struct VendorRecord {
+pub(crate) struct VendorRecord {
     /// The owner name.
     pub owner: Name,
     /// The TTL as written, because it may have a nonstandard form such as `300/30`.
@@ -101,7 +101,7 @@ pub fn parse_zone_file(
 
 /// Like [`parse_zone_file`], but for another server's zone file. Also returns the entries with
 /// server-specific record types.
-pub fn parse_zone_file_with_dialect(
+pub(crate) fn parse_zone_file_with_dialect(
     source: &Arc<SourceFile>,
     origin: &Name,
     dialect: ZoneDialect,

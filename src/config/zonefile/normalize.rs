@@ -10,7 +10,7 @@ use steerdns_core::dns::wire::name::Name;
 /// How another server's zone file syntax differs from RFC 1035. TXT strings longer than 255 bytes are split
 /// for every variant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ZoneSyntax {
+pub(crate) enum ZoneSyntax {
     /// The syntax of RFC 1035.
     #[default]
     Standard,
@@ -26,7 +26,7 @@ const STRING_BYTES_MAX: usize = 255;
 
 /// A zone file rewritten in standard syntax.
 #[derive(Debug)]
-pub struct NormalizedZoneFile {
+pub(crate) struct NormalizedZoneFile {
     /// The rewritten file, or the original source if nothing changed.
     pub source: Arc<SourceFile>,
     /// The paths of the included files as written, each with its initial origin.
@@ -35,7 +35,7 @@ pub struct NormalizedZoneFile {
 
 /// Rewrites a file of `zone` from `syntax` to standard syntax. `origin` is the file's initial origin. Every
 /// edit stays on its line.
-pub fn normalize_zone_file(
+pub(crate) fn normalize_zone_file(
     source: &Arc<SourceFile>,
     zone: &Name,
     origin: &Name,
@@ -79,7 +79,7 @@ pub fn normalize_zone_file(
 }
 
 /// Formats bytes as a quoted and escaped zone file string.
-pub fn quote_character_string(bytes: &[u8]) -> String {
+pub(crate) fn quote_character_string(bytes: &[u8]) -> String {
     let escaped = bytes.iter().map(|byte| match byte {
         b'"' | b'\\' => format!("\\{}", char::from(*byte)),
         b' '..=b'~' => char::from(*byte).to_string(),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use self::capacity::{aggregate_load_reports, compute_availability};
 use self::remap::PlanRemap;
-pub use self::remap::remap_reranking;
+pub(crate) use self::remap::remap_reranking;
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::Snapshot;
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};
@@ -415,7 +415,7 @@ fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
 }
 
 /// Returns whether two plans have the same service groups, ranked lists and clusters.
-pub fn has_same_lists(a: &Plan, b: &Plan) -> bool {
+pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
     let (clusters, others) = (&a.inventory.clusters, &b.inventory.clusters);
     let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {
         let kinds = |plan: &Plan, group: &ServiceGroup| plan.pool_kinds[usize::from(group.kind)];

@@ -5,7 +5,7 @@ use std::io;
 /// The description of a refused connection.
 ///
 /// Do not reword: state files store this text, and `FailureCause::from_stored` recognizes it.
-pub const REFUSED: &str = "refused";
+pub(crate) const REFUSED: &str = "refused";
 
 /// Returns a short description of an I/O error, such as `refused`. Uncommon errors use the operating system's
 /// message.

@@ -7,7 +7,7 @@ const AT_WITHOUT_MENTION: &str = "@&#8203;";
 
 /// Escapes all markup and replaces control characters with spaces, so the result is also safe to print on a
 /// terminal.
-pub fn escape_markup(text: &str) -> String {
+pub(crate) fn escape_markup(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         if "\\`*_[]<|&~$".contains(character) {
@@ -21,7 +21,7 @@ pub fn escape_markup(text: &str) -> String {
 /// Escapes a sentence for a comment on a Git host. Values in backticks become code spans; nothing else
 /// becomes markup, a user mention or a GitLab quick action (`/close`). The result is safe at the start of a
 /// line and in a table cell.
-pub fn escape_sentence(text: &str) -> String {
+pub(crate) fn escape_sentence(text: &str) -> String {
     let escape_prose = |text: &str| escape_markup(text).replace('@', AT_WITHOUT_MENTION);
     let parts: Vec<&str> = text.split('`').collect();
     // A `|` ends a table cell even inside a code span.

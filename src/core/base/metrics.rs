@@ -102,11 +102,11 @@ macro_rules! counters {
 pub use counters;
 
 /// The number of bounds in [`DEFAULT_BOUNDS`].
-pub const DEFAULT_BOUND_COUNT: usize = 29;
+pub(crate) const DEFAULT_BOUND_COUNT: usize = 29;
 
 /// A histogram of durations, with a single writer and many readers.
 #[derive(Debug)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     /// Upper bounds of the buckets, ascending.
     bounds: &'static [Duration],
     /// The count in each bucket. The last bucket is unbounded.
@@ -115,7 +115,7 @@ pub struct Histogram {
 }
 
 /// The default bucket bounds, which double at each step: 1 µs, 2 µs, 4 µs … 268 s.
-pub static DEFAULT_BOUNDS: [Duration; DEFAULT_BOUND_COUNT] = {
+pub(crate) static DEFAULT_BOUNDS: [Duration; DEFAULT_BOUND_COUNT] = {
     let mut bounds = [Duration::ZERO; DEFAULT_BOUND_COUNT];
     let mut index = 0;
     while index < DEFAULT_BOUND_COUNT {
@@ -133,24 +133,19 @@ impl Default for Histogram {
 
 impl Histogram {
     /// Creates a histogram with the given upper bounds, which must be ascending.
-    pub fn new(bounds: &'static [Duration]) -> Histogram {
+    pub(crate) fn new(bounds: &'static [Duration]) -> Histogram {
         let buckets = (0..=bounds.len()).map(|_| Counter::default()).collect();
         Histogram { bounds, buckets, sum_ns: Counter::default() }
     }
 
     /// Records one duration. Only the owning thread may call this.
-    pub fn observe(&self, duration: Duration) {
+    pub(crate) fn observe(&self, duration: Duration) {
         self.buckets[self.bounds.partition_point(|bound| *bound < duration)].increment();
         self.sum_ns.add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// Returns the number of recorded durations.
-    pub fn count(&self) -> u64 {
-        self.buckets.iter().map(Counter::count).sum()
-    }
-
     /// Returns the sum of all recorded durations.
-    pub fn sum(&self) -> Duration {
+    pub(crate) fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_ns.count())
     }
 }
@@ -216,7 +211,7 @@ impl Exposition {
     }
 
     /// Writes a histogram of durations, in seconds.
-    pub fn write_histogram(
+    pub(crate) fn write_histogram(
         &mut self,
         name: &str,
         help: &str,
@@ -233,7 +228,7 @@ impl Exposition {
     /// Writes a histogram of any unit. `finite_buckets` yields each bucket's upper bound, in ascending order,
     /// and its non-cumulative count. `overflow_count` is the number of values above all bounds, and `sum` is
     /// the sum of all values.
-    pub fn write_buckets(
+    pub(crate) fn write_buckets(
         &mut self,
         name: &str,
         help: &str,

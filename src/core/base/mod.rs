@@ -5,9 +5,9 @@
 pub mod cert_expiry;
 pub mod io_error;
 pub mod lock;
-pub mod markdown;
+pub(crate) mod markdown;
 pub mod metrics;
-pub mod parallel;
+pub(crate) mod parallel;
 pub mod private_dir;
 pub mod processes;
 pub mod tls_client;

@@ -5,7 +5,7 @@ use std::thread;
 
 /// Runs `a` on a new thread and `b` on the current one, and returns both results. Used to halve the time of a
 /// configuration load.
-pub fn join<A: Send, B>(a: impl FnOnce() -> A + Send, b: impl FnOnce() -> B) -> (A, B) {
+pub(crate) fn join<A: Send, B>(a: impl FnOnce() -> A + Send, b: impl FnOnce() -> B) -> (A, B) {
     thread::scope(|scope| {
         let a = scope.spawn(a);
         let b = b();

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 /// How many successful probes are recorded. The estimate follows a new latency after nine of them.
-pub const HISTORY_LEN: usize = 12;
+pub(crate) const HISTORY_LEN: usize = 12;
 /// A probe is late after this multiple of the typical duration, but not before [`MIN_LATE_THRESHOLD`].
-pub const LATE_FACTOR: u32 = 2;
+pub(crate) const LATE_FACTOR: u32 = 2;
 /// The minimum time after which a probe is late, however short the typical duration.
-pub const MIN_LATE_THRESHOLD: Duration = Duration::from_millis(200);
+pub(crate) const MIN_LATE_THRESHOLD: Duration = Duration::from_millis(200);
 /// A probe times out after this multiple of the typical duration, but not before [`MIN_TIMEOUT`].
-pub const TIMEOUT_FACTOR: u32 = 4;
+pub(crate) const TIMEOUT_FACTOR: u32 = 4;
 /// The minimum timeout of a probe, however short the typical duration, unless the check's timeout is shorter.
-pub const MIN_TIMEOUT: Duration = Duration::from_millis(750);
+pub(crate) const MIN_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Derives timeouts from a target's typical probe duration: the lower tercile of recent successes.
 /// Retransmissions only ever lengthen a probe. At 5% loss in each direction, every third RTMP probe has one,
 /// which could affect the median but not the lower tercile.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct AdaptiveTimeout {
+pub(crate) struct AdaptiveTimeout {
     /// A ring buffer of recent durations. `oldest` is overwritten next.
     durations: Vec<Duration>,
     oldest: usize,
@@ -25,7 +25,7 @@ pub struct AdaptiveTimeout {
 
 impl AdaptiveTimeout {
     /// Records the duration of a successful probe.
-    pub fn record_latency(&mut self, latency: Duration) {
+    pub(crate) fn record_latency(&mut self, latency: Duration) {
         if self.durations.len() < HISTORY_LEN {
             self.durations.push(latency);
         } else {
@@ -35,19 +35,19 @@ impl AdaptiveTimeout {
     }
 
     /// Discards all durations, since a target that was down may come back slower.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = AdaptiveTimeout::default();
     }
 
     /// Returns the typical probe duration, or `None` before the first success.
-    pub fn typical_duration(&self) -> Option<Duration> {
+    pub(crate) fn typical_duration(&self) -> Option<Duration> {
         let mut sorted = self.durations.clone();
         sorted.sort_unstable();
         sorted.get(sorted.len().saturating_sub(1) / 3).copied()
     }
 
     /// Returns the timeout for a probe: at most `max_timeout`, and exactly that before the first success.
-    pub fn probe_timeout(&self, max_timeout: Duration) -> Duration {
+    pub(crate) fn probe_timeout(&self, max_timeout: Duration) -> Duration {
         let adaptive =
             self.typical_duration().map(|time| (time.saturating_mul(TIMEOUT_FACTOR)).max(MIN_TIMEOUT));
         adaptive.unwrap_or(max_timeout).min(max_timeout)
@@ -55,7 +55,7 @@ impl AdaptiveTimeout {
 
     /// Returns how long a health probe may run before it counts as late, which makes the probed address
     /// suspect. Returns `None` before the first success, or if the probe would time out first.
-    pub fn late_threshold(&self, max_timeout: Duration) -> Option<Duration> {
+    pub(crate) fn late_threshold(&self, max_timeout: Duration) -> Option<Duration> {
         let late = self.typical_duration()?.saturating_mul(LATE_FACTOR).max(MIN_LATE_THRESHOLD);
         (late < self.probe_timeout(max_timeout)).then_some(late)
     }

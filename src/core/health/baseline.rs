@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::mem;
 
 /// The length of a bucket, in seconds. The baseline is the median of the buckets' medians.
-pub const BUCKET_SECS: i32 = 300;
+pub(crate) const BUCKET_SECS: i32 = 300;
 /// The maximum number of buckets in a baseline: one day's worth.
 pub const MAX_BUCKETS: usize = 288;
 /// The maximum age of a bucket, in seconds. Older buckets are dropped.
-pub const MAX_BUCKET_AGE_SECS: i32 = 86_400;
+pub(crate) const MAX_BUCKET_AGE_SECS: i32 = 86_400;
 /// The minimum time between latency samples. A hundred samples are enough for a bucket's median.
 const SAMPLE_INTERVAL_SECS: i32 = 3;
 

@@ -15,7 +15,7 @@ pub struct CertificateExpiry {
 
 /// How a target's certificate differs from the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CertificateChange {
+pub(crate) enum CertificateChange {
     /// The certificate is the first one seen, or has a different expiry time than the previous one. Not
     /// reported.
     Other,
@@ -39,7 +39,7 @@ impl CertificateExpiry {
     /// Compares a certificate that is valid for `remaining` with the `previous` one, and returns its expiry
     /// and the change, or `None` if nothing changed. A certificate is expiring soon if `remaining` is less
     /// than `warn_within`.
-    pub fn detect_change(
+    pub(crate) fn detect_change(
         previous: Option<CertificateExpiry>,
         remaining: Duration,
         warn_within: Duration,

@@ -20,7 +20,7 @@ use super::http_resource::{FlvCheck, GrpcCheck, HlsCheck, WhipCheck};
 use crate::topology::cluster::CheckId;
 
 /// The maximum number of probes in flight for one target, unless `fall` is larger.
-pub const MAX_IN_FLIGHT: u32 = 16;
+pub(crate) const MAX_IN_FLIGHT: u32 = 16;
 /// `MAX_IN_FLIGHT` for check kinds that connect and then send a request, since each of their probes holds a
 /// connection.
 const MAX_SESSIONS_IN_FLIGHT: u32 = 5;
@@ -88,7 +88,7 @@ impl HealthCheck {
 
     /// Returns the maximum number of probes in flight for one target. It is at least `fall`, so that the
     /// limit never delays a verdict.
-    pub fn max_in_flight(&self) -> usize {
+    pub(crate) fn max_in_flight(&self) -> usize {
         let limit = if self.kind.is_session_based() { MAX_SESSIONS_IN_FLIGHT } else { MAX_IN_FLIGHT };
         self.fall.max(limit) as usize
     }
@@ -110,7 +110,7 @@ pub struct HoldDown {
 
 impl HoldDown {
     /// Returns the hold-down after `flaps` consecutive flaps, counted from 1.
-    pub fn duration_after_flaps(&self, flaps: u32) -> Duration {
+    pub(crate) fn duration_after_flaps(&self, flaps: u32) -> Duration {
         let multiplier = 1u32.checked_shl(flaps.saturating_sub(1)).filter(|factor| *factor != 0);
         multiplier.and_then(|factor| self.initial.checked_mul(factor)).unwrap_or(self.max).min(self.max)
     }
@@ -231,7 +231,7 @@ impl CheckKind {
 
     /// Returns whether a probe's duration measures the network path. It does not if the probe runs a command,
     /// or waits for media or for a server's hooks.
-    pub fn measures_path(&self) -> bool {
+    pub(crate) fn measures_path(&self) -> bool {
         match self {
             _ if self.publishes_stream() => false,
             CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => rtmp.play.is_none(),

@@ -7,7 +7,7 @@ use super::verdict::Verdict;
 ///
 /// The deadline of a suspect result assumes that the suspect checks go down one after another: it is the
 /// first deadline that would leave fewer than `min_up` checks up.
-pub fn combine_verdicts(min_up: u8, verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
+pub(crate) fn combine_verdicts(min_up: u8, verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
     let (mut up, mut unknown, mut deadlines) = (0, 0, Vec::new());
     for verdict in verdicts {
         match verdict {

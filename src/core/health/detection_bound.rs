@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::check::HealthCheck;
 
 /// The interval between probes while an address is suspect.
-pub const REPROBE_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const REPROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum time from the last probe result to the last response with the failed address: the publisher's
 /// batch, plus one loop iteration of each worker thread.
 pub const MAX_PUBLICATION_DELAY: Duration = Duration::from_millis(100);

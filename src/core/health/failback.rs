@@ -33,7 +33,7 @@ pub struct PoolName {
 
 /// Whether a pool has enough nodes (`min_nodes`), based only on verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PoolSufficiency {
+pub(crate) enum PoolSufficiency {
     /// Enough are up, or would be without a drill.
     Enough,
     /// Too few are up.
@@ -119,17 +119,17 @@ pub struct FailbackTracker {
 impl FailbackTracker {
     /// Returns when a pool (a cluster's nodes in one address family under one check) ran short of healthy
     /// nodes, unless an operator has returned it to rotation since.
-    pub fn failed_at(&self, pool: &PoolName) -> Option<Instant> {
+    pub(crate) fn failed_at(&self, pool: &PoolName) -> Option<Instant> {
         self.pools.get(pool)?.failed_at
     }
 
     /// Returns when a pool was last returned to rotation. Its slow start begins at that time.
-    pub fn cleared_at(&self, pool: &PoolName) -> Option<Instant> {
+    pub(crate) fn cleared_at(&self, pool: &PoolName) -> Option<Instant> {
         self.pools.get(pool)?.cleared_at
     }
 
     /// Returns the clusters with a pool that has failed and has not been returned to rotation.
-    pub fn failed_clusters(&self) -> BTreeSet<&Arc<str>> {
+    pub(crate) fn failed_clusters(&self) -> BTreeSet<&Arc<str>> {
         self.pools
             .iter()
             .filter(|(_, state)| state.failed_at.is_some())
@@ -139,7 +139,7 @@ impl FailbackTracker {
 
     /// Returns which clusters have failed and how often each was returned to rotation, by check and address
     /// family, for sending to the other nameservers of the fleet.
-    pub fn records(&mut self) -> Arc<FailbackRecords> {
+    pub(crate) fn records(&mut self) -> Arc<FailbackRecords> {
         let collect_records = || {
             Arc::new(self.pools.iter().map(|(pool, state)| (pool.clone(), state.fleet_record())).collect())
         };
@@ -149,7 +149,12 @@ impl FailbackTracker {
     /// Records whether a pool (a cluster's nodes in one address family under one check) currently has enough
     /// healthy nodes. Returns whether it has just failed, which keeps it out of rotation until an operator
     /// clears it.
-    pub fn update_pool(&mut self, pool: &PoolName, sufficiency: PoolSufficiency, now: Instant) -> bool {
+    pub(crate) fn update_pool(
+        &mut self,
+        pool: &PoolName,
+        sufficiency: PoolSufficiency,
+        now: Instant,
+    ) -> bool {
         if !self.pools.contains_key(pool) {
             self.pools.insert(pool.clone(), PoolFailbackState::default());
             self.cached_records = None;
@@ -170,7 +175,11 @@ impl FailbackTracker {
     }
 
     /// Returns to rotation all failed clusters whose key `is_selected` accepts, and returns their keys.
-    pub fn clear_failed(&mut self, is_selected: impl Fn(&str) -> bool, now: Instant) -> BTreeSet<Arc<str>> {
+    pub(crate) fn clear_failed(
+        &mut self,
+        is_selected: impl Fn(&str) -> bool,
+        now: Instant,
+    ) -> BTreeSet<Arc<str>> {
         let failed = self.pools.iter_mut().filter(|(_, state)| state.failed_at.is_some());
         let mut changed = BTreeSet::new();
         for (pool, state) in failed.filter(|(pool, _)| is_selected(&pool.cluster)) {
@@ -185,7 +194,7 @@ impl FailbackTracker {
     /// Compares the local records of which clusters await a manual failback with those of `peers`. Adopts the
     /// majority's state after startup, after a peer's newer clear, or after 10 s of disagreement. Returns the
     /// clusters whose local state changed.
-    pub fn sync_with_peers(&mut self, peers: &[&FailbackRecords], now: Instant) -> BTreeSet<Arc<str>> {
+    pub(crate) fn sync_with_peers(&mut self, peers: &[&FailbackRecords], now: Instant) -> BTreeSet<Arc<str>> {
         let mut changed = BTreeSet::new();
         for (pool, state) in &mut self.pools {
             let peer_records: Vec<FailbackRecord> =
@@ -219,7 +228,7 @@ impl FailbackTracker {
 
     /// Drops all pools except `pools`, since the configuration no longer sets `failback = "manual"` for the
     /// others. Returns whether any were dropped.
-    pub fn retain_pools(&mut self, pools: &BTreeSet<PoolName>) -> bool {
+    pub(crate) fn retain_pools(&mut self, pools: &BTreeSet<PoolName>) -> bool {
         let before = self.pools.len();
         self.pools.retain(|pool, _| pools.contains(pool));
         let dropped_any = self.pools.len() < before;
@@ -244,7 +253,7 @@ impl FailbackTracker {
     }
 
     /// Restores the state from the state file.
-    pub fn restore(&mut self, stored: Vec<StoredFailback>, now: Instant) {
+    pub(crate) fn restore(&mut self, stored: Vec<StoredFailback>, now: Instant) {
         // An `Instant` cannot be earlier than the machine's boot.
         let to_instant = |age: Duration| now.checked_sub(age).unwrap_or(now);
         for StoredFailback { pool, round, failed_ago, cleared_ago } in stored {

@@ -24,10 +24,10 @@ use super::target::{ProbeSpec, ProbeTarget, TargetKey};
 use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 
 /// Failures within this time, plus the interval of their check, count as one event.
-pub const FAILURE_WINDOW: Duration = Duration::from_secs(10);
+pub(crate) const FAILURE_WINDOW: Duration = Duration::from_secs(10);
 /// The minimum time that targets get to respond again once this server is recovering. Targets that still fail
 /// after it are removed from DNS responses.
-pub const RECOVERY_GRACE: Duration = Duration::from_secs(30);
+pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(30);
 /// The maximum number of canaries.
 pub const MAX_CANARIES: usize = 16;
 
@@ -78,14 +78,14 @@ pub struct TargetFraction {
 
 impl TargetFraction {
     /// Returns whether `count` is more than the fraction `threshold` of `total`.
-    pub fn exceeds(self, threshold: f64) -> bool {
+    pub(crate) fn exceeds(self, threshold: f64) -> bool {
         self.count as f64 > threshold * self.total as f64
     }
 }
 
 /// Tracks whether this server is isolated in one address family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct IsolationDetector {
+pub(crate) struct IsolationDetector {
     /// When the isolation began, or `None` if the server is not isolated.
     pub since: Option<Instant>,
     /// When the canaries, or nearly all targets, started to respond again.
@@ -116,7 +116,7 @@ impl fmt::Display for ConnectivityLoss {
 
 /// The evidence for isolation in one address family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct IsolationSignals {
+pub(crate) struct IsolationSignals {
     /// Targets that recently went down or became suspect.
     pub recently_failed: TargetFraction,
     /// Targets that count as up although their probes fail.
@@ -129,7 +129,7 @@ pub struct IsolationSignals {
 
 /// What isolation detection does with the verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FreezeAction {
+pub(crate) enum FreezeAction {
     /// Nothing changes.
     NoChange,
     /// This server is isolated: freeze the verdicts.
@@ -143,13 +143,13 @@ impl IsolationDetector {
     /// Returns whether [`IsolationDetector::evaluate`] could have any effect: the server is isolated (cut off
     /// by its own network), most canaries (reference addresses that test connectivity) fail, or most probes
     /// cannot be sent.
-    pub fn needs_evaluation(&self, failing_canaries: TargetFraction, unsent: TargetFraction) -> bool {
+    pub(crate) fn needs_evaluation(&self, failing_canaries: TargetFraction, unsent: TargetFraction) -> bool {
         self.since.is_some() || is_majority(failing_canaries) || is_majority(unsent)
     }
 
     /// Decides from `signals` whether this server's own network is causing probes to fail, and returns
     /// whether to freeze the health verdicts at their last values or to thaw them.
-    pub fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         config: &IsolationConfig,
         signals: IsolationSignals,
@@ -185,7 +185,7 @@ impl IsolationDetector {
     }
 
     /// Returns to the normal state, in which this server does not consider itself cut off from the network.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = IsolationDetector::default();
     }
 }

@@ -14,13 +14,13 @@
 //! quality          latency and loss to each cluster    TargetResult -> PathQuality (PathStats for each target)
 //! ```
 
-pub mod adaptive_timeout;
+pub(crate) mod adaptive_timeout;
 pub mod baseline;
 pub mod certificate;
 pub mod check;
 pub mod clock_skew;
 pub mod clock_step;
-pub mod composite;
+pub(crate) mod composite;
 pub mod detection_bound;
 pub mod drill;
 pub mod failback;
@@ -29,13 +29,13 @@ pub mod isolation_detector;
 pub mod load_source;
 pub mod overrides;
 pub mod partial_failure;
-pub mod path_stats;
+pub(crate) mod path_stats;
 pub mod probe_details;
 pub mod probe_lag;
-pub mod probe_timer;
+pub(crate) mod probe_timer;
 pub mod quality;
 pub mod quorum;
-pub mod reprobe_budget;
+pub(crate) mod reprobe_budget;
 pub mod scheduler;
 pub mod stalls;
 pub mod state_machine;

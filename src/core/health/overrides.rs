@@ -20,9 +20,9 @@ use crate::topology::cluster::{Cluster, Node, OverrideKind};
 /// The maximum number of active and scheduled runtime overrides. Any more belong in the configuration.
 pub const MAX_OVERRIDES: usize = 1000;
 /// An override is reported as expiring this long before its end, if its duration is more than twice this.
-pub const EXPIRY_NOTICE: Duration = Duration::from_secs(600);
+pub(crate) const EXPIRY_NOTICE: Duration = Duration::from_secs(600);
 /// How long an expired override stays listed, for alerts.
-pub const EXPIRED_RETENTION: Duration = Duration::from_secs(600);
+pub(crate) const EXPIRED_RETENTION: Duration = Duration::from_secs(600);
 /// The maximum number of expired overrides that are listed. Nobody reads more.
 const MAX_EXPIRED: usize = 100;
 /// The maximum length of an override's reason and operator name, in characters.
@@ -93,7 +93,7 @@ impl RuntimeOverride {
 
     /// Returns whether the override expires within [`EXPIRY_NOTICE`] and its duration is more than twice
     /// that.
-    pub fn is_expiring_soon(&self, now: Instant) -> bool {
+    pub(crate) fn is_expiring_soon(&self, now: Instant) -> bool {
         let Some(until) = self.until else { return false };
         let is_long = until.saturating_duration_since(self.start_time()) > 2 * EXPIRY_NOTICE;
         is_long && until > now && until - now <= EXPIRY_NOTICE
@@ -136,7 +136,7 @@ impl OverrideStore {
 
     /// Returns the overrides that expired within [`EXPIRED_RETENTION`] and whose target has no newer
     /// override.
-    pub fn recently_expired(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
+    pub(crate) fn recently_expired(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.expired.iter()
     }
 

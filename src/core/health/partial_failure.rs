@@ -34,7 +34,7 @@ const ISOLATION_LOOKBACK: Duration = Duration::from_secs(60);
 
 /// Tracks the intermittent probe failures of one target.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PartialFailureTracker {
+pub(crate) struct PartialFailureTracker {
     /// One bit per recent regular probe, newest in bit 0: set if the probe failed.
     failure_bits: u32,
     /// One bit per recent regular probe, newest in bit 0: set if the probe failed with an error.
@@ -83,23 +83,23 @@ impl RegularProbe<'_> {
 impl PartialFailureTracker {
     /// Creates the tracker after a server restart, for a target that has been partially failing since
     /// `since`, if at all.
-    pub fn from_stored(since: Option<Instant>) -> PartialFailureTracker {
+    pub(crate) fn from_stored(since: Option<Instant>) -> PartialFailureTracker {
         PartialFailureTracker { since, ..PartialFailureTracker::default() }
     }
 
     /// Returns since when the target has been partially failing, or `None` if it is not.
-    pub fn failing_since(&self) -> Option<Instant> {
+    pub(crate) fn failing_since(&self) -> Option<Instant> {
         self.since
     }
 
     /// Returns whether the target is mostly failing: half of its recent regular probes failed, and it has not
     /// been healthy since.
-    pub fn is_mostly_failing(&self) -> bool {
+    pub(crate) fn is_mostly_failing(&self) -> bool {
         self.is_mostly_failing
     }
 
     /// Describes the partial failure as a failure cause.
-    pub fn failure_cause(&self) -> FailureCause {
+    pub(crate) fn failure_cause(&self) -> FailureCause {
         let suffix = self.last_cause.as_ref().map(|cause| format!("; last {cause}")).unwrap_or_default();
         let message = match self.failure_bits.count_ones() {
             0 => format!("some probes failed, and others succeeded{suffix}"),
@@ -114,7 +114,7 @@ impl PartialFailureTracker {
     }
 
     /// Records a regular probe. `last_success` is when the last successful probe of any kind ended.
-    pub fn record_probe(
+    pub(crate) fn record_probe(
         &mut self,
         probe: RegularProbe<'_>,
         last_success: Option<Instant>,
@@ -148,7 +148,7 @@ impl PartialFailureTracker {
     }
 
     /// Updates whether the target is partially failing, based on the recorded probes.
-    pub fn evaluate(&mut self, hold_down: &HoldDown, now: Instant) {
+    pub(crate) fn evaluate(&mut self, hold_down: &HoldDown, now: Instant) {
         let elapsed = |time: Instant| now.saturating_duration_since(time);
         match self.since {
             // `hold_down = "0s"` means that the operator wants each node back as soon as it responds.
@@ -175,7 +175,7 @@ impl PartialFailureTracker {
 
     /// Discards recent failures, which this server's own network may have caused. Returns whether that
     /// changes the verdict.
-    pub fn discard_recent_failures(&mut self, now: Instant) -> bool {
+    pub(crate) fn discard_recent_failures(&mut self, now: Instant) -> bool {
         let since = self.since.filter(|since| now.saturating_duration_since(*since) > ISOLATION_LOOKBACK);
         let has_changed = since != self.since;
         let is_mostly_failing = self.is_mostly_failing && since.is_some();

@@ -20,13 +20,13 @@ use super::baseline::{BaselineStats, PathBaseline, median};
 use super::verdict::{ProbeResult, TimedProbeResult};
 
 /// The maximum number of latency samples kept for a path.
-pub const MAX_LATENCY_SAMPLES: usize = 15;
+pub(crate) const MAX_LATENCY_SAMPLES: usize = 15;
 /// The minimum number of latency samples needed for a median.
-pub const MIN_LATENCY_SAMPLES: usize = 5;
+pub(crate) const MIN_LATENCY_SAMPLES: usize = 5;
 /// The maximum age of a latency sample, in seconds.
-pub const MAX_LATENCY_AGE_SECS: i32 = 300;
+pub(crate) const MAX_LATENCY_AGE_SECS: i32 = 300;
 /// How long a loss is taken into account, in seconds.
-pub const LOSS_WINDOW_SECS: i32 = 180;
+pub(crate) const LOSS_WINDOW_SECS: i32 = 180;
 /// The length, in seconds, of the buckets in which losses are counted.
 const LOSS_BUCKET_SECS: i32 = 30;
 

@@ -32,11 +32,11 @@ use super::target::TargetKey;
 use super::verdict::{ProbeResult, TimedProbeResult, Verdict};
 
 /// A target's first probe starts within this time, regardless of its interval.
-pub const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
+pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
 
 /// An action to take for one target's probes.
 #[derive(Clone, Debug, PartialEq)]
-pub enum TimerAction {
+pub(crate) enum TimerAction {
     /// Start this probe now. It must produce a [`ProbeResult`] within `timeout`.
     Start {
         /// The probe's sequence number for this target.
@@ -55,7 +55,7 @@ pub enum TimerAction {
 
 /// Schedules the probes of one target and holds its verdict.
 #[derive(Clone, Debug)]
-pub struct ProbeTimer {
+pub(crate) struct ProbeTimer {
     check: Arc<HealthCheck>,
     /// Regular probes start at this time plus multiples of the interval.
     schedule_origin: Instant,
@@ -96,7 +96,7 @@ impl ProbeTimer {
     /// Starts scheduling the health probes of the address and check that `key` identifies, continuing from
     /// the verdict in `tracker`. A suspect verdict (an unconfirmed failure) is reset to up, since its probes
     /// no longer exist.
-    pub fn new(
+    pub(crate) fn new(
         key: &TargetKey,
         check: Arc<HealthCheck>,
         tracker: VerdictTracker,
@@ -127,7 +127,7 @@ impl ProbeTimer {
 
     /// Switches to a check with different intervals or thresholds. Keeps the verdict and the probes in
     /// flight.
-    pub fn update_check(&mut self, key: &TargetKey, check: Arc<HealthCheck>, now: Instant) {
+    pub(crate) fn update_check(&mut self, key: &TargetKey, check: Arc<HealthCheck>, now: Instant) {
         if check.interval != self.check.interval {
             self.schedule_origin = now + hash_to_offset(hash_target_key(key), check.interval);
             self.next_regular = self.next_regular.min(self.schedule_origin);
@@ -136,30 +136,25 @@ impl ProbeTimer {
     }
 
     /// Returns the target's verdict tracker.
-    pub fn tracker(&self) -> &VerdictTracker {
+    pub(crate) fn tracker(&self) -> &VerdictTracker {
         &self.tracker
     }
 
     /// Returns the verdict tracker, for changes that do not come from probes: isolation detection or an
     /// override.
-    pub fn tracker_mut(&mut self) -> &mut VerdictTracker {
+    pub(crate) fn tracker_mut(&mut self) -> &mut VerdictTracker {
         &mut self.tracker
     }
 
     /// Resets a suspect address (one with an unconfirmed failure) to up because no probe result decided it in
     /// time. Returns its unused re-probes (extra probes that confirm a failure) to `budget`.
-    pub fn expire_suspicion(&mut self, budget: &mut ReprobeBudget) {
+    pub(crate) fn expire_suspicion(&mut self, budget: &mut ReprobeBudget) {
         self.tracker.expire_suspicion();
         self.stop_reprobing(budget);
     }
 
-    /// Returns the current check.
-    pub fn check(&self) -> &Arc<HealthCheck> {
-        &self.check
-    }
-
     /// Stops probing: cancels the probes in flight and refunds unused re-probes.
-    pub fn stop(mut self, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
+    pub(crate) fn stop(mut self, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         budget.refund(self.reserved_reprobes);
         let running = self.in_flight.drain(..).chain(self.superseded.drain(..));
         actions.extend(running.map(|running| TimerAction::Cancel { probe: running.probe }));
@@ -167,13 +162,13 @@ impl ProbeTimer {
 
     /// Returns when to call [`ProbeTimer::tick`] next, unless a probe completes earlier. `None` means only
     /// after a probe completes.
-    pub fn next_wakeup(&self) -> Option<Instant> {
+    pub(crate) fn next_wakeup(&self) -> Option<Instant> {
         let late = self.in_flight.iter().filter_map(|running| running.late_at).min();
         [late, self.next_start_time(), self.budget_retry_at].into_iter().flatten().min()
     }
 
     /// Reports a late probe and starts the probes that are due at `now`.
-    pub fn tick(&mut self, now: Instant, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
+    pub(crate) fn tick(&mut self, now: Instant, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         if let Some(late) =
             self.in_flight.iter().find(|running| running.late_at.is_some_and(|late| late <= now))
         {
@@ -189,7 +184,7 @@ impl ProbeTimer {
     }
 
     /// Extends the deadline of a probe in flight by `stall`, the time for which this server was stalled.
-    pub fn extend_deadline(&mut self, probe: u64, stall: Duration) {
+    pub(crate) fn extend_deadline(&mut self, probe: u64, stall: Duration) {
         if let Some(running) = self.in_flight.iter_mut().find(|running| running.probe == probe) {
             // After a long stall the target may have dropped the session, so a missing response does not make
             // it suspect.
@@ -200,7 +195,7 @@ impl ProbeTimer {
     }
 
     /// Handles the result of a completed probe. Ignores it if the probe was canceled.
-    pub fn complete_probe(
+    pub(crate) fn complete_probe(
         &mut self,
         probe: u64,
         result: ProbeResult,
@@ -325,7 +320,7 @@ impl ProbeTimer {
     }
 
     /// Applies a probe result to the verdict. This is the only place where results reach the tracker.
-    pub fn apply_result(
+    pub(crate) fn apply_result(
         &mut self,
         timed: TimedProbeResult,
         budget: &mut ReprobeBudget,

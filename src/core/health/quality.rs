@@ -24,7 +24,7 @@ use super::target::{ProbeSpec, TargetKey, carry_over_state};
 use super::verdict::Verdict;
 
 /// The maximum age of a reported load.
-pub const MAX_LOAD_AGE: Duration = Duration::from_secs(600);
+pub(crate) const MAX_LOAD_AGE: Duration = Duration::from_secs(600);
 
 /// Collects path measurements from probes and load reports from nodes.
 #[derive(Debug)]

@@ -61,7 +61,7 @@ pub struct TargetVote {
 
 impl TargetVote {
     /// Derives this nameserver's vote from its verdict on a target, and from whether the node is draining.
-    pub fn from_tracker(tracker: &VerdictTracker, is_draining: bool) -> TargetVote {
+    pub(crate) fn from_tracker(tracker: &VerdictTracker, is_draining: bool) -> TargetVote {
         let status = match (tracker.verdict(), tracker.is_passing()) {
             _ if is_drilled(tracker) || tracker.is_unconfirmed() => VoteStatus::Abstain,
             (Verdict::Unknown, _) => VoteStatus::Abstain,
@@ -79,12 +79,12 @@ impl TargetVote {
     }
 
     /// Returns whether the node has asked not to receive new clients.
-    pub fn is_draining(self) -> bool {
+    pub(crate) fn is_draining(self) -> bool {
         self.drain_flag && self.status != VoteStatus::HeldDown
     }
 
     /// Returns whether the node fails most of its probes but passes some.
-    pub fn is_mostly_failing(self) -> bool {
+    pub(crate) fn is_mostly_failing(self) -> bool {
         self.drain_flag && self.status == VoteStatus::HeldDown
     }
 
@@ -114,7 +114,7 @@ impl TargetVote {
 
 /// Returns whether a drill is keeping a target down. A drill affects only one nameserver: there the target is
 /// down regardless of what the others see, and that nameserver does not vote on it.
-pub fn is_drilled(tracker: &VerdictTracker) -> bool {
+pub(crate) fn is_drilled(tracker: &VerdictTracker) -> bool {
     let raw = tracker.raw_verdict();
     raw.verdict == Verdict::Down && raw.cause.as_ref().is_some_and(|cause| cause.layer == DRILL_LAYER)
 }
@@ -214,7 +214,7 @@ pub struct Quorum {
 /// The index of each voter's region: its position among the vantage regions of clusters.toml, or a higher
 /// number for other regions.
 #[derive(Clone, Debug, Default)]
-pub struct RegionIndexes {
+pub(crate) struct RegionIndexes {
     /// The index of this nameserver's region.
     pub local: u8,
     /// The region indexes of [`Quorum::peers`], in the same order.
@@ -225,7 +225,7 @@ impl Quorum {
     /// Numbers the regions of this nameserver and its peers, so that their health votes can be counted by
     /// region. Regions in `vantages`, the plan's list of regions that nameservers probe from, keep their
     /// position as their index; the others follow in sorted order.
-    pub fn region_indexes(&self, vantages: &[Arc<str>]) -> RegionIndexes {
+    pub(crate) fn region_indexes(&self, vantages: &[Arc<str>]) -> RegionIndexes {
         let mut regions: Vec<&Arc<str>> = vantages.iter().collect();
         let mut others: Vec<&Arc<str>> =
             self.peers.iter().map(|peer| &peer.region).chain([&self.region]).collect();
@@ -245,7 +245,7 @@ impl Quorum {
 
     /// Returns, by nameserver, the vote on target `target_index` of a cluster with `target_count` targets.
     /// `local_vote` is this nameserver's. The result is empty if there are no peers.
-    pub fn votes_by_nameserver(
+    pub(crate) fn votes_by_nameserver(
         &self,
         cluster: &str,
         target_index: usize,
@@ -274,7 +274,10 @@ impl Quorum {
     /// and the fingerprint of the probed addresses ([`fingerprint_targets`]) of each cluster in this
     /// nameserver's configuration. A nameserver with a different fingerprint for a cluster neither probes nor
     /// votes on these addresses, so the others take over its share.
-    pub fn assign_probes<'c>(&self, clusters: impl Iterator<Item = (&'c Arc<str>, u64)>) -> ProbeAssignment {
+    pub(crate) fn assign_probes<'c>(
+        &self,
+        clusters: impl Iterator<Item = (&'c Arc<str>, u64)>,
+    ) -> ProbeAssignment {
         if self.region_probers.len() <= PROBERS_PER_REGION {
             return ProbeAssignment::default();
         }
@@ -296,7 +299,7 @@ impl Quorum {
 
 /// Which targets this nameserver probes. The default: all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProbeAssignment {
+pub(crate) struct ProbeAssignment {
     name: Arc<str>,
     /// By cluster, the vantage points of this region that have the same targets, including this one.
     probers: BTreeMap<Arc<str>, Vec<Arc<str>>>,
@@ -305,7 +308,7 @@ pub struct ProbeAssignment {
 impl ProbeAssignment {
     /// Returns whether this nameserver should run the health probes for `key`. If more than two nameservers
     /// of a region could run them, two are chosen by hash.
-    pub fn should_probe(&self, key: &TargetKey) -> bool {
+    pub(crate) fn should_probe(&self, key: &TargetKey) -> bool {
         let Some(probers) =
             self.probers.get(&key.cluster).filter(|probers| probers.len() > PROBERS_PER_REGION)
         else {

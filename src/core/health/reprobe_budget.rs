@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 /// The sustained rate of re-probes, across all suspect targets.
-pub const REPROBES_PER_SECOND: u32 = 2000;
+pub(crate) const REPROBES_PER_SECOND: u32 = 2000;
 /// The maximum number of unused re-probes that accumulate: one second's worth. A nearby address reserves 8
 /// when it becomes suspect, so 250 addresses can become suspect at once, and as many again each second.
-pub const MAX_REPROBE_BURST: u32 = 2000;
+pub(crate) const MAX_REPROBE_BURST: u32 = 2000;
 
 /// A token bucket for re-probes. When a target becomes suspect, it reserves either all the re-probes it may
 /// need or none, and later returns the unused ones. So a target that starts re-probing at full rate finishes
 /// at full rate, by its announced deadline.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ReprobeBudget {
+pub(crate) struct ReprobeBudget {
     tokens: u32,
     /// When the last whole token was added.
     last_refill: Instant,
@@ -21,12 +21,12 @@ pub struct ReprobeBudget {
 impl ReprobeBudget {
     /// Creates a full token bucket for rate-limiting re-probes (extra health probes that confirm a suspected
     /// failure).
-    pub fn new(now: Instant) -> ReprobeBudget {
+    pub(crate) fn new(now: Instant) -> ReprobeBudget {
         ReprobeBudget { tokens: MAX_REPROBE_BURST, last_refill: now }
     }
 
     /// Reserves `count` re-probes, all or none. Returns whether they were granted.
-    pub fn try_reserve(&mut self, count: u32, now: Instant) -> bool {
+    pub(crate) fn try_reserve(&mut self, count: u32, now: Instant) -> bool {
         self.refill(now);
         let granted = count <= self.tokens;
         if granted {
@@ -36,7 +36,7 @@ impl ReprobeBudget {
     }
 
     /// Returns unused re-probes to the budget.
-    pub fn refund(&mut self, unused: u32) {
+    pub(crate) fn refund(&mut self, unused: u32) {
         self.tokens = self.tokens.saturating_add(unused).min(MAX_REPROBE_BURST);
     }
 

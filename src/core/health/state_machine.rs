@@ -81,7 +81,7 @@ pub struct VerdictTransition {
 
 impl VerdictTracker {
     /// Creates a tracker for a target that was never probed.
-    pub fn unknown(now: Instant) -> VerdictTracker {
+    pub(crate) fn unknown(now: Instant) -> VerdictTracker {
         VerdictTracker::from_verdict(Verdict::Unknown, now, None)
     }
 
@@ -113,7 +113,7 @@ impl VerdictTracker {
     }
 
     /// Resets a suspect verdict to up, since its probes no longer exist.
-    pub fn without_suspicion(mut self) -> VerdictTracker {
+    pub(crate) fn without_suspicion(mut self) -> VerdictTracker {
         if let Verdict::Suspect { .. } = self.raw.verdict {
             self.raw.verdict = Verdict::Up;
             self.raw.since = self.stable_since;
@@ -124,24 +124,28 @@ impl VerdictTracker {
 
     /// Sets the number of flaps (failures soon after a recovery), and until when they keep the address down
     /// even if its probes succeed.
-    pub fn with_flaps(self, flaps: u32, held_until: Option<Instant>) -> VerdictTracker {
+    pub(crate) fn with_flaps(self, flaps: u32, held_until: Option<Instant>) -> VerdictTracker {
         let hold = held_until.map(|until| HoldDownPeriod { since: self.stable_since, until });
         VerdictTracker { flaps, hold, ..self }
     }
 
     /// Sets since when the target has been partially failing.
-    pub fn with_partial_failure(self, since: Option<Instant>) -> VerdictTracker {
+    pub(crate) fn with_partial_failure(self, since: Option<Instant>) -> VerdictTracker {
         VerdictTracker { partial_failures: PartialFailureTracker::from_stored(since), ..self }
     }
 
     /// Sets when the target recovered from down.
-    pub fn with_recovery_time(self, recovered_at: Option<Instant>) -> VerdictTracker {
+    pub(crate) fn with_recovery_time(self, recovered_at: Option<Instant>) -> VerdictTracker {
         VerdictTracker { recovered_at, ..self }
     }
 
     /// Marks the verdict as restored after a restart and not yet confirmed, with the end of the last probe
     /// and the duration of the last successful one.
-    pub fn into_unconfirmed(self, last_result_at: Instant, last_latency: Option<Duration>) -> VerdictTracker {
+    pub(crate) fn into_unconfirmed(
+        self,
+        last_result_at: Instant,
+        last_latency: Option<Duration>,
+    ) -> VerdictTracker {
         VerdictTracker { is_unconfirmed: true, last_result_at: Some(last_result_at), last_latency, ..self }
     }
 
@@ -168,13 +172,13 @@ impl VerdictTracker {
 
     /// Returns since when the target has been failing too many probes while passing others. Returns `None` if
     /// it is not, or if it would be down anyway.
-    pub fn partially_failing_since(&self) -> Option<Instant> {
+    pub(crate) fn partially_failing_since(&self) -> Option<Instant> {
         self.partial_failures.failing_since().filter(|_| self.is_passing())
     }
 
     /// Returns whether the target passes some probes but fails most. See
     /// [`PartialFailureTracker::is_mostly_failing`].
-    pub fn is_mostly_failing(&self) -> bool {
+    pub(crate) fn is_mostly_failing(&self) -> bool {
         self.partial_failures.is_mostly_failing() && self.is_passing()
     }
 
@@ -184,18 +188,18 @@ impl VerdictTracker {
     }
 
     /// Returns when probes last marked the target up or down. Suspect periods that ended in up do not count.
-    pub fn stable_since(&self) -> Instant {
+    pub(crate) fn stable_since(&self) -> Instant {
         self.stable_since
     }
 
     /// Returns when the target recovered from down. Returns `None` if it was not down before, or if that
     /// failure was attributed to the local network.
-    pub fn recovered_at(&self) -> Option<Instant> {
+    pub(crate) fn recovered_at(&self) -> Option<Instant> {
         self.recovered_at
     }
 
     /// Returns when the target went down, if it was up before.
-    pub fn went_down_at(&self) -> Option<Instant> {
+    pub(crate) fn went_down_at(&self) -> Option<Instant> {
         self.is_down_after_up.then_some(self.stable_since)
     }
 
@@ -206,22 +210,22 @@ impl VerdictTracker {
 
     /// Returns whether the verdict was restored after a restart and is unconfirmed: no probe has succeeded
     /// since, and too few have failed to mark the target down.
-    pub fn is_unconfirmed(&self) -> bool {
+    pub(crate) fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed
     }
 
     /// Returns the duration of the last successful probe, even if that was before a restart.
-    pub fn last_latency(&self) -> Option<Duration> {
+    pub(crate) fn last_latency(&self) -> Option<Duration> {
         self.last_latency
     }
 
     /// Returns when the last successful or failed probe ended, if there was one.
-    pub fn last_result_at(&self) -> Option<Instant> {
+    pub(crate) fn last_result_at(&self) -> Option<Instant> {
         self.last_result_at
     }
 
     /// Returns the timeline of the target's failure. It is meaningful if the target is down.
-    pub fn failure_timeline(&self) -> FailureTimeline {
+    pub(crate) fn failure_timeline(&self) -> FailureTimeline {
         let detected_at = self.raw.since;
         FailureTimeline {
             last_success: self.last_success_at,
@@ -232,7 +236,7 @@ impl VerdictTracker {
 
     /// Sets whether an override keeps the node out of rotation. When the override ends, partial failure
     /// tracking is reset.
-    pub fn set_withdrawn(&mut self, is_withdrawn: bool) {
+    pub(crate) fn set_withdrawn(&mut self, is_withdrawn: bool) {
         if std::mem::replace(&mut self.is_withdrawn, is_withdrawn) && !is_withdrawn {
             self.partial_failures = PartialFailureTracker::default();
         }
@@ -246,13 +250,13 @@ impl VerdictTracker {
 
     /// Discards intermittent failures that this server's own network may have caused. Returns whether that
     /// changes the verdict.
-    pub fn discard_recent_failures(&mut self, now: Instant) -> bool {
+    pub(crate) fn discard_recent_failures(&mut self, now: Instant) -> bool {
         self.partial_failures.discard_recent_failures(now)
     }
 
     /// Attributes the target's last failure to this server's own network. It does not count as a flap, and
     /// recovering from it does not trigger a slow start.
-    pub fn mark_local_fault(&mut self) {
+    pub(crate) fn mark_local_fault(&mut self) {
         if self.raw.verdict != Verdict::Down || self.is_local_fault {
             return;
         }
@@ -262,7 +266,7 @@ impl VerdictTracker {
     }
 
     /// Marks a down target up again, because the probes that failed never left this server.
-    pub fn revert_failure(&mut self, now: Instant) {
+    pub(crate) fn revert_failure(&mut self, now: Instant) {
         if self.raw.verdict == Verdict::Down {
             self.mark_local_fault();
             self.set_verdict(Verdict::Up, now);
@@ -270,7 +274,7 @@ impl VerdictTracker {
     }
 
     /// Resets a suspect target to up because no probe result decided it. Its failure count is kept.
-    pub fn expire_suspicion(&mut self) {
+    pub(crate) fn expire_suspicion(&mut self) {
         if let Verdict::Suspect { .. } = self.raw.verdict {
             self.raw.verdict = Verdict::Up;
             self.raw.since = self.stable_since;
@@ -278,7 +282,7 @@ impl VerdictTracker {
     }
 
     /// Returns how many more consecutive failures would mark the target down; at least 1.
-    pub fn failures_until_down(&self, check: &HealthCheck) -> u32 {
+    pub(crate) fn failures_until_down(&self, check: &HealthCheck) -> u32 {
         match self.raw.verdict {
             Verdict::Unknown | Verdict::Down => 1,
             Verdict::Up | Verdict::Suspect { .. } => check.fall.saturating_sub(self.opposing_streak).max(1),

@@ -56,11 +56,11 @@ struct FleetVerdict {
 
 /// The status that a target had before [`HealthTable::simulate_verdict`] replaced it.
 #[derive(Debug)]
-pub struct SavedTargetStatus(TargetId, TargetVerdict, Option<FleetVerdict>);
+pub(crate) struct SavedTargetStatus(TargetId, TargetVerdict, Option<FleetVerdict>);
 
 /// The verdict of a pool's check on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemberVerdict {
+pub(crate) struct MemberVerdict {
     /// The verdict that responses use.
     pub verdict: Verdict,
     /// The verdict without hold-down.
@@ -164,7 +164,7 @@ impl HealthTable {
 
     /// Finds the target with the key of `spec`. Returns `None` if it was removed or is now probed
     /// differently.
-    pub fn find_target(&self, spec: &ProbeSpec) -> Option<TargetId> {
+    pub(crate) fn find_target(&self, spec: &ProbeSpec) -> Option<TargetId> {
         let id = *self.by_key.get(&spec.key)?;
         self.target(id).spec.is_same_target(spec).then_some(id)
     }
@@ -201,12 +201,12 @@ impl HealthTable {
     }
 
     /// Returns the expiry of the certificate that a target last presented, if any.
-    pub fn certificate(&self, id: TargetId) -> Option<CertificateExpiry> {
+    pub(crate) fn certificate(&self, id: TargetId) -> Option<CertificateExpiry> {
         self.entry(id).certificate
     }
 
     /// Returns what a target last reported about itself.
-    pub fn self_report(&self, id: TargetId) -> &SelfReport {
+    pub(crate) fn self_report(&self, id: TargetId) -> &SelfReport {
         &self.entry(id).self_report
     }
 
@@ -227,7 +227,7 @@ impl HealthTable {
     /// Returns the health verdict of `check` on each of a cluster's node addresses in `family`, in the order
     /// of [`Cluster::members`](crate::topology::cluster::Cluster::members). `checks` is the plan's list of
     /// checks, which `check` indexes.
-    pub fn pool_verdicts(
+    pub(crate) fn pool_verdicts(
         &self,
         checks: &[Arc<HealthCheck>],
         cluster: ClusterId,
@@ -302,7 +302,7 @@ impl HealthTable {
 
     /// Replaces a target's status with a verdict of up or down, for simulations. Pass the result to
     /// [`HealthTable::undo_simulation`] to undo this.
-    pub fn simulate_verdict(
+    pub(crate) fn simulate_verdict(
         &mut self,
         target: TargetId,
         verdict: Verdict,
@@ -314,20 +314,23 @@ impl HealthTable {
     }
 
     /// Undoes [`HealthTable::simulate_verdict`].
-    pub fn undo_simulation(&mut self, SavedTargetStatus(target, before, fleet_verdict): SavedTargetStatus) {
+    pub(crate) fn undo_simulation(
+        &mut self,
+        SavedTargetStatus(target, before, fleet_verdict): SavedTargetStatus,
+    ) {
         let entry = &mut self.entries[target.0 as usize];
         (entry.status, entry.fleet_verdict) = (before, fleet_verdict);
     }
 
     /// Returns this nameserver's own view of a probed address's health, as the vote that it shares with the
     /// other nameservers.
-    pub fn local_vote(&self, target: TargetId) -> TargetVote {
+    pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
     }
 
     /// Returns the verdict that responses use for a single target.
-    pub fn target_verdict(&self, target: TargetId) -> MemberVerdict {
+    pub(crate) fn target_verdict(&self, target: TargetId) -> MemberVerdict {
         self.entry(target).member_verdict()
     }
 
@@ -335,7 +338,7 @@ impl HealthTable {
     ///
     /// Returns when to call this again: disagreement between vantage points makes a target suspect only
     /// temporarily, and this nameserver's last verdict on a target that others probe expires.
-    pub fn apply_quorum_result(
+    pub(crate) fn apply_quorum_result(
         &mut self,
         target: TargetId,
         quorum: Option<QuorumResult>,
@@ -395,7 +398,7 @@ impl HealthTable {
 
     /// Discards this nameserver's health verdict on an address that other nameservers probe from now on. DNS
     /// responses keep using it for a short time, until those report theirs.
-    pub fn hand_off_target(&mut self, target: TargetId, now: Instant) {
+    pub(crate) fn hand_off_target(&mut self, target: TargetId, now: Instant) {
         let effective = self.entry(target).member_verdict().verdict;
         let entry = &mut self.entries[target.0 as usize];
         if entry.handoff_expiry.is_none() {
@@ -408,7 +411,7 @@ impl HealthTable {
     /// of the probed target and the change. Returns `None` if the target was removed, is now probed
     /// differently, or reported the same detail before. Loads are compared as whole percentages. The returned
     /// change is `CertificateChange::Other` for every detail except certificates.
-    pub fn record_detail(
+    pub(crate) fn record_detail(
         &mut self,
         spec: &ProbeSpec,
         detail: &ProbeDetail,
@@ -441,7 +444,7 @@ impl HealthTable {
 
     /// Restores stored verdicts on targets that are still unknown. An entry must match the target's probed
     /// address, port and check kind. If several match, the one with the target's key is used.
-    pub fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
+    pub(crate) fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
         let mut by_probe_addr: HashMap<(SocketAddr, &str), Vec<&StoredVerdict>> = HashMap::new();
         for old in stored {
             by_probe_addr.entry((old.probe_addr, &old.kind)).or_default().push(old);

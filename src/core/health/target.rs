@@ -87,13 +87,13 @@ fn is_public(ip: IpAddr) -> bool {
 impl ProbeSpec {
     /// Returns whether both have the same key and are probed the same way. Intervals and thresholds may
     /// differ.
-    pub fn is_same_target(&self, other: &ProbeSpec) -> bool {
+    pub(crate) fn is_same_target(&self, other: &ProbeSpec) -> bool {
         self.key == other.key && self.has_same_probe(other)
     }
 
     /// Returns whether both send the same kind of probe to the same address and port, regardless of their
     /// keys. If so, a verdict on one applies to the other.
-    pub fn has_same_probe(&self, other: &ProbeSpec) -> bool {
+    pub(crate) fn has_same_probe(&self, other: &ProbeSpec) -> bool {
         self.probe_addr == other.probe_addr
             && self.check.kind == other.check.kind
             && self.check.proxy_protocol == other.check.proxy_protocol
@@ -141,7 +141,7 @@ impl ProbeTarget {
 /// Returns, for each `new` target, the state of the `old` target that it continues. That is the target with
 /// the same key if it is probed the same way ([`ProbeSpec::has_same_probe`]), or else any other that is,
 /// since a reload may have renamed it. Each old state is used at most once.
-pub fn carry_over_state<'t, T>(
+pub(crate) fn carry_over_state<'t, T>(
     old: impl Iterator<Item = (Arc<ProbeSpec>, T)>,
     new: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone,
 ) -> Vec<Option<T>> {
@@ -166,7 +166,7 @@ pub fn carry_over_state<'t, T>(
 
 /// Builds the targets for these (cluster, check) pairs, without duplicates: every address of the cluster
 /// under that check, or under its component checks. `checks` is the Plan's list, which a [`CheckId`] indexes.
-pub fn build_targets(
+pub(crate) fn build_targets(
     inventory: &Inventory,
     checks: &[Arc<HealthCheck>],
     pairs: impl IntoIterator<Item = (ClusterId, CheckId)>,

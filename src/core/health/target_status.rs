@@ -70,7 +70,7 @@ impl TargetVerdict {
 
     /// Returns whether this status still matches a state machine closely enough that responses, displays and
     /// the state file would not differ.
-    pub fn is_up_to_date(&self, tracker: &VerdictTracker, effective: Verdict) -> bool {
+    pub(crate) fn is_up_to_date(&self, tracker: &VerdictTracker, effective: Verdict) -> bool {
         let old = &self.tracker;
         let result_time = |tracker: &VerdictTracker| tracker.last_result_at();
         let is_recent = match (result_time(old), result_time(tracker)) {
@@ -89,7 +89,7 @@ impl TargetVerdict {
 
     /// Returns whether the first probe result is still pending. It is not for a target that this server
     /// cannot probe.
-    pub fn is_awaiting_first_result(&self) -> bool {
+    pub(crate) fn is_awaiting_first_result(&self) -> bool {
         self.tracker.verdict() == Verdict::Unknown && self.tracker.raw_verdict().cause.is_none()
     }
 
@@ -104,7 +104,7 @@ impl TargetVerdict {
 
     /// Converts the status for the state file. Returns `None` for a target that was never probed. A suspect
     /// target is stored as up.
-    pub fn to_stored(&self, spec: &ProbeSpec, now: Instant) -> Option<StoredVerdict> {
+    pub(crate) fn to_stored(&self, spec: &ProbeSpec, now: Instant) -> Option<StoredVerdict> {
         let tracker = &self.tracker;
         // While this server is isolated, a tracked failure does not prove that the target is down.
         let is_up = self.up_or_down()? == Verdict::Up || tracker.verdict() == Verdict::Up;
@@ -134,7 +134,7 @@ impl StoredVerdict {
     /// Restores a stored verdict. Returns `None` if its last probe result is older than [`MAX_VERDICT_AGE`].
     /// Like any verdict, it changes only after `rise` or `fall` results, but responses treat it as
     /// unconfirmed until a probe confirms it. See [`VerdictTracker::is_unconfirmed`].
-    pub fn to_target_verdict(&self, now: Instant) -> Option<TargetVerdict> {
+    pub(crate) fn to_target_verdict(&self, now: Instant) -> Option<TargetVerdict> {
         if self.last_result_age > MAX_VERDICT_AGE {
             return None;
         }

@@ -53,7 +53,7 @@ impl DatedVerdict {
     }
 
     /// Returns whether the target fails too many of its probes while passing others.
-    pub fn is_partially_failing(&self) -> bool {
+    pub(crate) fn is_partially_failing(&self) -> bool {
         self.current_cause().is_some_and(|cause| cause.layer == PARTIAL_LAYER)
     }
 
@@ -101,7 +101,7 @@ pub enum ProbeResult {
 
 impl ProbeResult {
     /// Returns whether the probe succeeded, with or without a duration.
-    pub fn is_success(&self) -> bool {
+    pub(crate) fn is_success(&self) -> bool {
         matches!(self, ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed)
     }
 }
@@ -122,7 +122,7 @@ pub struct TimedProbeResult {
 /// The layers at which a probe can fail, in order. Also includes `late` for a probe that is still running,
 /// [`LOCAL_LAYER`] for one that could not be run, [`DRILL_LAYER`] for one failed by a drill, and
 /// [`PARTIAL_LAYER`] for a target that fails some probes and passes others.
-pub const FAILURE_LAYERS: &[&str] = &[
+pub(crate) const FAILURE_LAYERS: &[&str] = &[
     "late",
     "connect",
     "tls",
@@ -149,7 +149,7 @@ pub const FAILURE_LAYERS: &[&str] = &[
 ];
 
 /// The failure layer of probes that this server could not run.
-pub const LOCAL_LAYER: &str = "here";
+pub(crate) const LOCAL_LAYER: &str = "here";
 
 /// The layer of failures that a drill simulates.
 pub const DRILL_LAYER: &str = "drill";
@@ -182,7 +182,7 @@ impl FailureCause {
     }
 
     /// Restores a failure from the state file, which stores only the layer and the message.
-    pub fn from_stored(layer: &'static str, message: &str) -> FailureCause {
+    pub(crate) fn from_stored(layer: &'static str, message: &str) -> FailureCause {
         match message {
             REFUSED => FailureCause::refused(layer),
             _ => FailureCause::new(layer, message),

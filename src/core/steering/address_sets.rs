@@ -32,7 +32,7 @@ impl<'s> AddressSet<'s> {
     /// Creates a set from concatenated wire-format addresses. If any of them is suspect (failing probes, but
     /// not yet declared down), `verdict_due` is the earliest time at which such an address's health will be
     /// decided.
-    pub fn new(bytes: &'s [u8], verdict_due: Option<Instant>) -> AddressSet<'s> {
+    pub(crate) fn new(bytes: &'s [u8], verdict_due: Option<Instant>) -> AddressSet<'s> {
         AddressSet { bytes, verdict_due }
     }
 
@@ -44,13 +44,12 @@ impl<'s> AddressSet<'s> {
 
     /// Returns the total length of the addresses in bytes.
     #[inline]
-    #[expect(clippy::len_without_is_empty, reason = "a length in bytes, not a collection")]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
     /// Returns whether `address`, which must be of the same family, is in the set.
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(v4) => self.bytes.chunks_exact(4).any(|entry| entry == v4.octets()),
             IpAddr::V6(v6) => self.bytes.chunks_exact(16).any(|entry| entry == v6.octets()),
@@ -61,7 +60,7 @@ impl<'s> AddressSet<'s> {
     /// probes, but not yet declared down), at most the time until its health will be decided, in whole
     /// seconds and at least 1.
     #[inline]
-    pub fn effective_ttl_secs(&self, ttl_secs: u32, now: Instant) -> u32 {
+    pub(crate) fn effective_ttl_secs(&self, ttl_secs: u32, now: Instant) -> u32 {
         cap_ttl(self.verdict_due, ttl_secs, now)
     }
 }
@@ -81,7 +80,7 @@ impl SlotAddressSets {
     /// Converts to wire format the addresses that `table` selects for each slot (one of 64 equal shares of
     /// the clients). `addresses` are the cluster's addresses by index; empty if clients reach the cluster by
     /// name. `verdict_due` returns when a suspect address will be declared up or down.
-    pub fn new(
+    pub(crate) fn new(
         table: &SlotTable,
         addresses: &[IpAddr],
         verdict_due: impl Fn(usize) -> Option<Instant>,
@@ -117,7 +116,7 @@ impl SlotAddressSets {
     }
 
     /// Returns whether this address, given in wire format, is in the answer for any clients.
-    pub fn contains_bytes(&self, address: &[u8]) -> bool {
+    pub(crate) fn contains_bytes(&self, address: &[u8]) -> bool {
         let set_bytes = |set: &AddressSetSpan| &self.bytes[set.offset as usize..][..usize::from(set.len)];
         self.sets.iter().any(|set| set_bytes(set).chunks_exact(address.len()).any(|entry| entry == address))
     }
@@ -129,7 +128,7 @@ impl SlotAddressSets {
 
     /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients).
     #[inline]
-    pub fn get(&self, slot: u8) -> AddressSet<'_> {
+    pub(crate) fn get(&self, slot: u8) -> AddressSet<'_> {
         let set = self.sets[usize::from(self.set_indices[usize::from(slot & 63)])];
         let bytes = &self.bytes[set.offset as usize..][..usize::from(set.len)];
         AddressSet { bytes, verdict_due: set.verdict_due }

@@ -47,7 +47,7 @@ pub(super) fn list_weights(
 /// Splits the address `ranges` at the map's prefix boundaries, and calls `visit(list, first, last)` for each
 /// part in order, with the index of its cluster preference list. Addresses are given as their leading 64
 /// bits, left-aligned.
-pub fn for_each_list_range(
+pub(crate) fn for_each_list_range(
     policy_map: &PolicyMap,
     family: IpFamily,
     ranges: &[(u64, u64)],
@@ -70,7 +70,7 @@ pub fn for_each_list_range(
 
 /// Returns the number of clients in `first..=last`: addresses in IPv4, /48s in IPv6. The bounds are the
 /// leading 64 bits of an address, left-aligned.
-pub fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
+pub(crate) fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
     let keys = (last - first) as f64 + 1.0;
     match family {
         IpFamily::V4 => keys / (f64::from(u32::MAX) + 1.0),
@@ -79,13 +79,13 @@ pub fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
 }
 
 /// Returns the last key of the network of length `prefix_len` that contains `key`.
-pub fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
+pub(crate) fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
     key | u64::MAX.checked_shr(prefix_len.into()).unwrap_or(0)
 }
 
 /// Returns the inclusive ranges of public addresses that have a location, or all public ranges if none has
 /// one. The bounds are the leading 64 bits of an address, left-aligned.
-pub fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec<(u64, u64)> {
+pub(crate) fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec<(u64, u64)> {
     let public = public_ranges(family);
     let with_location = merge_located_ranges(
         location_starts(family, locations).map(|(start, location)| (start, location != 0)),
@@ -95,7 +95,10 @@ pub fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec<(u64, 
 }
 
 /// Returns the first key and the location index of each range in the location table, in ascending order.
-pub fn location_starts(family: IpFamily, locations: &LocationTable) -> impl Iterator<Item = (u64, u32)> {
+pub(crate) fn location_starts(
+    family: IpFamily,
+    locations: &LocationTable,
+) -> impl Iterator<Item = (u64, u32)> {
     let (v4, v6) = match family {
         IpFamily::V4 => (&locations.v4[..], &[][..]),
         IpFamily::V6 => (&[][..], &locations.v6[..]),
@@ -105,7 +108,7 @@ pub fn location_starts(family: IpFamily, locations: &LocationTable) -> impl Iter
 }
 
 /// Intersects two lists of inclusive key ranges. Each list must be sorted and free of overlaps.
-pub fn intersect_ranges(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
+pub(crate) fn intersect_ranges(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
     let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());
     let mut intersection = Vec::new();
     while let (Some(left), Some(right)) = (a.peek(), b.peek()) {
@@ -124,7 +127,7 @@ pub fn intersect_ranges(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
 }
 
 /// Returns the first and last address of a network as keys: their leading 64 bits, left-aligned.
-pub fn prefix_key_range(address: IpAddr, prefix_len: u8) -> (u64, u64) {
+pub(crate) fn prefix_key_range(address: IpAddr, prefix_len: u8) -> (u64, u64) {
     let key = match address {
         IpAddr::V4(v4) => u64::from(u32::from(v4)) << 32,
         IpAddr::V6(v6) => (u128::from(v6) >> 64) as u64,
@@ -152,7 +155,7 @@ fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, 
 
 /// Returns the inclusive ranges of public addresses as keys (their leading 64 bits, left-aligned). Excludes
 /// special-purpose blocks and, in IPv6, 6to4 and Teredo, whose clients count as IPv4.
-pub fn public_ranges(family: IpFamily) -> Vec<(u64, u64)> {
+pub(crate) fn public_ranges(family: IpFamily) -> Vec<(u64, u64)> {
     let special = unroutable_blocks().filter(|block| IpFamily::from_address(block.address()) == family);
     let mut blocks: Vec<_> =
         special.map(|block| prefix_key_range(block.address(), block.prefix_len())).collect();

@@ -67,7 +67,7 @@ pub enum NoClusterReason {
 impl NoClusterReason {
     /// Returns the name of the response that clients get instead of addresses, `nodata` or `servfail`, as
     /// shown in `explain`, drills and reports.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             NoClusterReason::FamilyDown => "nodata",
             NoClusterReason::AllDown => "servfail",
@@ -194,7 +194,7 @@ fn choose_alternative(
 /// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up. `Fallback` does
 /// the same if the fallback cluster is down.
 #[cold]
-pub fn choose_last_resort(
+pub(crate) fn choose_last_resort(
     list: &[ClusterId],
     all_down: AllDownAction,
     availability: impl Fn(ClusterId) -> PoolAvailability,

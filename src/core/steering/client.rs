@@ -78,7 +78,7 @@ impl SteeringClient {
 
 /// The position of an address relative to the operator's special-purpose networks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NetworkPosition {
+pub(crate) enum NetworkPosition {
     /// Inside a configured network with this prefix length.
     Inside(u8),
     /// Outside all configured networks. The value is the length of the widest prefix around the address that
@@ -97,7 +97,7 @@ pub struct LocatedNetworks {
 
 impl LocatedNetworks {
     /// Collects those `networks` that overlap a special-purpose block.
-    pub fn new(networks: impl IntoIterator<Item = Prefix>) -> LocatedNetworks {
+    pub(crate) fn new(networks: impl IntoIterator<Item = Prefix>) -> LocatedNetworks {
         let mut located = LocatedNetworks::default();
         for network in networks.into_iter().filter(overlaps_unroutable) {
             let first = left_aligned_bits(network.address());
@@ -118,7 +118,7 @@ impl LocatedNetworks {
 
     /// Returns whether `address` is inside or outside these networks, with a prefix length for the ECS scope:
     /// that of the network that contains it, or else the shortest that excludes all of them.
-    pub fn classify(&self, address: IpAddr) -> NetworkPosition {
+    pub(crate) fn classify(&self, address: IpAddr) -> NetworkPosition {
         let ranges = if address.is_ipv4() { &self.v4 } else { &self.v6 };
         let key = left_aligned_bits(address);
         let next = ranges.partition_point(|&(first, ..)| first <= key);
@@ -146,7 +146,7 @@ fn left_aligned_bits(address: IpAddr) -> u128 {
 /// (RFC 3056), Teredo (RFC 4380: the client's address, inverted) or NAT64 (RFC 6052). Returns other addresses
 /// unchanged.
 #[inline]
-pub fn unwrap_embedded_ipv4(address: IpAddr) -> IpAddr {
+pub(crate) fn unwrap_embedded_ipv4(address: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = address else { return address };
     let bits = u128::from(v6);
     let v4 = if bits >> 32 == 0xffff || bits >> 32 == 0x0064_ff9b << 64 {
@@ -214,7 +214,7 @@ pub fn overlaps_unroutable(network: &Prefix) -> bool {
 const BLOCK_PREFIX_LEN_MAX: u8 = 32;
 
 /// Returns all special-purpose blocks; some are nested in others.
-pub fn unroutable_blocks() -> impl Iterator<Item = Prefix> {
+pub(crate) fn unroutable_blocks() -> impl Iterator<Item = Prefix> {
     let v4 = UNROUTABLE_V4.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V4(*net), *len));
     v4.chain(UNROUTABLE_V6.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V6(*net), *len)))
 }

@@ -13,9 +13,9 @@ use crate::topology::geo::location_table::LocationTable;
 
 /// The maximum number of ranked lists per policy. If more are needed, clients are classified more coarsely.
 /// Only the coarsest granularity may exceed this, since its lists cannot be merged further.
-pub const LISTS_MAX: usize = 65_535;
+pub(crate) const LISTS_MAX: usize = 65_535;
 /// The maximum total number of entries in a policy's ranked lists (24 MiB); enforced like [`LISTS_MAX`].
-pub const LIST_ENTRIES_MAX: usize = 1 << 22;
+pub(crate) const LIST_ENTRIES_MAX: usize = 1 << 22;
 
 /// The clusters for a class of clients, best first.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -58,11 +58,11 @@ pub struct PolicyMap {
 
 /// The minimum IPv6 scope, regardless of the policy's spread. 6to4 (2002::/16) is steered by its embedded
 /// IPv4 addresses, and a wider scope would include it.
-pub const SCOPE_MIN_V6: u8 = 16;
+pub(crate) const SCOPE_MIN_V6: u8 = 16;
 
 /// The result of looking up a client in a policy map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PolicyMapEntry {
+pub(crate) struct PolicyMapEntry {
     /// The client's ranked list, as an index into [`PolicyMap::lists`].
     pub list: u32,
     /// The length of the matching prefix, whose clients all have this list.
@@ -107,7 +107,7 @@ impl PolicyMap {
 
     /// Looks up the cluster preference list and the ECS scope prefix length for an IPv4 client.
     #[inline]
-    pub fn lookup_v4(&self, address: u32) -> PolicyMapEntry {
+    pub(crate) fn lookup_v4(&self, address: u32) -> PolicyMapEntry {
         let (list, prefix_len) = self.v4.get_v4(address);
         PolicyMapEntry { list, prefix_len, scope_len: prefix_len.max(self.spread.ipv4) }
     }
@@ -115,14 +115,14 @@ impl PolicyMap {
     /// Looks up the cluster preference list and the ECS scope prefix length for an IPv6 client, given the
     /// upper 64 bits of its address.
     #[inline]
-    pub fn lookup_v6(&self, upper: u64) -> PolicyMapEntry {
+    pub(crate) fn lookup_v6(&self, upper: u64) -> PolicyMapEntry {
         let (list, prefix_len) = self.v6.get_v6(upper);
         PolicyMapEntry { list, prefix_len, scope_len: prefix_len.max(self.spread.ipv6).max(SCOPE_MIN_V6) }
     }
 
     /// Looks up the cluster preference list and the ECS scope prefix length for a client.
     #[inline]
-    pub fn lookup(&self, address: IpAddr) -> PolicyMapEntry {
+    pub(crate) fn lookup(&self, address: IpAddr) -> PolicyMapEntry {
         match address {
             IpAddr::V4(v4) => self.lookup_v4(v4.into()),
             IpAddr::V6(v6) => self.lookup_v6((u128::from(v6) >> 64) as u64),
@@ -132,7 +132,7 @@ impl PolicyMap {
     /// Returns the index of the cluster preference list for a resolver that sent no client subnet. The result
     /// is exact even for policy prefixes longer than /24 or /56.
     #[inline]
-    pub fn list_for_resolver(&self, address: IpAddr) -> u32 {
+    pub(crate) fn list_for_resolver(&self, address: IpAddr) -> u32 {
         let exact = if self.exact.is_empty() { None } else { self.exact.lookup(address) };
         exact.unwrap_or_else(|| self.lookup(address).list)
     }
@@ -140,7 +140,7 @@ impl PolicyMap {
     /// Returns the index of the vantage point (a region from which the fleet measures paths to clusters)
     /// nearest to the clients of preference list `list`, if they have one.
     #[inline]
-    pub fn vantage_for_list(&self, list: u32) -> Option<u8> {
+    pub(crate) fn vantage_for_list(&self, list: u32) -> Option<u8> {
         self.vantages.get(list as usize).copied().filter(|vantage| *vantage != NO_VANTAGE)
     }
 
@@ -155,7 +155,7 @@ impl PolicyMap {
 
 /// Compiles a policy into a map from client address to cluster preference list. `candidates` are the policy's
 /// clusters that have addresses in the answer's family, in policy order.
-pub fn compile_policy(
+pub(crate) fn compile_policy(
     policy: &Policy,
     candidates: &[ClusterId],
     inventory: &Inventory,

@@ -28,20 +28,20 @@ impl ExactLists {
     }
 
     /// Encodes the lists for [`ExactLists::decode`].
-    pub fn encode(&self, out: &mut BinaryWriter) {
+    pub(crate) fn encode(&self, out: &mut BinaryWriter) {
         self.v4.encode(out);
         self.v6.encode(out);
     }
 
     /// Decodes the lists. Returns `None` if the input is truncated.
-    pub fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactLists> {
+    pub(crate) fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactLists> {
         Some(ExactLists { v4: ExactRuns::decode(reader)?, v6: ExactRuns::decode(reader)? })
     }
 
     /// Returns the index of the cluster preference list for an address whose /24 or /56 contains a longer
     /// policy prefix. Returns `None` for other addresses, whose list the per-subnet prefix map determines.
     #[inline]
-    pub fn lookup(&self, address: IpAddr) -> Option<u32> {
+    pub(crate) fn lookup(&self, address: IpAddr) -> Option<u32> {
         match address {
             IpAddr::V4(v4) => self.v4.lookup(u32::from(v4).into()),
             IpAddr::V6(v6) => self.v6.lookup(v6.into()),
@@ -55,7 +55,7 @@ impl ExactLists {
     }
 
     /// Returns whether no address needs a lookup finer than its /24 or /56.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.v4.0.is_empty() && self.v6.0.is_empty()
     }
 }

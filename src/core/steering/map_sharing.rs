@@ -30,13 +30,13 @@ pub struct PolicyMapInput<'a> {
 impl PolicyMapInput<'_> {
     /// Returns whether all clients get the same answer: there is one candidate and ECS is off. True for a
     /// cluster's own name.
-    pub fn is_single_cluster(&self) -> bool {
+    pub(crate) fn is_single_cluster(&self) -> bool {
         self.candidates.len() == 1 && !self.policy.ecs
     }
 
     /// Hashes everything that `compile_policy` reads except cluster names, so policies that can share a map
     /// have equal fingerprints. `geo_fingerprint` identifies the location table.
-    pub fn fingerprint(&self, geo_fingerprint: u64) -> u128 {
+    pub(crate) fn fingerprint(&self, geo_fingerprint: u64) -> u128 {
         let hasher = &mut SipHasher13::new();
         let hash_point = |hash_point: &GeoPoint, hasher: &mut SipHasher13| {
             (hash_point.lat().to_bits(), hash_point.lon().to_bits()).hash(hasher);
@@ -99,7 +99,7 @@ impl PolicyMapInput<'_> {
 
     /// Converts a map that equivalent policies share (see [`to_shareable`]) into this policy's own map:
     /// substitutes its cluster IDs and applies its percentage traffic splits.
-    pub fn instantiate(&self, shareable: &PolicyMap) -> PolicyMap {
+    pub(crate) fn instantiate(&self, shareable: &PolicyMap) -> PolicyMap {
         let cluster_id =
             |position: ClusterId| self.candidates.get(usize::from(position.0)).copied().unwrap_or(position);
         remap_clusters(shareable, cluster_id).split_by_shares(&self.policy.shares)

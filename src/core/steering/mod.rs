@@ -26,21 +26,21 @@
 //! balance           moves clients away from full clusters: (list, slot) -> the rank where selection starts
 //! ```
 
-pub mod address_sets;
-pub mod address_weights;
+pub(crate) mod address_sets;
+pub(crate) mod address_weights;
 pub mod balance;
 pub mod choose;
 pub mod client;
 pub mod client_classes;
 mod codec;
 pub mod compile;
-pub mod exact_prefixes;
+pub(crate) mod exact_prefixes;
 pub mod learn;
 pub mod map_sharing;
 pub mod node_assignment;
-pub mod path_cost;
-pub mod pool;
-pub mod prefix_match;
+pub(crate) mod path_cost;
+pub(crate) mod pool;
+pub(crate) mod prefix_match;
 pub mod rank;
 pub mod ranker;
 pub mod rerank;
@@ -51,7 +51,7 @@ mod segments;
 pub mod service;
 pub mod shares;
 pub mod slots;
-pub mod slow_start;
-pub mod subnets;
+pub(crate) mod slow_start;
+pub(crate) mod subnets;
 pub mod svcb_srv;
 pub mod unused_rules;

@@ -47,13 +47,14 @@ impl SlotTable {
     /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients), as a mask: bit
     /// n is the cluster's nth address in this family.
     #[inline]
-    pub fn member_mask(&self, slot: u8) -> u128 {
+    #[cfg(test)]
+    pub(crate) fn member_mask(&self, slot: u8) -> u128 {
         self.sets[usize::from(self.set_indices[usize::from(slot % SLOTS)])]
     }
 }
 
 /// Returns the indices of the members in a mask, in ascending order.
-pub fn member_indices(mask: u128) -> impl Iterator<Item = u8> {
+pub(crate) fn member_indices(mask: u128) -> impl Iterator<Item = u8> {
     let rest = std::iter::successors(Some(mask), |rest| Some(rest & rest.wrapping_sub(1)));
     rest.take_while(|rest| *rest != 0).map(|rest| rest.trailing_zeros() as u8)
 }
@@ -81,7 +82,11 @@ impl NodeAssignment {
 
     /// Like [`NodeAssignment::new`], orders a cluster's addresses for each share of the clients, but reuses
     /// the result in `cache` for the same nodes, addresses and weights, if there is one.
-    pub fn new_cached(cluster: &Cluster, family: IpFamily, cache: &AssignmentCache) -> Arc<NodeAssignment> {
+    pub(crate) fn new_cached(
+        cluster: &Cluster,
+        family: IpFamily,
+        cache: &AssignmentCache,
+    ) -> Arc<NodeAssignment> {
         let members = collect_members(cluster, family);
         let fingerprint = fingerprint_members(&members);
         cache
@@ -147,7 +152,7 @@ impl NodeAssignment {
 
     /// Selects the first `max_addresses` addresses of `up_mask`, in the order of preference of `slot` (one of
     /// 64 equal shares of the clients). In both masks, bit n is address n.
-    pub fn select_members(&self, slot: u8, max_addresses: u8, up_mask: u128) -> u128 {
+    pub(crate) fn select_members(&self, slot: u8, max_addresses: u8, up_mask: u128) -> u128 {
         let order = &self.orders[usize::from(slot % SLOTS) * self.member_count..][..self.member_count];
         let up_mask = order.iter().filter(|&&member| up_mask >> member & 1 == 1);
         up_mask.take(usize::from(max_addresses)).fold(0, |set, member| set | 1 << member)

@@ -9,7 +9,7 @@ use crate::topology::geo::location::GeoLocation;
 
 /// Computes path costs under a policy.
 #[derive(Debug)]
-pub struct PathCosts<'a> {
+pub(crate) struct PathCosts<'a> {
     ranker: ClusterRanker<'a>,
     candidates: &'a [ClusterId],
     /// The prefix match of every address; `None` if the RTT table has no prefixes.
@@ -20,7 +20,11 @@ pub struct PathCosts<'a> {
 impl<'a> PathCosts<'a> {
     /// Prepares to compute the RTTs from clients to the `candidates` as `policy` measures or estimates them,
     /// ignoring the preferences of its rules.
-    pub fn new(policy: &'a Policy, candidates: &'a [ClusterId], inventory: &'a Inventory) -> PathCosts<'a> {
+    pub(crate) fn new(
+        policy: &'a Policy,
+        candidates: &'a [ClusterId],
+        inventory: &'a Inventory,
+    ) -> PathCosts<'a> {
         let has_prefix_rows = policy.rtt_rows.iter().any(|row| matches!(row.source, RttSource::Prefix(_)));
         PathCosts {
             ranker: ClusterRanker::new(policy, candidates, inventory),
@@ -33,7 +37,7 @@ impl<'a> PathCosts<'a> {
     /// Returns an ID for the set of policy prefixes that contain an address, given as its leading 64 bits
     /// (see [`super::address_weights`]). Clients with the same location and ID have the same RTTs to all
     /// clusters.
-    pub fn prefix_match_id(&self, family: IpFamily, key: u64) -> u32 {
+    pub(crate) fn prefix_match_id(&self, family: IpFamily, key: u64) -> u32 {
         let Some(table) = &self.prefix_matches else { return 0 };
         let (runs, address) = match family {
             IpFamily::V4 => (&table.v4, u128::from(key >> 32)),
@@ -45,7 +49,12 @@ impl<'a> PathCosts<'a> {
     /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. `match_id`
     /// identifies the policy prefixes that contain the client. Returns `None` if clusters are ranked in
     /// configuration order instead, or if the cluster has no location.
-    pub fn rtt_ms(&mut self, location: &GeoLocation, match_id: u32, cluster: ClusterId) -> Option<f64> {
+    pub(crate) fn rtt_ms(
+        &mut self,
+        location: &GeoLocation,
+        match_id: u32,
+        cluster: ClusterId,
+    ) -> Option<f64> {
         let position = self.candidates.iter().position(|id| *id == cluster)?;
         let no_match = PrefixMatch::default();
         let prefix_match =

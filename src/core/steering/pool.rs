@@ -54,7 +54,7 @@ pub struct PoolHealth {
 
 /// The state of a pool for one service.
 #[derive(Clone, Copy, Debug)]
-pub struct PoolState {
+pub(crate) struct PoolState {
     /// The slots that the pool accepts, and its status.
     pub availability: PoolAvailability,
     /// When the pool failed, if it is up again but still waiting for manual failback.
@@ -75,14 +75,14 @@ pub struct PoolState {
 impl PoolState {
     /// Stops this cluster's addresses from accepting any share of the clients, so that they are chosen only
     /// if no other cluster is up.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         (self.availability.open_slots, self.accepting) = (0, 0);
     }
 }
 
 impl PoolHealth {
     /// Creates a pool of `count` single-address nodes that all pass their checks.
-    pub fn all_up(count: usize, overrides: OverrideMasks) -> PoolHealth {
+    pub(crate) fn all_up(count: usize, overrides: OverrideMasks) -> PoolHealth {
         let results = MemberMasks { up: u128::MAX, ..MemberMasks::default() };
         PoolHealth {
             nodes: (0..).take(count).collect(),
@@ -94,13 +94,13 @@ impl PoolHealth {
 
     /// Computes how usable the cluster is, and which of its addresses may be served, for a service that uses
     /// all addresses in this pool.
-    pub fn state_for_all_members(&self) -> PoolState {
+    pub(crate) fn state_for_all_members(&self) -> PoolState {
         self.compute_state(u128::MAX, self.min_nodes.into())
     }
 
     /// Computes how usable the cluster is for a service that uses only the `selected` addresses (bit n is
     /// address n). If these are on fewer than `min_nodes` nodes, all of them are required.
-    pub fn state_for_members(&self, selected: u128) -> PoolState {
+    pub(crate) fn state_for_members(&self, selected: u128) -> PoolState {
         let mut state = self.compute_state(selected, self.count_nodes(selected).min(self.min_nodes.into()));
         if state.is_mostly_failing {
             state.close();
@@ -156,13 +156,13 @@ impl PoolHealth {
 
     /// Returns the mask of addresses that may be served to `slot` (one of 64 equal shares of the clients),
     /// taking the slow start of recovered nodes into account.
-    pub fn eligible_members(&self, state: &PoolState, slot: u8) -> u128 {
+    pub(crate) fn eligible_members(&self, state: &PoolState, slot: u8) -> u128 {
         self.filter_by_slow_start(state.answering, slot)
     }
 
     /// Returns the number of slots (64 equal shares of the clients) in which the address with index `member`
     /// gets new clients.
-    pub fn slot_count(&self, state: &PoolState, member: usize) -> u8 {
+    pub(crate) fn slot_count(&self, state: &PoolState, member: usize) -> u8 {
         let bit = state.accepting & (1 << member);
         let slow_start = self.slow_starts.iter().find(|(member_bit, _)| *member_bit == bit);
         if bit == 0 { 0 } else { slow_start.map_or(SLOTS, |(_, slots)| *slots) }
@@ -170,13 +170,13 @@ impl PoolHealth {
 
     /// Returns the earliest time at which a suspect address in `mask` (one that is failing probes, but not
     /// yet down) is due to be declared up or down.
-    pub fn earliest_verdict_due(&self, mask: u128) -> Option<Instant> {
+    pub(crate) fn earliest_verdict_due(&self, mask: u128) -> Option<Instant> {
         self.suspects.iter().filter(|(bit, _)| mask & bit != 0).map(|(_, until)| *until).min()
     }
 
     /// Returns the mask of addresses that are not fully in service: not up, draining, excluded by an
     /// override, or in slow start. A service that uses none of them is up for all clients.
-    pub fn impaired_members(&self) -> u128 {
+    pub(crate) fn impaired_members(&self) -> u128 {
         let slow = self.slow_starts.iter().fold(0, |all, (bit, _)| all | bit);
         let serving =
             self.check_results.up & self.overrides.eligible_members() & !self.check_results.draining & !slow;
@@ -184,7 +184,7 @@ impl PoolHealth {
     }
 
     /// Counts the nodes that have an address in `mask`, in which bit n is the pool's nth address.
-    pub fn count_nodes(&self, mask: u128) -> usize {
+    pub(crate) fn count_nodes(&self, mask: u128) -> usize {
         let mut last = None;
         let nodes = member_indices(mask).map_while(|member| self.nodes.get(usize::from(member)));
         nodes.filter(|node| last.replace(*node) != Some(*node)).count()

@@ -9,7 +9,7 @@ use crate::topology::geo::location::Prefix;
 
 /// The policy prefixes that contain a client's address, from both rules and the RTT table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct PrefixMatch {
+pub(crate) struct PrefixMatch {
     /// The rules with a prefix that contains the client, as indices into [`Policy::rules`], ascending.
     pub rules: Vec<u32>,
     /// For each cluster with RTT rows whose prefix contains the client, the row with the longest prefix, as
@@ -19,7 +19,7 @@ pub struct PrefixMatch {
 
 /// The prefix match of every address.
 #[derive(Debug)]
-pub struct PrefixMatchTable {
+pub(crate) struct PrefixMatchTable {
     /// The distinct matches; the first one is empty.
     pub matches: Vec<PrefixMatch>,
     /// Sorted `(start, index into matches)` pairs for IPv4; the first start is 0.
@@ -30,7 +30,7 @@ pub struct PrefixMatchTable {
 
 /// The part of a policy that lists a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PrefixOwner {
+pub(crate) enum PrefixOwner {
     /// A rule, by its index in [`Policy::rules`].
     Rule(u32),
     /// An RTT row, by its index in [`Policy::rtt_rows`].
@@ -38,7 +38,7 @@ pub enum PrefixOwner {
 }
 
 /// Returns all network prefixes in a policy, each with the rule or RTT table row that lists it.
-pub fn policy_prefixes(policy: &Policy) -> impl Iterator<Item = (Prefix, PrefixOwner)> {
+pub(crate) fn policy_prefixes(policy: &Policy) -> impl Iterator<Item = (Prefix, PrefixOwner)> {
     let rules = (0..).zip(&policy.rules).flat_map(|(index, rule)| {
         rule.clients.prefixes.iter().map(move |&prefix| (prefix, PrefixOwner::Rule(index)))
     });
@@ -50,7 +50,7 @@ pub fn policy_prefixes(policy: &Policy) -> impl Iterator<Item = (Prefix, PrefixO
 }
 
 /// Returns the first and last address of a prefix, as numbers.
-pub fn prefix_bounds(prefix: Prefix) -> (u128, u128) {
+pub(crate) fn prefix_bounds(prefix: Prefix) -> (u128, u128) {
     let (first, width) = match prefix.address() {
         IpAddr::V4(v4) => (u128::from(u32::from(v4)), 32),
         IpAddr::V6(v6) => (u128::from(v6), 128),
@@ -62,7 +62,7 @@ pub fn prefix_bounds(prefix: Prefix) -> (u128, u128) {
 impl PrefixMatch {
     /// Finds the rules and RTT table rows whose prefixes contain `address`, by scanning all prefixes of the
     /// policy.
-    pub fn for_address(policy: &Policy, address: IpAddr) -> PrefixMatch {
+    pub(crate) fn for_address(policy: &Policy, address: IpAddr) -> PrefixMatch {
         let mut entries: Vec<(Prefix, PrefixOwner)> =
             policy_prefixes(policy).filter(|(prefix, _)| prefix.contains(address)).collect();
         entries.sort_by_key(|(prefix, owner)| (prefix.prefix_len(), *owner));
@@ -105,7 +105,7 @@ impl PrefixMatch {
 impl PrefixMatchTable {
     /// Builds a table that gives, for every address, the policy's rules and RTT rows whose prefixes contain
     /// it.
-    pub fn new(policy: &Policy) -> PrefixMatchTable {
+    pub(crate) fn new(policy: &Policy) -> PrefixMatchTable {
         let mut interner = MatchInterner {
             matches: vec![PrefixMatch::default()],
             ids: HashMap::from([(PrefixMatch::default(), 0)]),

@@ -14,10 +14,10 @@ use crate::topology::geo::location::GeoLocation;
 use crate::topology::geo::vector::UnitVector;
 
 /// The number of leading clusters that clients must have in common to share a list.
-pub const HEAD_LEN: usize = 3;
+pub(crate) const HEAD_LEN: usize = 3;
 /// Bucket boundaries, in ms, for how much more a cluster costs than the best one. A class records only the
 /// bucket.
-pub const GAP_THRESHOLDS_MS: [f64; 3] = [5.0, 20.0, 60.0];
+pub(crate) const GAP_THRESHOLDS_MS: [f64; 3] = [5.0, 20.0, 60.0];
 
 /// The round-trip time of light in one kilometer of fiber: 10 µs (at 200,000 km/s).
 const FIBER_MS_PER_KM: f64 = 0.01;
@@ -32,7 +32,7 @@ pub fn estimate_rtt_ms(distance_km: f64) -> f64 {
 }
 
 /// Returns the lowest possible RTT over a distance: that of light in a straight fiber.
-pub fn speed_of_light_rtt_ms(distance_km: f64) -> f64 {
+pub(crate) fn speed_of_light_rtt_ms(distance_km: f64) -> f64 {
     distance_km * FIBER_MS_PER_KM
 }
 
@@ -61,9 +61,9 @@ pub enum RankReason {
 }
 
 /// The vantage index of clients without coordinates, and of all clients if there are no vantage points.
-pub const NO_VANTAGE: u8 = u8::MAX;
+pub(crate) const NO_VANTAGE: u8 = u8::MAX;
 /// The share index of a list whose clients are not split.
-pub const NO_SHARE: u8 = u8::MAX;
+pub(crate) const NO_SHARE: u8 = u8::MAX;
 /// The distance to a cluster without a location. It exceeds any distance on earth, so that the cluster ranks
 /// last.
 const UNLOCATED_DISTANCE_KM: f64 = 20_040.0;
@@ -82,7 +82,7 @@ pub struct ClassGranularity {
 
 impl ClassGranularity {
     /// The finest granularity.
-    pub const FINEST: ClassGranularity =
+    pub(crate) const FINEST: ClassGranularity =
         ClassGranularity { head_len: HEAD_LEN, min_unlisted: 1, compare_gaps: true };
     /// All granularities, from finest to coarsest. The last one yields at most one class per cluster, rule
     /// and vantage point, plus one per rule for clients without coordinates.

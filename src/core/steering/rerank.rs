@@ -15,23 +15,23 @@ use crate::topology::cluster::ClusterId;
 /// measured earlier than others; the delay avoids moving clients in the meantime.
 pub const PENALTY_HOLD: Duration = Duration::from_secs(30);
 /// The minimum change of a penalty, in ms. [`PENALTY_STEP_FRACTION`] applies instead if it is larger.
-pub const PENALTY_STEP_MS: f32 = 5.0;
+pub(crate) const PENALTY_STEP_MS: f32 = 5.0;
 /// The minimum change of a penalty, as a fraction of its current value. [`PENALTY_STEP_MS`] applies instead
 /// if it is larger.
-pub const PENALTY_STEP_FRACTION: f32 = 0.25;
+pub(crate) const PENALTY_STEP_FRACTION: f32 = 0.25;
 /// The maximum penalty, in ms. A cluster that far away is effectively unreachable.
-pub const PENALTY_MAX_MS: f32 = 10_000.0;
+pub(crate) const PENALTY_MAX_MS: f32 = 10_000.0;
 /// How long a path must be better before its penalty falls. A cluster without clients responds quickly, so a
 /// short delay would bring clients back too early.
 pub const PENALTY_RELEASE: Duration = Duration::from_secs(300);
 /// The maximum release delay. The delay starts at [`PENALTY_RELEASE`] and doubles whenever a penalty rises
 /// again within this time after it fell.
-pub const PENALTY_RELEASE_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const PENALTY_RELEASE_MAX: Duration = Duration::from_secs(3600);
 
 /// A cluster's penalty under one policy: how much worse than its baseline the path is, with damping. It rises
 /// quickly and falls slowly.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct PathPenalty {
+pub(crate) struct PathPenalty {
     /// The penalty in whole milliseconds.
     pub ms: f32,
     pending_increase: Option<PendingPenalty>,
@@ -54,7 +54,7 @@ impl PathPenalty {
     /// Updates the penalty that demotes a cluster with a degraded network path. `rise_ms` is the path's
     /// latency above its usual level; `None` means unknown and counts as no rise. The penalty changes only
     /// once the change has lasted for a while.
-    pub fn update(&mut self, rise_ms: Option<f32>, quality: QualityWeight, now: Instant) {
+    pub(crate) fn update(&mut self, rise_ms: Option<f32>, quality: QualityWeight, now: Instant) {
         let latest_ms = undamped_penalty_ms(rise_ms.unwrap_or(0.0), quality);
         let step = (self.ms * PENALTY_STEP_FRACTION).max(PENALTY_STEP_MS);
         self.pending_increase = self.pending_increase.filter(|_| latest_ms >= self.ms + step);
@@ -79,7 +79,7 @@ impl PathPenalty {
     }
 
     /// Discards pending changes and keeps the current penalty. Call while the path cannot be measured.
-    pub fn reset_pending(&mut self) {
+    pub(crate) fn reset_pending(&mut self) {
         (self.pending_increase, self.pending_decrease) = (None, None);
     }
 
@@ -102,7 +102,7 @@ impl PathPenalty {
 
 /// Returns the ranking penalty, in whole ms, for a path whose latency is `rise_ms` above its usual level,
 /// before [`PathPenalty::update`] damps it. `quality` gives the rise to tolerate and the weight of the rest.
-pub fn undamped_penalty_ms(rise_ms: f32, quality: QualityWeight) -> f32 {
+pub(crate) fn undamped_penalty_ms(rise_ms: f32, quality: QualityWeight) -> f32 {
     let excess = (rise_ms - quality.tolerate_ms).max(0.0);
     (excess * quality.weight).min(PENALTY_MAX_MS).round()
 }
@@ -145,7 +145,7 @@ impl RankAdjustments {
     /// Returns cluster preference list `list` of the service group `group`, as adjusted for degraded paths
     /// and load, or `None` if it is unchanged.
     #[inline]
-    pub fn reranked_list(&self, group: u16, list: u32) -> Option<&RerankedList> {
+    pub(crate) fn reranked_list(&self, group: u16, list: u32) -> Option<&RerankedList> {
         self.groups.get(usize::from(group))?.lists.get(list as usize)?.as_ref()
     }
 
@@ -160,7 +160,7 @@ impl RankAdjustments {
     /// Returns the ms added to cluster costs because of degraded paths, indexed by service group and cluster.
     /// `vantage` is the region nearest to the clients from which the fleet measures paths; `None` selects the
     /// general penalties.
-    pub fn penalties_for(&self, vantage: Option<u8>) -> &[Vec<f32>] {
+    pub(crate) fn penalties_for(&self, vantage: Option<u8>) -> &[Vec<f32>] {
         vantage
             .and_then(|vantage| self.vantage_penalties.get(usize::from(vantage)))
             .unwrap_or(&self.penalties)
@@ -169,7 +169,7 @@ impl RankAdjustments {
 
 /// Adds penalties to a list's costs and sorts it again. Returns the new order (`None` if unchanged) and the
 /// costs in that order.
-pub fn rerank(
+pub(crate) fn rerank(
     list: &RankedList,
     penalty_ms: impl Fn(ClusterId) -> f32,
 ) -> (Option<Box<[ClusterId]>>, Box<[f32]>) {

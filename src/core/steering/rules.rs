@@ -89,7 +89,7 @@ pub struct PolicyRule {
 
 impl Policy {
     /// Returns the traffic split for clients that match `rule`: the rule's own, or else the policy's, if any.
-    pub fn share_for_rule(&self, rule: Option<usize>) -> Option<ShareId> {
+    pub(crate) fn share_for_rule(&self, rule: Option<usize>) -> Option<ShareId> {
         rule.and_then(|rule| self.rules[rule].share).or(self.default_share)
     }
 }
@@ -113,7 +113,7 @@ pub struct ClientMatch {
 impl ClientMatch {
     /// Returns whether all conditions except the prefixes match. Prefixes are checked through the
     /// [`PrefixMatch`](super::prefix_match::PrefixMatch).
-    pub fn matches_location(&self, location: &GeoLocation) -> bool {
+    pub(crate) fn matches_location(&self, location: &GeoLocation) -> bool {
         self.matches_country(location)
             && self.matches_subdivision(location)
             && matches_any(&self.asns, location.asn)
@@ -160,7 +160,7 @@ pub struct RttTableDate {
 
 impl RttTableDate {
     /// Formats the age of the newest measurement at Unix time `now`, in hours or days.
-    pub fn format_age(&self, now: Duration) -> String {
+    pub(crate) fn format_age(&self, now: Duration) -> String {
         match now.saturating_sub(self.measured_until).as_secs() / 3600 {
             1 => "1 hour".into(),
             hours if hours < 48 => format!("{hours} hours"),
@@ -184,9 +184,10 @@ pub struct RttRow {
     pub country_filter: Option<Country>,
 }
 
+#[cfg(test)]
 impl RttRow {
     /// Creates a row without the optional columns.
-    pub fn new(source: RttSource, cluster: ClusterId, ms: f64) -> RttRow {
+    pub(crate) fn new(source: RttSource, cluster: ClusterId, ms: f64) -> RttRow {
         RttRow { source, cluster, ms, networks: 0, country_filter: None }
     }
 }

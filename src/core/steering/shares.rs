@@ -41,7 +41,7 @@ pub struct ShareGroup {
 impl TrafficShare {
     /// Returns the group of clusters that this percentage split puts first for the clients in `bucket`, one
     /// of 1000 hash buckets of client networks.
-    pub fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
+    pub(crate) fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
         self.groups.iter().find(|group| group.buckets.contains(&bucket))
     }
 }
@@ -110,7 +110,7 @@ impl PolicyMap {
     /// index `list` from its map entry. `bucket` hashes the client's network to 0..1000, and is called only
     /// if the map has such splits.
     #[inline]
-    pub fn list_for_bucket(&self, list: u32, bucket: impl FnOnce() -> u16) -> u32 {
+    pub(crate) fn list_for_bucket(&self, list: u32, bucket: impl FnOnce() -> u16) -> u32 {
         match &self.split {
             None => list,
             Some(split) => {
@@ -125,7 +125,7 @@ impl PolicyMap {
 
     /// Returns how percentage traffic splits divide the clients of preference list `list`: each range of
     /// their 1000 hash buckets, with the index of the list that it gets. Without a split, there is one range.
-    pub fn bucket_lists(&self, list: u32) -> impl Iterator<Item = (Range<u16>, u32)> {
+    pub(crate) fn bucket_lists(&self, list: u32) -> impl Iterator<Item = (Range<u16>, u32)> {
         let split = self.split.as_ref().map_or(&[][..], |split| &split.lists[list as usize]);
         let unsplit = split.is_empty().then_some((0..SHARE_BUCKETS, list));
         split.iter().cloned().chain(unsplit)
@@ -133,7 +133,7 @@ impl PolicyMap {
 }
 
 /// Returns the fraction of all clients, 0..=1, that a range of the 1000 traffic-split hash buckets holds.
-pub fn bucket_fraction(buckets: &Range<u16>) -> f64 {
+pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {
     f64::from(buckets.end - buckets.start) / f64::from(SHARE_BUCKETS)
 }
 

@@ -8,28 +8,28 @@ use std::net::IpAddr;
 /// The number of slots, so that a mask of them fits a `u64`.
 pub const SLOTS: u8 = 64;
 /// The prefix length of a resolver's IPv4 address that determines its slot if a query has no client subnet.
-pub const RESOLVER_PREFIX_LEN_V4: u8 = 24;
+pub(crate) const RESOLVER_PREFIX_LEN_V4: u8 = 24;
 /// The prefix length of a resolver's IPv6 address that determines its slot if a query has no client subnet.
-pub const RESOLVER_PREFIX_LEN_V6: u8 = 48;
+pub(crate) const RESOLVER_PREFIX_LEN_V6: u8 = 48;
 
 /// Hashes the first `prefix_len` bits (at most 32) of an IPv4 address to a slot, 0..64: one of 64 equal
 /// shares of the clients.
 #[inline]
-pub fn slot_v4(address: u32, prefix_len: u8) -> u8 {
+pub(crate) fn slot_v4(address: u32, prefix_len: u8) -> u8 {
     hash_to_slot(mask_to_prefix(u64::from(address) << 32, prefix_len.min(32)) ^ 4)
 }
 
 /// Hashes the first `prefix_len` bits (at most 64) of an IPv6 address, given as its upper 64 bits, to a slot,
 /// 0..64: one of 64 equal shares of the clients.
 #[inline]
-pub fn slot_v6(upper: u64, prefix_len: u8) -> u8 {
+pub(crate) fn slot_v6(upper: u64, prefix_len: u8) -> u8 {
     hash_to_slot(mask_to_prefix(upper, prefix_len) ^ 6)
 }
 
 /// Hashes a resolver's /24 or /48 to a slot (one of 64 equal shares of the clients), for a query that has no
 /// client subnet.
 #[inline]
-pub fn slot_for_resolver(address: IpAddr) -> u8 {
+pub(crate) fn slot_for_resolver(address: IpAddr) -> u8 {
     match address {
         IpAddr::V4(v4) => slot_v4(v4.into(), RESOLVER_PREFIX_LEN_V4),
         IpAddr::V6(v6) => slot_v6((u128::from(v6) >> 64) as u64, RESOLVER_PREFIX_LEN_V6),
@@ -41,7 +41,7 @@ pub const SHARE_BUCKETS: u16 = 1000;
 
 /// Hashes the first `prefix_len` bits of an address to a bucket, 0..1000, which decides the client's side of
 /// a percentage traffic split.
-pub fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
+pub(crate) fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
     let key = match address {
         IpAddr::V4(v4) => mask_to_prefix(u64::from(u32::from(v4)) << 32, prefix_len.min(32)) ^ 4,
         IpAddr::V6(v6) => mask_to_prefix((u128::from(v6) >> 64) as u64, prefix_len) ^ 6,
@@ -52,7 +52,7 @@ pub fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
 
 /// Hashes a resolver's network to a bucket, 0..1000, for percentage traffic splits. Used if its query has no
 /// client subnet.
-pub fn share_bucket_for_resolver(address: IpAddr) -> u16 {
+pub(crate) fn share_bucket_for_resolver(address: IpAddr) -> u16 {
     share_bucket(address, if address.is_ipv4() { RESOLVER_PREFIX_LEN_V4 } else { RESOLVER_PREFIX_LEN_V6 })
 }
 

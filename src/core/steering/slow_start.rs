@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use super::slots::SLOTS;
 
 /// The number of slots that a recovering cluster or node gets immediately: a tenth, rounded up.
-pub const INITIAL_SLOTS: u8 = 7;
+pub(crate) const INITIAL_SLOTS: u8 = 7;
 
 /// A slow start, which grows linearly from [`INITIAL_SLOTS`] to all slots over its duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlowStart {
+pub(crate) struct SlowStart {
     /// When the recovery started.
     pub started_at: Instant,
     /// How long the slow start takes.
@@ -20,7 +20,7 @@ pub struct SlowStart {
 impl SlowStart {
     /// Returns how many slots (64 equal shares of the clients) the recovering cluster or node accepts at
     /// `now`.
-    pub fn slots_at(&self, now: Instant) -> u8 {
+    pub(crate) fn slots_at(&self, now: Instant) -> u8 {
         let elapsed = now.saturating_duration_since(self.started_at);
         if elapsed >= self.duration {
             return SLOTS;
@@ -32,7 +32,7 @@ impl SlowStart {
 
     /// Returns when the recovering cluster or node starts to accept another 64th of its clients, or `None` if
     /// it accepts them all.
-    pub fn next_step_at(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn next_step_at(&self, now: Instant) -> Option<Instant> {
         let gained = u32::from(self.slots_at(now).checked_sub(INITIAL_SLOTS)?);
         let gradual_slots = u32::from(SLOTS - INITIAL_SLOTS);
         if gained >= gradual_slots {
@@ -47,7 +47,7 @@ impl SlowStart {
     /// Returns whether a recovering cluster or node accepts `slot` (one of 64 equal shares of the clients)
     /// once it has regained `slot_count` slots. All nameservers use the same evenly spread order: by
     /// bit-reversed slot number.
-    pub fn is_slot_regained(slot: u8, slot_count: u8) -> bool {
+    pub(crate) fn is_slot_regained(slot: u8, slot_count: u8) -> bool {
         (slot << 2).reverse_bits() & 63 < slot_count
     }
 }

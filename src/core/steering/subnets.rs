@@ -8,9 +8,9 @@ use crate::topology::cluster::IpFamily;
 use crate::topology::geo::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
 
 /// The longest IPv4 scope prefix, and the longest client subnet that RFC 7871 §11.1 recommends.
-pub const SCOPE_MAX_V4: u8 = SUBNET_LEN_V4;
+pub(crate) const SCOPE_MAX_V4: u8 = SUBNET_LEN_V4;
 /// The longest IPv6 scope prefix.
-pub const SCOPE_MAX_V6: u8 = SUBNET_LEN_V6;
+pub(crate) const SCOPE_MAX_V6: u8 = SUBNET_LEN_V6;
 /// The right shift that turns an IPv4 address into its /24 number.
 pub(super) const SUBNET_SHIFT_V4: u32 = 32 - SCOPE_MAX_V4 as u32;
 /// The right shift that turns an IPv6 address into its /56 number.

@@ -17,7 +17,7 @@ pub const WEIGHT_MAX: u32 = 1000;
 /// Key of the single node of an external target (a cluster that is reached by hostname).
 const EXTERNAL_NODE_KEY: &str = "target";
 /// Separates the machine from the dynamic name in the key of a node that is probed for that one name.
-pub const HOST_SEPARATOR: char = '_';
+pub(crate) const HOST_SEPARATOR: char = '_';
 
 /// An index into [`Inventory::clusters`]. Reassigned on every configuration load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -130,7 +130,7 @@ impl FailbackMode {
         [("auto", FailbackMode::Auto), ("manual", FailbackMode::Manual)];
 
     /// Returns the configuration keyword.
-    pub fn keyword(self) -> &'static str {
+    pub(crate) fn keyword(self) -> &'static str {
         FailbackMode::ALL[self as usize].0
     }
 }
@@ -181,7 +181,7 @@ impl NodeAddress {
     }
 
     /// Returns the socket address that the check with key `check` probes. `port` is the check's own port.
-    pub fn probe_endpoint(&self, check: &str, port: u16) -> SocketAddr {
+    pub(crate) fn probe_endpoint(&self, check: &str, port: u16) -> SocketAddr {
         let endpoint = self.check_endpoints.iter().find(|(key, ..)| **key == *check);
         let (ip, port_override) =
             endpoint.map_or((self.probe_ip, self.probe_port), |(_, ip, port)| (*ip, *port));
@@ -262,7 +262,7 @@ impl OverrideMasks {
 
     /// Returns the mask of addresses that no override takes out of rotation: bit n is the cluster's nth
     /// address in this family.
-    pub fn eligible_members(&self) -> u128 {
+    pub(crate) fn eligible_members(&self) -> u128 {
         u128::MAX.checked_shr(128 - self.member_count).unwrap_or(0) & !self.withdrawn
     }
 }

@@ -16,7 +16,7 @@ use steerdns_core::authority::plan::access::AdminRole;
 
 /// The remote end of an admin connection.
 #[derive(Clone, Debug)]
-pub enum AdminPeer {
+pub(crate) enum AdminPeer {
     /// A process with this user ID on the control socket. Anyone who can open the socket has full access.
     ControlSocket(Option<u32>),
     /// A client of the admin listener.
@@ -40,15 +40,15 @@ impl FromRequestParts<SharedBackend> for AdminPeer {
 
 /// A shared flag that exempts a connection from the lifetime limit while it streams events.
 #[derive(Clone, Debug, Default)]
-pub struct StreamingFlag(Arc<AtomicBool>);
+pub(crate) struct StreamingFlag(Arc<AtomicBool>);
 
 /// Keeps a connection's streaming flag set until dropped.
 #[derive(Debug)]
-pub struct StreamingGuard(StreamingFlag);
+pub(crate) struct StreamingGuard(StreamingFlag);
 
 impl StreamingFlag {
     /// Sets the flag until the returned guard is dropped.
-    pub fn set(&self) -> StreamingGuard {
+    pub(crate) fn set(&self) -> StreamingGuard {
         self.0.store(true, Ordering::Relaxed);
         StreamingGuard(self.clone())
     }
@@ -68,7 +68,7 @@ impl Drop for StreamingGuard {
 /// admin listener by an allowed host name, is not a cross-site page, and has a token if the configuration
 /// requires one.
 #[derive(Debug)]
-pub struct ReadAccess(pub AdminPeer);
+pub(crate) struct ReadAccess(pub AdminPeer);
 
 impl FromRequestParts<SharedBackend> for ReadAccess {
     type Rejection = ApiError;
@@ -81,7 +81,7 @@ impl FromRequestParts<SharedBackend> for ReadAccess {
 /// An extractor for a client that may make changes: it has a token with the `operate` role or uses the
 /// control socket. A cross-site page cannot send a token.
 #[derive(Debug)]
-pub struct OperatorAccess {
+pub(crate) struct OperatorAccess {
     peer: AdminPeer,
     token_name: Option<Arc<str>>,
 }
@@ -102,7 +102,7 @@ impl FromRequestParts<SharedBackend> for OperatorAccess {
 impl OperatorAccess {
     /// Returns the operator's identity and origin, given the `name` that the request claims. The token's name
     /// is always included, so that an operator cannot impersonate another.
-    pub fn actor(&self, name: Option<&str>) -> AuditActor {
+    pub(crate) fn actor(&self, name: Option<&str>) -> AuditActor {
         let name = name.map(str::trim).filter(|name| !name.is_empty());
         let from = match &self.peer {
             AdminPeer::ControlSocket(Some(uid)) => format!("uid {uid}"),

@@ -74,7 +74,7 @@ impl EventKind {
 
 /// A server event, serialized for subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerEvent {
+pub(crate) struct ServerEvent {
     /// The event's Unix time in milliseconds, or the previous ID plus one if that is greater. IDs therefore
     /// also increase across restarts.
     pub id: u64,
@@ -165,14 +165,14 @@ impl EventLog {
     }
 
     /// Returns the `count` most recent events, oldest first.
-    pub fn recent_events(&self, count: usize) -> Vec<Arc<ServerEvent>> {
+    pub(crate) fn recent_events(&self, count: usize) -> Vec<Arc<ServerEvent>> {
         let ring = self.lock_ring();
         ring.events.iter().skip(ring.events.len().saturating_sub(count)).cloned().collect()
     }
 
     /// Returns up to `count` events after `id`, oldest first. If some were evicted, the first event is a
     /// `lost` event.
-    pub fn events_after(&self, id: u64, count: usize) -> Vec<Arc<ServerEvent>> {
+    pub(crate) fn events_after(&self, id: u64, count: usize) -> Vec<Arc<ServerEvent>> {
         let ring = self.lock_ring();
         let newest_id = ring.events.back().map_or(ring.last_evicted_id, |event| event.id);
         // An ID from the future means that the clock was set back across a restart.
@@ -188,12 +188,12 @@ impl EventLog {
     }
 
     /// Returns the ID of the newest event, or 0 if there is none yet.
-    pub fn newest_id(&self) -> u64 {
+    pub(crate) fn newest_id(&self) -> u64 {
         self.head.borrow().id
     }
 
     /// Waits for an event newer than `id`. Returns `false` if the log is closed without one.
-    pub async fn wait_for_newer(&self, id: u64) -> bool {
+    pub(crate) async fn wait_for_newer(&self, id: u64) -> bool {
         let mut head = self.head.subscribe();
         let head = head.wait_for(|head| head.is_closed || head.id > id).await;
         head.is_ok_and(|head| head.id > id)

@@ -4,7 +4,6 @@
 //! management network.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
@@ -15,10 +14,6 @@ use super::authorization::AdminPeer;
 use super::backend::SharedBackend;
 use super::connection_limit::LimitedListener;
 use super::routes::build_router;
-
-/// The default address of the admin listener.
-pub const DEFAULT_ADDRESS: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9353);
 
 /// The connection limit. A further connection closes the oldest one that is not streaming events.
 const MAX_CONNECTIONS: usize = 64;
@@ -71,6 +66,8 @@ pub(super) fn with_drain_deadline(
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use std::sync::Arc;
 
     use serde_json::{Value, json};

@@ -10,7 +10,7 @@
 //! recent events. [`dashboard`] renders the dashboard. `background` builds large responses without delaying
 //! probes or DNS queries.
 
-pub mod authorization;
+pub(crate) mod authorization;
 pub mod backend;
 mod background;
 mod connection_limit;
@@ -21,8 +21,8 @@ pub mod error;
 pub mod events;
 pub mod explain_request;
 pub mod http;
-pub mod problem;
+pub(crate) mod problem;
 pub mod requests;
 pub mod responses;
-pub mod routes;
+pub(crate) mod routes;
 pub mod token_auth;

@@ -11,7 +11,7 @@ pub(super) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
 /// An error response of the admin API, sent as RFC 9457 problem details.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ApiError {
+pub(crate) struct ApiError {
     pub(super) status: StatusCode,
     /// The human-readable error message.
     detail: String,
@@ -21,12 +21,12 @@ pub struct ApiError {
 
 impl ApiError {
     /// Creates an error with an HTTP status and a human-readable message.
-    pub fn new(status: StatusCode, detail: impl Into<String>) -> ApiError {
+    pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> ApiError {
         ApiError { status, detail: detail.into(), header: None }
     }
 
     /// Sets the additional response header.
-    pub fn with_header(self, name: header::HeaderName, value: &'static str) -> ApiError {
+    pub(crate) fn with_header(self, name: header::HeaderName, value: &'static str) -> ApiError {
         ApiError { header: Some((name, value)), ..self }
     }
 }

@@ -75,7 +75,7 @@ impl TokenAuthenticator {
 
     /// Checks that `token` grants `required_role`. Returns the token's name, or `None` if the role requires
     /// no token.
-    pub fn authorize(
+    pub(crate) fn authorize(
         &self,
         required_role: AdminRole,
         token: Option<&str>,

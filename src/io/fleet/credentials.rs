@@ -29,7 +29,7 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use steerdns_core::base::cert_expiry;
 
 /// The validity period of a certificate.
-pub const CERT_VALIDITY: Duration = Duration::from_secs(365 * SECS_PER_DAY);
+pub(crate) const CERT_VALIDITY: Duration = Duration::from_secs(365 * SECS_PER_DAY);
 /// A certificate is renewed once it has at most this much time left. This gives the CA's server half a year
 /// to come back from an outage.
 pub const RENEWAL_WINDOW: Duration = Duration::from_secs(180 * SECS_PER_DAY);
@@ -252,7 +252,7 @@ impl FleetCredentials {
 
     /// Verifies that the owner of `certificate` signed `text`, and returns that owner. The certificate must
     /// be from the fleet CA, but may have expired.
-    pub fn verify_signature(
+    pub(crate) fn verify_signature(
         &self,
         certificate: &Base64Bytes,
         text: &str,
@@ -266,7 +266,7 @@ impl FleetCredentials {
     ///
     /// # Errors
     /// Fails if a certificate or key is corrupt.
-    pub fn build_tls_config(&self) -> Result<FleetTlsConfig, CredentialsError> {
+    pub(crate) fn build_tls_config(&self) -> Result<FleetTlsConfig, CredentialsError> {
         let stringify = |error: rustls::Error| error.to_string();
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from(self.authority.0.clone())).map_err(stringify)?;
@@ -308,7 +308,7 @@ impl FleetCredentials {
 
 /// Returns whether `signature` over `text` was made with the key of `certificate`. The caller must already
 /// have verified the certificate.
-pub fn is_valid_signature(certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
+pub(crate) fn is_valid_signature(certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
     let der = CertificateDer::from(&*certificate.0);
     let algorithm = webpki::ring::ECDSA_P256_SHA256;
     let certificate = EndEntityCert::try_from(&der);
@@ -338,7 +338,7 @@ impl PublicKeyData for MemberPublicKey {
 
 /// The mutual TLS configuration for fleet connections.
 #[derive(Clone)]
-pub struct FleetTlsConfig {
+pub(crate) struct FleetTlsConfig {
     /// The configuration for inbound connections.
     pub server: Arc<ServerConfig>,
     /// The configuration for outbound connections.
@@ -357,7 +357,7 @@ pub struct FleetSigner {
 
 impl FleetSigner {
     /// Signs `text`. Returns an empty signature if signing fails.
-    pub fn sign(&self, text: &str) -> Base64Bytes {
+    pub(crate) fn sign(&self, text: &str) -> Base64Bytes {
         let signer = self.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]);
         let signature = signer.and_then(|signer| signer.sign(text.as_bytes()).ok());
         // A P-256 key supports this scheme, and signing fails only without a random source. Other servers

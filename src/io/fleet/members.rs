@@ -16,7 +16,7 @@ use super::gossip::{GossipEntry, MAX_ENTRY_LEN};
 use super::member_state::MemberState;
 
 /// A server's votes expire this long after its last heartbeat.
-pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The votes of a server that was silent count again after this delay, which gives its probes time to
 /// rediscover nodes that it could not reach.
 const SETTLE_TIME: Duration = Duration::from_millis(8500);
@@ -26,7 +26,7 @@ const STAMP_RESET_AFTER: Duration = Duration::from_secs(15 * 60);
 /// A silent server stays listed for this long.
 const MEMBER_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of other servers that are tracked.
-pub const MAX_MEMBERS: usize = 200;
+pub(crate) const MAX_MEMBERS: usize = 200;
 /// The maximum number of values per server, which reports the load of each node. The next constant limits
 /// their total size.
 const MAX_VALUES: usize = 200_000;

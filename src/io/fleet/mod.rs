@@ -29,4 +29,4 @@ pub mod members;
 pub mod mesh;
 pub mod notification_log;
 mod oversized;
-pub mod rpc;
+pub(crate) mod rpc;

@@ -103,7 +103,7 @@ impl GitCommand {
     /// Creates a command that runs in `directory` regardless of its owner. `safe_dir` is the root of its
     /// working tree, or its bare repository. Git runs commands named in the repository's settings, so the
     /// repository's owner can run any command as the user that git runs as.
-    pub fn new_trusted(directory: &Path, safe_dir: &Path) -> GitCommand {
+    pub(crate) fn new_trusted(directory: &Path, safe_dir: &Path) -> GitCommand {
         let mut trusted = OsString::from("safe.directory=");
         trusted.push(safe_dir);
         GitCommand::new(directory).args([OsString::from("-c"), trusted])
@@ -128,7 +128,7 @@ impl GitCommand {
     }
 
     /// Runs git as another user, if one is given.
-    pub fn with_user(mut self, user: Option<&GitUser>) -> GitCommand {
+    pub(crate) fn with_user(mut self, user: Option<&GitUser>) -> GitCommand {
         if let Some(GitUser { uid, gid, home }) = user {
             self.0.uid(*uid).gid(*gid).env("HOME", home).env_remove("XDG_CONFIG_HOME");
         }
@@ -136,7 +136,7 @@ impl GitCommand {
     }
 
     /// Makes git use a separate index file.
-    pub fn with_index_file(mut self, path: &Path) -> GitCommand {
+    pub(crate) fn with_index_file(mut self, path: &Path) -> GitCommand {
         self.0.env("GIT_INDEX_FILE", path);
         self
     }
@@ -191,7 +191,7 @@ impl GitCommand {
     ///
     /// # Errors
     /// Same as [`run`](GitCommand::run).
-    pub fn run_for_line(self, limits: GitLimits<'_>) -> Result<String, GitError> {
+    pub(crate) fn run_for_line(self, limits: GitLimits<'_>) -> Result<String, GitError> {
         self.run(limits).map(|output| String::from_utf8_lossy(&output).trim_end().to_owned())
     }
 }

@@ -38,7 +38,7 @@ use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// The cache directory within the state directory. All its files can be regenerated.
-pub const CACHE_DIR: &str = "maps";
+pub(crate) const CACHE_DIR: &str = "maps";
 const DATABASES_FILE: &str = "databases.json";
 const MAP_EXTENSION: &str = "map";
 const LOCATIONS_EXTENSION: &str = "places";

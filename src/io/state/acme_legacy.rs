@@ -11,7 +11,7 @@ use steerdns_core::dns::dynamic::journal_entry::decode_hex;
 use steerdns_core::dns::wire::name::Name;
 
 /// The legacy file that stores ACME challenge records.
-pub const LEGACY_CHALLENGES_FILE: &str = "challenges.json";
+pub(crate) const LEGACY_CHALLENGES_FILE: &str = "challenges.json";
 
 /// An ACME challenge record from the legacy file.
 #[derive(Clone, Debug, PartialEq, Eq)]

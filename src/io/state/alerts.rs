@@ -13,7 +13,7 @@ use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
 
 /// The file that stores the alert state.
-pub const FILE: &str = "alerts.json";
+pub const ALERTS_FILE: &str = "alerts.json";
 
 /// Incidents that other fleet members opened, stored so that this server can resolve them. Keyed by notifier,
 /// then by the name of this server's alert group.
@@ -69,7 +69,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     if text.len() > MAX_FILE_BYTES {
         return Err(io::Error::other(too_large_message()));
     }
-    write_atomically(directory, FILE, text.as_bytes())
+    write_atomically(directory, ALERTS_FILE, text.as_bytes())
 }
 
 /// Reads the unresolved alerts, undelivered notifications and other fleet servers' incidents that the
@@ -79,7 +79,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
 /// Returns a message if the file is unusable.
 pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
     type ParsedFile = AlertsFile<StoredAlerts, Arc<Notification>>;
-    read_json(directory, FILE, "firing alerts are reported again", |file: ParsedFile| {
+    read_json(directory, ALERTS_FILE, "firing alerts are reported again", |file: ParsedFile| {
         let AlertsFile { steerdns_alerts, state: mut stored, notifications, undelivered } = file;
         check_version("alerts", steerdns_alerts)?;
         for (receiver, indices) in undelivered {
@@ -135,7 +135,7 @@ mod tests {
         let stored = sample_alerts("sin-1 is \"down\"".into());
         write_alerts(directory.path(), &stored).unwrap();
         assert_eq!(read_alerts(directory.path()).unwrap(), stored);
-        let path = directory.path().join(FILE);
+        let path = directory.path().join(ALERTS_FILE);
         let text = fs::read_to_string(&path).unwrap();
         assert_eq!(text.lines().count(), 1, "it is no larger than it must be");
         for corrupt in ["", "{}", &text[..text.len() / 2], &text.replace("_alerts\":1", "_alerts\":2")] {
@@ -155,7 +155,7 @@ mod tests {
         let stored = StoredAlerts { waiting, ..sample_alerts("sin-1".into()) };
         write_alerts(directory.path(), &stored).unwrap();
         assert_eq!(read_alerts(directory.path()).unwrap(), stored);
-        let text = fs::read_to_string(directory.path().join(FILE)).unwrap();
+        let text = fs::read_to_string(directory.path().join(ALERTS_FILE)).unwrap();
         assert_eq!(text.matches(&*first.summary).count(), 4, "each in a summary of its own and of its alert");
     }
 
@@ -164,7 +164,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let stored = sample_alerts("sin-1".into());
         let earlier = json!({ "steerdns_alerts": 1, "told": stored.reported, "waiting": stored.waiting });
-        fs::write(directory.path().join(FILE), earlier.to_string()).unwrap();
+        fs::write(directory.path().join(ALERTS_FILE), earlier.to_string()).unwrap();
         assert_eq!(read_alerts(directory.path()).unwrap(), stored);
     }
 

@@ -10,7 +10,7 @@ use super::read_bytes;
 use steerdns_core::base::private_dir;
 
 /// The current audit log file.
-pub const FILE: &str = "audit.jsonl";
+pub const AUDIT_FILE: &str = "audit.jsonl";
 /// The previous audit log file. A full log is renamed to this, replacing the older one.
 pub(super) const ROTATED_FILE: &str = "audit.1.jsonl";
 /// The size at which the log is rotated: about 15,000 changes.
@@ -18,7 +18,7 @@ const MAX_LOG_BYTES: u64 = 4 << 20;
 
 /// Appends an entry to the audit log and syncs it to disk.
 pub fn append_audit_entry(directory: &Path, entry: &Value) -> io::Result<()> {
-    let path = directory.join(FILE);
+    let path = directory.join(AUDIT_FILE);
     let mut line = entry.to_string();
     line.push('\n');
     private_dir::create_private_dir(directory)?;
@@ -41,7 +41,7 @@ pub fn append_audit_entry(directory: &Path, entry: &Value) -> io::Result<()> {
 /// Reads the `count` most recent audit log entries, oldest first.
 pub fn read_audit_entries(directory: &Path, count: usize) -> io::Result<Vec<Value>> {
     let mut entries = Vec::new();
-    for name in [FILE, ROTATED_FILE] {
+    for name in [AUDIT_FILE, ROTATED_FILE] {
         let Some(bytes) = read_bytes(&directory.join(name)).map_err(io::Error::other)? else { continue };
         let lines = bytes.rsplit(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
         entries.extend(lines.take(count - entries.len()));
@@ -81,7 +81,7 @@ mod tests {
         for number in 0..3 {
             append_audit_entry(&state_dir, &json!({ "number": number })).unwrap();
         }
-        let path = state_dir.join(FILE);
+        let path = state_dir.join(AUDIT_FILE);
         let contents = fs::read(&path).unwrap();
         fs::write(&path, &contents[..contents.len() - 3]).unwrap();
         append_audit_entry(&state_dir, &json!({ "number": 3 })).unwrap();

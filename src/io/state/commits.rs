@@ -14,7 +14,7 @@ use steerdns_core::observability::alert::git_sync::CommitPin;
 use steerdns_core::observability::alert::message::parse_rfc3339;
 
 /// The file that stores the commit state.
-pub const FILE: &str = "commits.json";
+pub const COMMITS_FILE: &str = "commits.json";
 
 /// The persisted state of the followed repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()>
     });
     write_json(
         directory,
-        FILE,
+        COMMITS_FILE,
         &CommitsFile { steerdns_commits: FORMAT_VERSION, good: stored.known_good.clone(), pin },
     )
 }
@@ -67,7 +67,7 @@ pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()>
 /// Returns a message if the file is unusable.
 pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
     let consequence = "no commit is pinned, and none is known to roll back to";
-    read_json(directory, FILE, consequence, |file: CommitsFile| {
+    read_json(directory, COMMITS_FILE, consequence, |file: CommitsFile| {
         check_version("commits", file.steerdns_commits)?;
         let pin = file.pin.map(|row| CommitPin {
             id: row.commit,
@@ -79,7 +79,7 @@ pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
     })
 }
 
-/// Recovers the pinned commit from the audit log, for when [`FILE`] is lost. `entries` are oldest first, and
+/// Recovers the pinned commit from the audit log, for when [`COMMITS_FILE`] is lost. `entries` are oldest first, and
 /// `active_commit` is the commit that was served last. Returns `None` if the log records neither a pin nor
 /// its removal, and `Some(None)` if no commit is pinned.
 pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) -> Option<Option<CommitPin>> {
@@ -170,9 +170,9 @@ mod tests {
         let stored = StoredCommits { known_good: vec!["c".into(), "b".into()], pin: Some(pin) };
         write_commits(directory.path(), &stored).unwrap();
         assert_eq!(read_commits(directory.path()).unwrap(), stored);
-        let text = fs::read_to_string(directory.path().join(FILE)).unwrap();
+        let text = fs::read_to_string(directory.path().join(COMMITS_FILE)).unwrap();
         for corrupt in ["", "{}", &text[..text.len() / 2], &text.replace("_commits\": 1", "_commits\": 2")] {
-            fs::write(directory.path().join(FILE), corrupt).unwrap();
+            fs::write(directory.path().join(COMMITS_FILE), corrupt).unwrap();
             let message = read_commits(directory.path()).unwrap_err();
             assert!(message.ends_with("none is known to roll back to"), "{message}");
         }

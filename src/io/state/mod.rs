@@ -30,11 +30,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use acme_legacy::{LEGACY_CHALLENGES_FILE, LegacyChallenge, read_legacy_challenges};
-pub use alerts::{FILE as ALERTS, PeerIncidents, StoredAlerts, read_alerts, write_alerts};
-pub use audit::{FILE as AUDIT, append_audit_entry, read_audit_entries};
+pub(crate) use acme_legacy::LEGACY_CHALLENGES_FILE;
+pub use acme_legacy::{LegacyChallenge, read_legacy_challenges};
+pub use alerts::{ALERTS_FILE, PeerIncidents, StoredAlerts, read_alerts, write_alerts};
+pub use audit::{AUDIT_FILE, append_audit_entry, read_audit_entries};
 pub use commits::{
-    FILE as COMMITS, StoredCommits, read_commits, recover_good_commits_from_audit, recover_pin_from_audit,
+    COMMITS_FILE, StoredCommits, read_commits, recover_good_commits_from_audit, recover_pin_from_audit,
     write_commits,
 };
 pub use dnssec_keys::{
@@ -73,10 +74,10 @@ pub const PERSISTENT_FILES: [&str; 17] = [
     VERDICTS_FILE,
     COOKIE_SECRET_FILE,
     SERIALS_FILE,
-    alerts::FILE,
-    audit::FILE,
+    ALERTS_FILE,
+    AUDIT_FILE,
     audit::ROTATED_FILE,
-    commits::FILE,
+    COMMITS_FILE,
     failbacks::FAILBACKS_FILE,
     fleet::CREDENTIALS_FILE,
     fleet::FLEET_STATE_FILE,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use super::{
-    ALERTS, COMMITS, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, FAILBACKS_FILE, FLEET_COMMANDS_FILE,
+    ALERTS_FILE, COMMITS_FILE, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, FAILBACKS_FILE, FLEET_COMMANDS_FILE,
     FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, SERIALS_FILE, VERDICTS_FILE, demand, parent_ds, path_baselines,
     read_alerts, read_commits, read_cookie_secret, read_failbacks, read_fleet_commands, read_fleet_state,
     read_legacy_challenges, read_parent_ds, read_serials, read_verdicts,
@@ -38,12 +38,12 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
         Some("serials begin anew; transfer zones again at secondaries that have a higher one"),
     ),
     (
-        ALERTS,
+        ALERTS_FILE,
         |state_dir, _| read_alerts(state_dir).map(drop),
         Some("alerts that still stand are sent again, and the ends of others may be missing"),
     ),
     (
-        COMMITS,
+        COMMITS_FILE,
         |state_dir, _| read_commits(state_dir).map(drop),
         Some("`steerdns status` shows whether the commit of a rollback is still pinned"),
     ),
@@ -125,7 +125,7 @@ mod tests {
         let (state_dir, now) = (directory.path(), SystemTime::UNIX_EPOCH);
         assert_eq!(quarantine_corrupt_files(state_dir, now), [], "a new state directory is not damaged");
         write_commits(state_dir, &StoredCommits::default()).unwrap();
-        let others = || CHECKED_FILES.iter().map(|(file, ..)| *file).filter(|file| *file != COMMITS);
+        let others = || CHECKED_FILES.iter().map(|(file, ..)| *file).filter(|file| *file != COMMITS_FILE);
         for garbage in ["", "{ \"a\": [1, ", "[[1], 2]", "\"x\"", "\0\0\0\0"] {
             others().for_each(|file| fs::write(state_dir.join(file), garbage).unwrap());
             let found = quarantine_corrupt_files(state_dir, now);
@@ -136,6 +136,6 @@ mod tests {
             }
             assert_eq!(quarantine_corrupt_files(state_dir, now), []);
         }
-        assert!(state_dir.join(COMMITS).exists());
+        assert!(state_dir.join(COMMITS_FILE).exists());
     }
 }

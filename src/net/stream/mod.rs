@@ -94,7 +94,7 @@ pub struct ConnectionCounters {
 
 impl ConnectionCounters {
     /// Returns the number of open connections across all threads.
-    pub fn count_open(threads: &[Arc<ConnectionCounters>]) -> u64 {
+    pub(crate) fn count_open(threads: &[Arc<ConnectionCounters>]) -> u64 {
         // Read `closed` first, so that a connection opened in the meantime cannot make the difference
         // negative.
         let closed: u64 = threads.iter().map(|thread| thread.closed.count()).sum();

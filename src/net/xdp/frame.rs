@@ -12,17 +12,17 @@ use std::net::{IpAddr, SocketAddr};
 /// The EtherTypes of VLAN tags: IEEE 802.1Q and 802.1ad.
 pub const VLAN_ETHERTYPES: [u16; 2] = [0x8100, 0x88a8];
 /// The maximum number of VLAN tags in a frame.
-pub const MAX_VLAN_TAGS: usize = 2;
+pub(crate) const MAX_VLAN_TAGS: usize = 2;
 /// The EtherType of IPv4.
-pub const ETHERTYPE_IPV4: u16 = 0x0800;
+pub(crate) const ETHERTYPE_IPV4: u16 = 0x0800;
 /// The EtherType of IPv6.
-pub const ETHERTYPE_IPV6: u16 = 0x86dd;
+pub(crate) const ETHERTYPE_IPV6: u16 = 0x86dd;
 /// The IP protocol number of UDP.
-pub const UDP_PROTOCOL: u8 = 17;
+pub(crate) const UDP_PROTOCOL: u8 = 17;
 /// The first byte (version and IHL) of an IPv4 header without options.
-pub const IPV4_VERSION_IHL: u8 = 0x45;
+pub(crate) const IPV4_VERSION_IHL: u8 = 0x45;
 /// The bits in the fourth 16-bit word of an IPv4 header that are set only in fragments: MF and the offset.
-pub const FRAGMENT_BITS: u16 = 0x3fff;
+pub(crate) const FRAGMENT_BITS: u16 = 0x3fff;
 
 /// The length of an Ethernet header without VLAN tags.
 pub const ETHERNET_HEADER_LEN: usize = 14;

@@ -28,7 +28,7 @@ pub struct XdpInterface {
 
 impl XdpInterface {
     /// Looks up the interface called `name` and checks that it is suitable for XDP. Needs no capabilities.
-    pub fn lookup(name: &str) -> Result<XdpInterface, XdpError> {
+    pub(crate) fn lookup(name: &str) -> Result<XdpInterface, XdpError> {
         let to_xdp_error = |error: io::Error| match error.raw_os_error() {
             Some(libc::ENODEV) => XdpError::NoInterface,
             _ => XdpError::Syscall("the interface cannot be examined", error),

@@ -14,7 +14,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_io::admin::backend::{AuditActor, AuditContext};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::token_auth::AuthFailureReport;
-use steerdns_io::state::{self, AUDIT};
+use steerdns_io::state::{self, AUDIT_FILE};
 
 /// Maximum number of entries buffered while the disk is unwritable. Beyond that, the oldest are dropped.
 const MAX_PENDING_ENTRIES: usize = 10_000;
@@ -67,7 +67,7 @@ impl AuditLog {
                 lock_ignore_poison(&pending).pop_front();
             }
         };
-        if self.state_writer.write_blocking(AUDIT, write).is_err() {
+        if self.state_writer.write_blocking(AUDIT_FILE, write).is_err() {
             tracing::error!(target: "steerdns::server::clerk", "the audit log cannot be written, and lacks a change until then: {entry}");
         }
     }

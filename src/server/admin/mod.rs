@@ -1,9 +1,9 @@
 //! Starts the admin listener and the control socket. `backend` connects their routes to the server.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-pub mod audit_log;
+pub(crate) mod audit_log;
 pub(crate) mod backend;
-pub mod world_map;
+pub(crate) mod world_map;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -11,7 +11,7 @@
 //! waits for it and no change can be lost in transit.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-pub mod notifiers;
+pub(crate) mod notifiers;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::alert::unlocated::UnlocatedMonitor;
 use steerdns_io::admin::events::EventKind;
 use steerdns_io::load::LoadedConfig;
-use steerdns_io::state::{self, ALERTS, StoredAlerts};
+use steerdns_io::state::{self, ALERTS_FILE, StoredAlerts};
 
 /// How often alert conditions are evaluated. A problem that ends sooner needs no alert.
 const EVAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -364,7 +364,7 @@ impl AlertStatePersister {
         }
         self.last = Arc::new(current);
         let (state_dir, stored) = (self.state_dir.clone(), Arc::clone(&self.last));
-        self.state_writer.enqueue(ALERTS, move || {
+        self.state_writer.enqueue(ALERTS_FILE, move || {
             state::write_alerts(&state_dir, &stored).map_err(|error| error.to_string())
         });
     }

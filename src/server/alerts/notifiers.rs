@@ -30,7 +30,7 @@ struct RunningNotifier {
 
 impl NotifierSet {
     /// Creates an empty set of alert delivery tasks; `reconfigure` starts them. They count deliveries in
-    /// `current` and record them in `history_writer`.
+    /// `active_alerts` and record them in `history_writer`.
     pub(crate) fn new(active_alerts: Arc<ActiveAlerts>, history_writer: Arc<HistoryWriter>) -> NotifierSet {
         NotifierSet {
             active_alerts,

@@ -33,7 +33,7 @@ use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 /// The name of the last known good archive in the state directory.
-pub const LAST_GOOD_FILE: &str = "last-good.tar";
+pub(crate) const LAST_GOOD_FILE: &str = "last-good.tar";
 
 /// Archives the active configuration in the state directory, as a fallback for a later start with invalid
 /// files. `seen` describes the files as they were loaded, and `unusable` lists those whose last good version
@@ -41,7 +41,7 @@ pub const LAST_GOOD_FILE: &str = "last-good.tar";
 ///
 /// # Errors
 /// Usually, a file has changed since it was loaded. The old archive is then left in place.
-pub fn save_last_good(
+pub(crate) fn save_last_good(
     server: &ServerConfig,
     seen: &FileStamps,
     commit: Option<&GitCommit>,
@@ -105,7 +105,7 @@ fn is_in_repository(server: &ServerConfig, path: &Path) -> bool {
 
 /// The archived last known good configuration for one steerdns.toml.
 #[derive(Debug)]
-pub struct LastGoodConfig {
+pub(crate) struct LastGoodConfig {
     archive: BackupArchive,
     /// The local path of each file, in archive order.
     paths: Vec<PathBuf>,
@@ -132,7 +132,7 @@ fn read_config_lossy(config: &Path) -> String {
 
 /// Returns a hint that says where [`find_last_good`] looked, or `None` if steerdns.toml sets the state
 /// directory explicitly.
-pub fn search_hint(config: &Path) -> Option<String> {
+pub(crate) fn search_hint(config: &Path) -> Option<String> {
     let source = SourceFile { path: config.to_string_lossy().into(), text: read_config_lossy(config) };
     if server::extract_state_dir(&source).is_some() {
         return None;
@@ -150,7 +150,7 @@ pub fn search_hint(config: &Path) -> Option<String> {
 ///
 /// # Errors
 /// The archive is unusable.
-pub fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, String> {
+pub(crate) fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, String> {
     for path in
         candidate_state_dirs(config, read_config_lossy(config)).map(|state| state.join(LAST_GOOD_FILE))
     {
@@ -190,7 +190,7 @@ fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, 
 ///
 /// Returns `None` if the operator's own files also have errors, or if no different version of the unusable
 /// files is stored.
-pub fn with_last_good_data<T>(
+pub(crate) fn with_last_good_data<T>(
     loader: ConfigLoader<'_>,
     diagnostics: &[Diagnostic],
     read: impl FnOnce(ConfigLoader<'_>) -> T,
@@ -237,12 +237,12 @@ impl LastGoodConfig {
     }
 
     /// Returns whether the last good version of a file is non-empty.
-    pub fn has_content(&self, path: &Path) -> bool {
+    pub(crate) fn has_content(&self, path: &Path) -> bool {
         self.read_file(path).is_some_and(|bytes| has_content(&bytes))
     }
 
     /// Returns when the archive was written, as Unix time.
-    pub fn created_at(&self) -> Duration {
+    pub(crate) fn created_at(&self) -> Duration {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }
 
@@ -251,7 +251,7 @@ impl LastGoodConfig {
     ///
     /// # Errors
     /// The configuration is invalid, for example after an upgrade or because its repository is gone.
-    pub fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
+    pub(crate) fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
         let (archive_fs, server) = (ArchiveFs::new(&self.archive, &self.paths), &self.server);
         let file = |path: &Path| match is_geoip_database(server, path) || is_in_repository(server, path) {
             true => read_file(path),

@@ -12,7 +12,7 @@
 mod archive;
 mod archive_fs;
 mod entry_path;
-pub mod last_good;
+pub(crate) mod last_good;
 mod owner;
 mod restore;
 mod save;

@@ -351,7 +351,7 @@ impl RestorePlan {
             let result = bytes.and_then(|bytes| self.write_temp_file(path, &bytes, owner, created));
             result.map_err(|error| format!("`{}` cannot be written: {error}", path.display()))
         };
-        let log = self.state_dir.join(state::AUDIT);
+        let log = self.state_dir.join(state::AUDIT_FILE);
         for (index, path) in self.paths.iter().enumerate().filter(|(_, path)| !skipped.contains(&&***path)) {
             let mut bytes = self.archive.read_file(index);
             if *path == log {

@@ -13,15 +13,15 @@ use steerdns_core::observability::alert::git_sync::{CommitPin, short_commit_id};
 use steerdns_io::fleet::commands::{FleetCommand, SignedCommand};
 use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::mirror::GitMirror;
-use steerdns_io::state::{self, COMMITS, StoredCommits};
+use steerdns_io::state::{self, COMMITS_FILE, StoredCommits};
 
 /// Reads from the state directory which git commits loaded successfully and which one, if any, a rollback
 /// pinned. If that file is lost, reconstructs them from the audit log, stored fleet commands and `mirror`.
 pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCommits {
     let read = state::read_commits(state_dir);
-    let is_damaged = read.is_err() || state_dir.join(format!("{COMMITS}.unusable")).exists();
+    let is_damaged = read.is_err() || state_dir.join(format!("{COMMITS_FILE}.unusable")).exists();
     match read {
-        Ok(stored) if state_dir.join(COMMITS).exists() => return stored,
+        Ok(stored) if state_dir.join(COMMITS_FILE).exists() => return stored,
         _ => {}
     }
     let audit_entries = state::read_audit_entries(state_dir, usize::MAX).unwrap_or_default();
@@ -30,7 +30,7 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
         .or_else(|| pin_from_fleet_commands(state_dir))
         .unwrap_or_else(|| active.filter(|_| is_damaged).and_then(|id| infer_pin_from_mirror(id, mirror)));
     if let Some(pin) = &pin {
-        tracing::error!(target: "steerdns::server::pinned", commit = %pin.id, "{COMMITS} is lost, but commit {} was pinned, and stays so", short_commit_id(&pin.id));
+        tracing::error!(target: "steerdns::server::pinned", commit = %pin.id, "{COMMITS_FILE} is lost, but commit {} was pinned, and stays so", short_commit_id(&pin.id));
     }
     StoredCommits { known_good: state::recover_good_commits_from_audit(&audit_entries), pin }
 }
@@ -60,7 +60,7 @@ fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
 fn infer_pin_from_mirror(active: String, mirror: &GitMirror) -> Option<CommitPin> {
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let newest = mirror.branch_tip(limit).ok()?;
-    let reason: Arc<str> = format!("{COMMITS} was damaged, and may have had a pin").into();
+    let reason: Arc<str> = format!("{COMMITS_FILE} was damaged, and may have had a pin").into();
     (newest != active).then(|| CommitPin {
         id: active.into(),
         operator: "steerdns".into(),

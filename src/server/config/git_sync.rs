@@ -38,7 +38,7 @@ use steerdns_io::admin::events::EventKind;
 use steerdns_io::admin::requests::RollbackRequest;
 use steerdns_io::git::command::{GitError, GitLimits};
 use steerdns_io::git::mirror::GitMirror;
-use steerdns_io::state::{self, COMMITS, StoredCommits};
+use steerdns_io::state::{self, COMMITS_FILE, StoredCommits};
 
 /// Timeout for one git command. It allows for the first fetch of a large repository over a slow link.
 pub(crate) const GIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -202,7 +202,7 @@ impl GitSync {
         if pin.is_none() && !good.contains(active) {
             // This is the first commit, or the process exited before recording it.
             self.record_good_commit();
-        } else if !self.state_dir.join(COMMITS).exists() {
+        } else if !self.state_dir.join(COMMITS_FILE).exists() {
             let _ = self.persist_commits();
         }
         let interval = self.mirror.settings().interval;
@@ -438,7 +438,7 @@ impl GitSync {
         let GitSyncState { good_commits: good, pin, .. } = &self.status;
         let (state_dir, stored) =
             (self.state_dir.clone(), StoredCommits { known_good: good.clone(), pin: pin.clone() });
-        self.state_writer.write_blocking(COMMITS, move || {
+        self.state_writer.write_blocking(COMMITS_FILE, move || {
             state::write_commits(&state_dir, &stored).map_err(|error| error.to_string())
         })
     }

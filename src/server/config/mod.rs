@@ -1,11 +1,11 @@
 //! Loads and reloads the configuration, from disk or from a Git repository.
 
-pub mod file_watcher;
-pub mod git_pin;
-pub mod git_sync;
+pub(crate) mod file_watcher;
+pub(crate) mod git_pin;
+pub(crate) mod git_sync;
 pub mod initial_config;
 pub mod load;
-pub mod post_load;
-pub mod reload;
-pub mod removal_guard;
-pub mod rollback;
+pub(crate) mod post_load;
+pub(crate) mod reload;
+pub(crate) mod removal_guard;
+pub(crate) mod rollback;

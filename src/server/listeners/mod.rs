@@ -1,12 +1,12 @@
 //! Binds the DNS sockets and starts the threads that serve them.
 
-pub mod cookie_secret;
+pub(crate) mod cookie_secret;
 pub mod early_serve;
-pub mod query_log;
-pub mod slow_path;
-pub mod tls;
+pub(crate) mod query_log;
+pub(crate) mod slow_path;
+pub(crate) mod tls;
 #[cfg(unix)]
-pub mod tsig_log;
+pub(crate) mod tsig_log;
 #[cfg_attr(not(target_os = "linux"), path = "no_xdp.rs")]
 pub mod xdp;
 

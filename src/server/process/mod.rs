@@ -1,11 +1,11 @@
 //! Process-level concerns: threads, privileges, the clock check, the status line, the open file limit, and
 //! the standard Prometheus `process_*` metrics.
 
-pub mod clock_check;
+pub(crate) mod clock_check;
 #[cfg(unix)]
 pub mod privileges;
-pub mod status_line;
-pub mod threads;
+pub(crate) mod status_line;
+pub(crate) mod threads;
 
 use crate::traffic::prober::MAX_CONCURRENT_PROBES;
 use steerdns_config::server::ServerConfig;

@@ -2,9 +2,9 @@
 //! snapshots, and reports state changes.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-pub mod event_log;
-pub mod handle;
-pub mod requests;
+pub(crate) mod event_log;
+pub(crate) mod handle;
+pub(crate) mod requests;
 
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;

@@ -12,7 +12,7 @@ use steerdns_net::{quic, stream};
 
 /// The counters and state of the encrypted listeners.
 #[derive(Debug, Default)]
-pub struct EncryptedStats {
+pub(crate) struct EncryptedStats {
     /// The addresses that serve HTTP.
     pub https_addresses: Vec<SocketAddr>,
     /// One message for each listener address that is closed, and since when in Unix time.

@@ -1,11 +1,11 @@
 //! Server-wide counters and measurements, for `/metrics` and `/status`.
 
-pub mod encrypted;
+pub(crate) mod encrypted;
 mod metrics;
-pub mod status;
-pub mod udp;
-pub mod updates;
-pub mod write_errors;
+pub(crate) mod status;
+pub(crate) mod udp;
+pub(crate) mod updates;
+pub(crate) mod write_errors;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -166,12 +166,12 @@ impl ServerStats {
     }
 
     /// Returns the current problems with signed zones.
-    pub fn zone_faults(&self) -> Vec<SigningFault> {
+    pub(crate) fn zone_faults(&self) -> Vec<SigningFault> {
         lock_ignore_poison(&self.zone_faults).clone()
     }
 
     /// Replaces the problems with signed zones. An ongoing problem keeps its start time.
-    pub fn set_zone_faults(&self, mut faults: Vec<SigningFault>) {
+    pub(crate) fn set_zone_faults(&self, mut faults: Vec<SigningFault>) {
         let mut current = lock_ignore_poison(&self.zone_faults);
         for fault in &mut faults {
             let last = current.iter().find(|last| (&last.zone, last.kind) == (&fault.zone, fault.kind));
@@ -181,23 +181,23 @@ impl ServerStats {
     }
 
     /// Locks and returns the record of which version of each zone the secondaries have.
-    pub fn secondaries(&self) -> MutexGuard<'_, SecondaryMonitor> {
+    pub(crate) fn secondaries(&self) -> MutexGuard<'_, SecondaryMonitor> {
         lock_ignore_poison(&self.secondaries)
     }
 
     /// Returns the secondaries that are out of date.
-    pub fn lagging_secondaries(&self) -> Vec<LaggingSecondary> {
+    pub(crate) fn lagging_secondaries(&self) -> Vec<LaggingSecondary> {
         lock_ignore_poison(&self.lagging_secondaries).clone()
     }
 
     /// Sets the secondaries that are out of date.
-    pub fn set_lagging_secondaries(&self, lagging: Vec<LaggingSecondary>) {
+    pub(crate) fn set_lagging_secondaries(&self, lagging: Vec<LaggingSecondary>) {
         *lock_ignore_poison(&self.lagging_secondaries) = lagging;
     }
 
     /// Returns how many answers were steered to a cluster, summed over all threads, for each counter ID (a
     /// combination of zone, service and cluster).
-    pub fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
+    pub(crate) fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
         for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.query_counters)).steered_counts() {
             *counts.entry(id).or_default() += count;
@@ -206,54 +206,54 @@ impl ServerStats {
     }
 
     /// Returns the log of recent events.
-    pub fn events(&self) -> &Arc<EventLog> {
+    pub(crate) fn events(&self) -> &Arc<EventLog> {
         &self.events
     }
 
     /// Sets the Unix time at which the server started.
-    pub fn with_start_time(self, unix_time: Duration) -> ServerStats {
+    pub(crate) fn with_start_time(self, unix_time: Duration) -> ServerStats {
         ServerStats { started_unix: unix_time, ..self }
     }
 
     /// Converts an instant to Unix time.
-    pub fn to_unix_time(&self, instant: Instant) -> Duration {
+    pub(crate) fn to_unix_time(&self, instant: Instant) -> Duration {
         self.started_unix + instant.saturating_duration_since(self.started)
     }
 
     /// Returns the current alerts and notification counters.
-    pub fn alerts(&self) -> &Arc<ActiveAlerts> {
+    pub(crate) fn alerts(&self) -> &Arc<ActiveAlerts> {
         &self.alerts
     }
 
     /// Returns the dnstap message counters.
-    pub fn dnstap(&self) -> &Arc<dnstap::DnstapCounters> {
+    pub(crate) fn dnstap(&self) -> &Arc<dnstap::DnstapCounters> {
         &self.dnstap
     }
 
     /// Returns the results of authenticated UPDATEs.
-    pub fn updates(&self) -> &UpdateStats {
+    pub(crate) fn updates(&self) -> &UpdateStats {
         &self.updates
     }
 
     /// Returns the counters of requests that failed authentication.
-    pub fn auth_failures(&self) -> &Arc<AuthFailureTracker> {
+    pub(crate) fn auth_failures(&self) -> &Arc<AuthFailureTracker> {
         &self.auth_failures
     }
 
     /// Counts a logged query.
-    pub fn count_logged_query(&self) {
+    pub(crate) fn count_logged_query(&self) {
         self.query_log[0].increment();
     }
 
     /// Counts queries that were dropped because the dnstap or query log queue was full. A dnstap query counts
     /// twice, to include its response.
-    pub fn count_dropped_queries(&self, [dnstap, log]: [u64; 2]) {
+    pub(crate) fn count_dropped_queries(&self, [dnstap, log]: [u64; 2]) {
         self.dnstap.dropped.add(2 * dnstap);
         self.query_log[1].add(log);
     }
 
     /// Returns the key of the cluster whose answers are counted under `id`.
-    pub fn cluster_key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
+    pub(crate) fn cluster_key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
         lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
     }
 
@@ -265,14 +265,14 @@ impl ServerStats {
     }
 
     /// Stores the active GeoIP databases and geofeeds, and the databases' build times.
-    pub fn set_geo_sources(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
+    pub(crate) fn set_geo_sources(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
         *lock_ignore_poison(&self.geo_sources) = sources.into();
         *lock_ignore_poison(&self.database_ages) = databases;
     }
 
     /// Stores the third-party files (such as GeoIP databases) that a configuration load could not use, and
     /// returns them with the time at which each first became unusable.
-    pub fn set_unusable_files(&self, mut faults: Vec<FileFault>) -> Vec<FileFault> {
+    pub(crate) fn set_unusable_files(&self, mut faults: Vec<FileFault>) -> Vec<FileFault> {
         let mut last = lock_ignore_poison(&self.unusable_files);
         for fault in &mut faults {
             let previous = last.iter().find(|previous| previous.file == fault.file);
@@ -283,23 +283,23 @@ impl ServerStats {
     }
 
     /// Returns the GeoIP databases in use, with their build times.
-    pub fn database_ages(&self) -> Vec<DatabaseBuildDate> {
+    pub(crate) fn database_ages(&self) -> Vec<DatabaseBuildDate> {
         lock_ignore_poison(&self.database_ages).clone()
     }
 
     /// Returns the tracker of state files that cannot be written.
-    pub fn write_errors(&self) -> &WriteErrorTracker {
+    pub(crate) fn write_errors(&self) -> &WriteErrorTracker {
         &self.write_errors
     }
 
     /// Returns the state files that were corrupt at startup, each with a description of what was lost.
-    pub fn corrupt_state_files(&self) -> Vec<FileFault> {
+    pub(crate) fn corrupt_state_files(&self) -> Vec<FileFault> {
         lock_ignore_poison(&self.corrupt_state_files).clone()
     }
 
     /// Records a state file that was corrupt at startup. `message` names the file and says what was lost.
     /// `now` is Unix time.
-    pub fn record_corrupt_file(&self, file: &str, message: &str, now: Duration) {
+    pub(crate) fn record_corrupt_file(&self, file: &str, message: &str, now: Duration) {
         lock_ignore_poison(&self.corrupt_state_files).push(FileFault {
             file: file.into(),
             since: now,
@@ -309,7 +309,7 @@ impl ServerStats {
 
     /// Stores the balancer's latest results under `plan`, for status and metrics: its adjustments to the
     /// cluster preference orders, and the measured latency and loss to each cluster.
-    pub fn set_balance(
+    pub(crate) fn set_balance(
         &self,
         plan: &Arc<Plan>,
         reranking: &Arc<RankAdjustments>,
@@ -321,19 +321,23 @@ impl ServerStats {
 
     /// Returns the measured latency and loss from this server to each cluster of `plan`, in cluster order.
     /// The result is empty if nothing has been measured under that plan yet.
-    pub fn cluster_paths(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
+    pub(crate) fn cluster_paths(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
         let balance = lock_ignore_poison(&self.balance);
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, plan));
         balance.map(|balance| balance.paths.clone()).unwrap_or_default()
     }
 
     /// Returns the active GeoIP databases and geofeeds.
-    pub fn geo_sources(&self) -> Arc<ActiveGeoSources> {
+    pub(crate) fn geo_sources(&self) -> Arc<ActiveGeoSources> {
         Arc::clone(&lock_ignore_poison(&self.geo_sources))
     }
 
     /// Creates and registers the counters for a new query thread.
-    pub fn register_query_counters(&self, transport: Transport, family: IpFamily) -> Arc<QueryCounters> {
+    pub(crate) fn register_query_counters(
+        &self,
+        transport: Transport,
+        family: IpFamily,
+    ) -> Arc<QueryCounters> {
         let counters = Arc::new(QueryCounters::new(transport, family));
         lock_ignore_poison(&self.query_counters).push(Arc::clone(&counters));
         counters
@@ -341,7 +345,7 @@ impl ServerStats {
 
     /// Returns one address for each client network that sent steered queries in the last `minutes`, as far as
     /// the threads still remember. `unix_secs` is the current time.
-    pub fn recent_client_networks(&self, minutes: u16, unix_secs: u64) -> Vec<IpAddr> {
+    pub(crate) fn recent_client_networks(&self, minutes: u16, unix_secs: u64) -> Vec<IpAddr> {
         let all_counters = lock_ignore_poison(&self.query_counters).clone();
         all_counters
             .iter()
@@ -352,23 +356,23 @@ impl ServerStats {
     }
 
     /// Registers a UDP socket whose kernel drops should be reported.
-    pub fn register_udp_socket(&self, socket: &Arc<UdpSocket>) {
+    pub(crate) fn register_udp_socket(&self, socket: &Arc<UdpSocket>) {
         lock_ignore_poison(&self.sockets).push(Arc::clone(socket));
     }
 
     /// Returns the stats of the UDP engine.
-    pub fn udp(&self) -> &Arc<UdpStats> {
+    pub(crate) fn udp(&self) -> &Arc<UdpStats> {
         &self.udp
     }
 
     /// Registers the TCP connection counters of a thread.
-    pub fn register_tcp_counters(&self, counts: &Arc<ConnectionCounters>) {
+    pub(crate) fn register_tcp_counters(&self, counts: &Arc<ConnectionCounters>) {
         lock_ignore_poison(&self.tcp_counters).push(Arc::clone(counts));
     }
 
     /// Returns how many answers have been steered to a cluster since startup, and how many of those were for
     /// clients without a known location.
-    pub fn answer_counts(&self) -> AnswerCounts {
+    pub(crate) fn answer_counts(&self) -> AnswerCounts {
         let all_counters = lock_ignore_poison(&self.query_counters);
         let [located, unlocated] = [0, 1].map(|index| {
             all_counters.iter().map(|counters| counters.by_location[index].count()).sum::<u64>()
@@ -377,49 +381,49 @@ impl ServerStats {
     }
 
     /// Returns how many queries the slow path rejected.
-    pub fn slow_path_rejections(&self) -> u64 {
+    pub(crate) fn slow_path_rejections(&self) -> u64 {
         lock_ignore_poison(&self.query_counters).iter().map(|counters| counters.slow_path_rejections()).sum()
     }
 
     /// Registers the encrypted listeners.
-    pub fn set_encrypted_listeners(&self, encrypted: EncryptedStats) {
+    pub(crate) fn set_encrypted_listeners(&self, encrypted: EncryptedStats) {
         // A server opens them only once.
         let _ = self.encrypted.set(encrypted);
     }
 
     /// Returns the certificate of the encrypted listeners, or `None` if they need none.
-    pub fn certificate(&self) -> Option<&CertResolver> {
+    pub(crate) fn certificate(&self) -> Option<&CertResolver> {
         self.encrypted.get()?.identity.as_deref()
     }
 
     /// Locks and returns the detector of a wrong system clock, which collects evidence from probed nodes and
     /// state files.
-    pub fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {
+    pub(crate) fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {
         lock_ignore_poison(&self.clock_monitor)
     }
 
     /// Returns why some encrypted listener addresses are closed, and since when in Unix time.
-    pub fn listener_errors(&self) -> Option<&(Vec<Arc<str>>, Duration)> {
+    pub(crate) fn listener_errors(&self) -> Option<&(Vec<Arc<str>>, Duration)> {
         Some(&self.encrypted.get()?.listener_errors)
     }
 
     /// Returns the addresses of the HTTPS listener.
-    pub fn https_addresses(&self) -> &[SocketAddr] {
+    pub(crate) fn https_addresses(&self) -> &[SocketAddr] {
         self.encrypted.get().map_or(&[], |encrypted| &encrypted.https_addresses)
     }
 
     /// Records a report, sent by the prober at `sent_at`, that its probes are `lag` behind schedule.
-    pub fn record_probe_lag(&self, sent_at: Instant, lag: Duration, now: Instant) {
+    pub(crate) fn record_probe_lag(&self, sent_at: Instant, lag: Duration, now: Instant) {
         lock_ignore_poison(&self.probe_lag).record_report(sent_at, lag, now);
     }
 
     /// Returns the worst delay of probes and verdicts in the last few seconds.
-    pub fn probe_lag(&self, now: Instant) -> Duration {
+    pub(crate) fn probe_lag(&self, now: Instant) -> Duration {
         lock_ignore_poison(&self.probe_lag).max_recent_delay(now)
     }
 
     /// Counts a probe result.
-    pub fn record_probe_result(&self, result: &TargetResult) {
+    pub(crate) fn record_probe_result(&self, result: &TargetResult) {
         self.health.record_result(result);
     }
 
@@ -431,12 +435,12 @@ impl ServerStats {
 
     /// Counts the failure of a probed node that is removed from answers late, because this server had frozen
     /// its health verdicts while it was cut off from the network. `now` is when the answers changed.
-    pub fn record_delayed_failure(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
+    pub(crate) fn record_delayed_failure(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
         self.health.record_removal(spec, failure, now);
     }
 
     /// Counts an accepted or rejected reload.
-    pub fn record_reload(&self, is_accepted: bool, now: Instant) {
+    pub(crate) fn record_reload(&self, is_accepted: bool, now: Instant) {
         self.reloads.counts[usize::from(!is_accepted)].increment();
         self.reloads.is_rejected.store(!is_accepted, Ordering::Relaxed);
         if is_accepted {
@@ -445,17 +449,17 @@ impl ServerStats {
     }
 
     /// Stores the state of the tracked git repository.
-    pub fn set_repository_state(&self, repository: GitSyncState) {
+    pub(crate) fn set_repository_state(&self, repository: GitSyncState) {
         *lock_ignore_poison(&self.repository) = Some(Arc::new(repository));
     }
 
     /// Returns the state of the tracked git repository, if any.
-    pub fn repository_state(&self) -> Option<Arc<GitSyncState>> {
+    pub(crate) fn repository_state(&self) -> Option<Arc<GitSyncState>> {
         lock_ignore_poison(&self.repository).clone()
     }
 
     /// Counts a git fetch.
-    pub fn record_fetch(&self, is_success: bool) {
+    pub(crate) fn record_fetch(&self, is_success: bool) {
         self.fetches[usize::from(!is_success)].increment();
     }
 }

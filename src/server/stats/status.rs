@@ -137,7 +137,7 @@ impl ServerStats {
     }
 
     /// Returns the status of all runtime overrides, with scheduled ones last.
-    pub fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
+    pub(crate) fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
         let to_status = |live_override: &Arc<RuntimeOverride>| status::OverrideStatus {
             is_persisted: !self.write_errors().is_change_unsaved(OVERRIDES_FILE, live_override.since),
             ..override_status(live_override, &snapshot.plan, now)
@@ -152,7 +152,7 @@ impl ServerStats {
 
 /// Returns the status of each probe target of the selected nodes, with its cluster and region. Selects all
 /// nodes if `selector` is `None`.
-pub fn target_statuses(
+pub(crate) fn target_statuses(
     snapshot: &Snapshot,
     selector: Option<&NodeSelector>,
     now: Instant,

@@ -9,7 +9,7 @@ use steerdns_net::xdp::XdpQueueCounters;
 
 /// Which engine serves UDP, and the XDP counters.
 #[derive(Debug, Default)]
-pub struct UdpStats {
+pub(crate) struct UdpStats {
     /// Names the socket engine even while XDP is active.
     engine: Mutex<UdpEngineStatus>,
     queues: Mutex<Vec<Arc<XdpQueueCounters>>>,
@@ -17,23 +17,23 @@ pub struct UdpStats {
 
 impl UdpStats {
     /// Sets the engine that reads the sockets.
-    pub fn set_socket_engine(&self, engine: &'static str) {
+    pub(crate) fn set_socket_engine(&self, engine: &'static str) {
         lock_ignore_poison(&self.engine).engine = engine.into();
     }
 
     /// Records that XDP is active. `description` names the interface and the mode.
-    pub fn set_xdp_active(&self, description: String) {
+    pub(crate) fn set_xdp_active(&self, description: String) {
         lock_ignore_poison(&self.engine).xdp = Some(description);
     }
 
     /// Records why XDP is not active even though it is configured.
-    pub fn set_xdp_failed(&self, reason: String) {
+    pub(crate) fn set_xdp_failed(&self, reason: String) {
         let mut engine = lock_ignore_poison(&self.engine);
         (engine.xdp, engine.why_not_xdp) = (None, Some(reason));
     }
 
     /// Registers the counters of a receive queue.
-    pub fn add_queue(&self, counts: &Arc<XdpQueueCounters>) {
+    pub(crate) fn add_queue(&self, counts: &Arc<XdpQueueCounters>) {
         lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }
 

@@ -29,7 +29,7 @@ enum UpdateResult {
 
 /// Who sent an UPDATE, and what it would change.
 #[derive(Debug)]
-pub struct UpdateAttempt {
+pub(crate) struct UpdateAttempt {
     source: UpdateSource,
     /// The value of the `by` label.
     writer: Arc<str>,
@@ -38,7 +38,7 @@ pub struct UpdateAttempt {
 
 impl UpdateAttempt {
     /// Describes an UPDATE signed with `key`. `update` is `None` if the message is malformed.
-    pub fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
+    pub(crate) fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
         let served =
             update.and_then(|update| plan.served_zones.get(*plan.apexes.get(&update.zone)? as usize));
         let challenges = || {
@@ -68,20 +68,20 @@ type ZoneAndWriter = (Arc<str>, Arc<str>);
 
 /// Counts UPDATEs, and tracks repeated rejections.
 #[derive(Debug, Default)]
-pub struct UpdateStats {
+pub(crate) struct UpdateStats {
     counts: Mutex<BTreeMap<ZoneAndWriter, [u64; RESULT_LABELS.len()]>>,
     rejections: Mutex<RejectionMonitor>,
 }
 
 impl UpdateStats {
     /// Records an UPDATE that was applied.
-    pub fn record_success(&self, attempt: &UpdateAttempt) {
+    pub(crate) fn record_success(&self, attempt: &UpdateAttempt) {
         self.count_result(attempt, UpdateResult::Accepted);
         lock_ignore_poison(&self.rejections).record_accepted(&attempt.source, &attempt.names);
     }
 
     /// Records an UPDATE that failed with the rcode `code`. `now` and `unix_time` are the same moment.
-    pub fn record_error(
+    pub(crate) fn record_error(
         &self,
         attempt: UpdateAttempt,
         code: u16,
@@ -109,7 +109,7 @@ impl UpdateStats {
     }
 
     /// Returns an alert condition for each key whose UPDATEs are repeatedly rejected.
-    pub fn alert_conditions(&self, now: Instant) -> Vec<AlertCondition> {
+    pub(crate) fn alert_conditions(&self, now: Instant) -> Vec<AlertCondition> {
         lock_ignore_poison(&self.rejections).conditions(now)
     }
 

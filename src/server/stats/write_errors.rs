@@ -10,7 +10,7 @@ use steerdns_core::observability::alert::file_faults::FileFault;
 /// The write status of each state file, by name. A file that is not listed has never been written by this
 /// process.
 #[derive(Debug, Default)]
-pub struct WriteErrorTracker(Mutex<BTreeMap<&'static str, FileWriteStatus>>);
+pub(crate) struct WriteErrorTracker(Mutex<BTreeMap<&'static str, FileWriteStatus>>);
 
 #[derive(Debug, Default)]
 struct FileWriteStatus {
@@ -22,7 +22,7 @@ struct FileWriteStatus {
 
 impl WriteErrorTracker {
     /// Records that the state as of `as_of` is on disk. Returns `true` if writes were failing until now.
-    pub fn record_success(&self, file: &'static str, as_of: Instant) -> bool {
+    pub(crate) fn record_success(&self, file: &'static str, as_of: Instant) -> bool {
         let mut files = lock_ignore_poison(&self.0);
         let status = files.entry(file).or_default();
         status.persisted_as_of = Some(as_of);
@@ -30,7 +30,7 @@ impl WriteErrorTracker {
     }
 
     /// Records that a write failed at Unix time `now`. Returns `true` if writes were not already failing.
-    pub fn record_failure(&self, file: &'static str, message: &str, now: Duration) -> bool {
+    pub(crate) fn record_failure(&self, file: &'static str, message: &str, now: Duration) -> bool {
         let mut files = lock_ignore_poison(&self.0);
         let status = files.entry(file).or_default();
         let since = status.fault.as_ref().map(|(since, _)| *since);
@@ -39,7 +39,7 @@ impl WriteErrorTracker {
     }
 
     /// Returns the files that currently cannot be written.
-    pub fn faults(&self) -> Vec<FileFault> {
+    pub(crate) fn faults(&self) -> Vec<FileFault> {
         let fault = |(file, status): (&&str, &FileWriteStatus)| {
             let (since, message) = status.fault.clone()?;
             Some(FileFault { file: (*file).into(), since, reason: message })
@@ -48,7 +48,7 @@ impl WriteErrorTracker {
     }
 
     /// Returns whether a change made at `changed_at` is missing from a file because writes are failing.
-    pub fn is_change_unsaved(&self, file: &str, changed_at: Instant) -> bool {
+    pub(crate) fn is_change_unsaved(&self, file: &str, changed_at: Instant) -> bool {
         let files = lock_ignore_poison(&self.0);
         let status = files.get(file).filter(|status| status.fault.is_some());
         status.is_some_and(|status| status.persisted_as_of.is_none_or(|persisted| changed_at > persisted))

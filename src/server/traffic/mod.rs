@@ -1,9 +1,9 @@
 //! Tasks that decide where traffic goes: probing, load balancing, overrides, failback and drills.
 
-pub mod balancer;
-pub mod drill;
+pub(crate) mod balancer;
+pub(crate) mod drill;
 pub mod drill_requests;
-pub mod failback;
-pub mod lost_overrides;
+pub(crate) mod failback;
+pub(crate) mod lost_overrides;
 pub mod overrides;
-pub mod prober;
+pub(crate) mod prober;

@@ -1,4 +1,4 @@
 //! Keeps secondary nameservers up to date: zone versions, NOTIFY and serial checks.
 
-pub mod secondary_monitor;
-pub mod zone_export;
+pub(crate) mod secondary_monitor;
+pub(crate) mod zone_export;

@@ -13,7 +13,7 @@ const PROBE_ONLY_KEYS: [&str; 6] = ["interval", "timeout", "fall", "rise", "hold
 
 /// How many of the checks in `of` must be up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompositeMode {
+pub(crate) enum CompositeMode {
     /// `all`: every member.
     All,
     /// `any`: at least one member.

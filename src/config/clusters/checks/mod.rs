@@ -18,8 +18,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use self::composite::parse_composite_check;
-pub use self::composite::{CompositeMode, RawComposite};
-pub use self::connection::ClientIdentityFiles;
+pub(crate) use self::composite::{CompositeMode, RawComposite};
+pub(crate) use self::connection::ClientIdentityFiles;
 use self::connection::parse_proxy_protocol;
 use self::dns::parse_dns_check;
 use self::exec::parse_exec_check;
@@ -28,7 +28,7 @@ use self::icmp::parse_icmp_check;
 use self::media::{parse_flv_check, parse_grpc_check, parse_hls_check, parse_whip_check};
 use self::publish::read_timing_key;
 use self::rtmp::parse_rtmp_check;
-pub use self::secrets::CheckSecretFiles;
+pub(crate) use self::secrets::CheckSecretFiles;
 use self::secrets::parse_secret_files;
 use self::srt::parse_srt_check;
 use crate::diagnostic::Diagnostic;
@@ -105,7 +105,7 @@ const KINDS: &[(&str, CheckKindTag)] = &[
 ];
 
 /// Parses one `[check.…]` entry.
-pub fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCheck> {
+pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawCheck> {
     let key = value.parse_key_as_label("check", diagnostics);
     let mut table = value.parse_named_table("check", diagnostics)?;
     let kind_tag = table.take_kind(KINDS, diagnostics);

@@ -20,7 +20,7 @@ pub struct CheckSecretFiles {
 
 impl CheckSecretFiles {
     /// Returns the paths of all secret files. The client certificate is public, so only its key is included.
-    pub fn paths(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.key.iter().chain(&self.passphrase).chain(self.client_identity.iter().map(|files| &files.key))
     }
 }

@@ -41,7 +41,7 @@ const KINDS: [(&str, ReceiverKindTag); 9] = [
 ];
 
 /// Parses `[alert]`.
-pub fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawAlertConfig {
+pub(crate) fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> RawAlertConfig {
     let timing = AlertTiming {
         hold: table.take_duration("hold", diagnostics),
         resolve_after: table.take_duration("resolve_after", diagnostics),

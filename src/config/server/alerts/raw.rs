@@ -40,7 +40,7 @@ impl RawAlertConfig {
     }
 
     /// Returns the regions that receivers filter on.
-    pub fn regions(&self) -> impl Iterator<Item = &SpannedValue<Arc<str>>> {
+    pub(crate) fn regions(&self) -> impl Iterator<Item = &SpannedValue<Arc<str>>> {
         self.receivers.iter().flat_map(|receiver| &receiver.regions)
     }
 }

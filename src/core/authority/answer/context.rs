@@ -14,9 +14,9 @@ use crate::dns::wire::tsig::TsigSigner;
 use crate::steering::client::SteeringClient;
 
 /// Maximum response size in bytes for a client without EDNS (RFC 1035 §4.2.1).
-pub const PLAIN_RESPONSE_MAX: usize = 512;
+pub(crate) const PLAIN_RESPONSE_MAX: usize = 512;
 /// Maximum response size in bytes over a stream transport.
-pub const STREAM_RESPONSE_MAX: usize = 65_535;
+pub(crate) const STREAM_RESPONSE_MAX: usize = 65_535;
 
 /// A query and everything needed to answer it. Used for uncommon kinds of responses.
 #[derive(Clone, Copy)]

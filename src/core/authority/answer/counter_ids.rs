@@ -113,7 +113,7 @@ impl CounterRegistry {
     }
 
     /// Returns the zone names, indexed by counter.
-    pub fn zone_names(&self) -> &[Arc<str>] {
+    pub(crate) fn zone_names(&self) -> &[Arc<str>] {
         &self.zones
     }
 

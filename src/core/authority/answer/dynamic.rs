@@ -141,7 +141,10 @@ pub(super) fn answer_dynamic(
 /// Returns the name and service that a `_why.<name>` query, which asks for an explanation of a steering
 /// decision, refers to in a dynamic zone: the name's A service, or AAAA if it has no A. Returns `None` if no
 /// cluster added that name by DNS UPDATE, or if the `_why` name itself exists.
-pub fn find_why_service<'s>(snapshot: &'s Snapshot, name: &QueryName) -> Option<(Name, ServiceView<'s>)> {
+pub(crate) fn find_why_service<'s>(
+    snapshot: &'s Snapshot,
+    name: &QueryName,
+) -> Option<(Name, ServiceView<'s>)> {
     let zone = snapshot.plan.find_enclosing_zone(name, rtype::TXT)?;
     let (dynamic_zone, name) = (snapshot.dynamic_zone(zone)?, Name::from_wire(&name.to_vec())?);
     let service_name = name.parent().filter(|_| dynamic_zone.lookup(name.as_wire()).encloser_offset > 0)?;

@@ -495,7 +495,7 @@ fn is_allowed_why_query(snapshot: &Snapshot, name: &QueryName, found: LookupResu
 
 /// Returns the route that a `_why.<service>` TXT query asks to have explained: the service's A route, or AAAA
 /// if it has no A. For a service with external targets such as CDNs, this is the route of its CNAME.
-pub fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
+pub(crate) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let plan = &*snapshot.plan;
     let route_for = |qtype| plan.route_for_lookup(plan.zones.lookup_without_first_label(name, qtype));
     route_for(rtype::A).or_else(|| route_for(rtype::AAAA)).or_else(|| dynamic::find_why_route(snapshot, name))

@@ -18,7 +18,7 @@ const SECOND_MASK: u64 = 0xfff << 20;
 /// Kinds of responses that are counted separately, so that a network whose address is spoofed for one kind
 /// still gets the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RrlCategory {
+pub(crate) enum RrlCategory {
     /// Records in the answer section.
     Data,
     /// No records in the answer section: NODATA and referrals.
@@ -32,7 +32,7 @@ pub enum RrlCategory {
 impl RrlCategory {
     /// Classifies a response by its header.
     #[inline]
-    pub fn from_header(header: &ResponseHeader) -> RrlCategory {
+    pub(crate) fn from_header(header: &ResponseHeader) -> RrlCategory {
         match header.rcode() {
             rcode::NOERROR if header.answer_count() == 0 => RrlCategory::NoData,
             rcode::NOERROR => RrlCategory::Data,
@@ -44,7 +44,7 @@ impl RrlCategory {
 
 /// What the rate limiter does with a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RrlAction {
+pub(crate) enum RrlAction {
     /// Send the response.
     Send,
     /// Send a response without records instead: with TC, or with BADCOOKIE if the query has a cookie.
@@ -78,14 +78,14 @@ fn per_thread_rate(per_secs: u32, threads: u32) -> u64 {
 
 impl ResponseRateLimiter {
     /// Creates the limiter for one of `threads` worker threads. `seed` must be random.
-    pub fn new(threads: usize, seed: u64) -> ResponseRateLimiter {
+    pub(crate) fn new(threads: usize, seed: u64) -> ResponseRateLimiter {
         let buckets = vec![[0; 2]; BUCKET_PAIRS].into_boxed_slice().try_into().ok();
         ResponseRateLimiter { buckets, seed: seed | 1, threads: threads.max(1) as u32, cached_share: (0, 0) }
     }
 
     /// Counts a response to `peer` in the second `unix_secs`, and returns whether to send, slip or drop it.
     #[inline]
-    pub fn check_response(
+    pub(crate) fn check_response(
         &mut self,
         config: &Option<RrlConfig>,
         peer: IpAddr,

@@ -38,7 +38,7 @@ pub enum Transport {
 
 impl Transport {
     /// Returns the transport's name in metrics and logs.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Transport::Udp => "udp",
             Transport::Tcp => "tcp",
@@ -49,7 +49,7 @@ impl Transport {
     }
 
     /// Returns whether the transport can carry a multi-message response, as zone transfers need.
-    pub fn supports_transfers(self) -> bool {
+    pub(crate) fn supports_transfers(self) -> bool {
         matches!(self, Transport::Tcp | Transport::Tls | Transport::LegacyTls)
     }
 

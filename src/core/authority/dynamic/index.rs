@@ -19,7 +19,7 @@ type NodeSets = RedBlackTreeSetSync<Arc<NodeSet>>;
 
 /// The steered names of a zone, indexed by their nodes.
 #[derive(Clone, Debug, Default)]
-pub struct NameIndex {
+pub(crate) struct NameIndex {
     names: RedBlackTreeMapSync<Arc<NodeSet>, RedBlackTreeSetSync<Name>>,
     /// The sets that contain an endpoint, by service and cluster.
     by_endpoint: RedBlackTreeMapSync<(usize, Arc<str>, NodeEndpoint), NodeSets>,
@@ -29,14 +29,14 @@ pub struct NameIndex {
 
 impl NameIndex {
     /// Returns the names with these nodes in ascending order, and their count.
-    pub fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
+    pub(crate) fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
         let names = self.names.get(nodes);
         (names.into_iter().flat_map(|names| names.iter()), names.map_or(0, |names| names.size()))
     }
 
     /// Iterates over the zone's node sets, grouped by footprint (service, clusters and address families,
     /// ignoring addresses). Yields each footprint, its node sets, and the number of names that use them.
-    pub fn footprints(
+    pub(crate) fn footprints(
         &self,
     ) -> impl Iterator<Item = (&ClusterFootprint, impl Iterator<Item = &Arc<NodeSet>>, usize)> {
         self.by_footprint.iter().map(|(footprint, (sets, count))| (footprint, sets.iter(), *count))
@@ -44,7 +44,7 @@ impl NameIndex {
 
     /// Returns the endpoints (addresses or load balancers) that `cluster` registered by UPDATE for the names
     /// of the service with index `service`, each with the node sets that contain it.
-    pub fn service_endpoints<'i>(
+    pub(crate) fn service_endpoints<'i>(
         &'i self,
         service: usize,
         cluster: &'i Arc<str>,
@@ -58,7 +58,7 @@ impl NameIndex {
 
     /// Returns the distinct endpoints (addresses or load balancers) registered by UPDATE that form the nodes
     /// of cluster `id`, across all services of the zone.
-    pub fn cluster_endpoints<'i>(
+    pub(crate) fn cluster_endpoints<'i>(
         &'i self,
         config: &'i DynamicZoneConfig,
         id: ClusterId,
@@ -74,7 +74,12 @@ impl NameIndex {
 
     /// Returns the largest number of nodes in `family` that the records written by `cluster` put into one
     /// inventory cluster, for comparison with the per-cluster limit.
-    pub fn largest_pool_size(&self, config: &DynamicZoneConfig, cluster: &str, family: IpFamily) -> usize {
+    pub(crate) fn largest_pool_size(
+        &self,
+        config: &DynamicZoneConfig,
+        cluster: &str,
+        family: IpFamily,
+    ) -> usize {
         let ids = config.inventory_clusters().into_iter().filter(|(_, key)| ***key == *cluster);
         let size = |id| {
             self.cluster_endpoints(config, id).iter().filter(|endpoint| endpoint.family() == family).count()

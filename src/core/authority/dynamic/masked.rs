@@ -8,7 +8,7 @@ use crate::dns::wire::name::Name;
 
 /// Returns the host names that a wildcard would cover if records below them did not make them empty
 /// non-terminals, each with that wildcard. The cost is proportional to the number of parent names.
-pub fn find_masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
+pub(crate) fn find_masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
     let mut cache = HashMap::new();
     // Names such as `_tcp` are not host names (RFC 8552).
     let is_host = |name: &&Name| {

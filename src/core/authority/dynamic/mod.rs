@@ -12,13 +12,13 @@
 //! The maps are persistent data structures: a copy shares all but the changed paths with its original. Each
 //! Snapshot therefore has immutable records, and a write takes time logarithmic in the zone's size.
 
-pub mod index;
-pub mod masked;
-pub mod name_entry;
-pub mod nodes;
-pub mod parents;
+pub(crate) mod index;
+pub(crate) mod masked;
+pub(crate) mod name_entry;
+pub(crate) mod nodes;
+pub(crate) mod parents;
 mod screening;
-pub mod zone;
+pub(crate) mod zone;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl DynamicZones {
     }
 
     /// Like [`DynamicZones::zone`], but mutable.
-    pub fn zone_mut(&mut self, origin: &Name) -> Option<&mut DynamicZone> {
+    pub(crate) fn zone_mut(&mut self, origin: &Name) -> Option<&mut DynamicZone> {
         self.zones.get_mut(origin)
     }
 
@@ -71,7 +71,7 @@ impl DynamicZones {
 
     /// Applies the dynamic zone settings of `plan`. Rebuilds a zone only if its records are now served
     /// differently.
-    pub fn apply_plan(&mut self, plan: &Plan) {
+    pub(crate) fn apply_plan(&mut self, plan: &Plan) {
         for served in plan.served_zones.iter().filter(|served| served.dynamic.is_some()) {
             self.zones
                 .entry(served.origin.clone())

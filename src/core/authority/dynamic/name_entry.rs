@@ -18,7 +18,7 @@ use crate::steering::service::Ipv6Mode;
 
 /// Maximum size in bytes of an RRset merged from all writers, including record headers. It fits in one
 /// message with its signatures.
-pub const MERGED_RRSET_BYTES_MAX: usize = 2 * RRSET_BYTES_MAX;
+pub(crate) const MERGED_RRSET_BYTES_MAX: usize = 2 * RRSET_BYTES_MAX;
 
 /// The records at one name of a dynamic zone.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +57,10 @@ pub enum UnservedReason {
 
 impl UnservedReason {
     /// Returns why the zone's configuration prevents serving a write, or `None` if it does not.
-    pub fn from_config(write: &RrsetWrite, config: Option<&DynamicZoneConfig>) -> Option<UnservedReason> {
+    pub(crate) fn from_config(
+        write: &RrsetWrite,
+        config: Option<&DynamicZoneConfig>,
+    ) -> Option<UnservedReason> {
         let Some(config) = config else { return Some(UnservedReason::UnknownZone) };
         let key = write.key.writer.cluster();
         if key.is_some_and(|key| config.clusters.iter().all(|cluster| cluster.key != *key)) {
@@ -121,27 +124,27 @@ impl NameEntry {
     }
 
     /// Returns whether the name has any served records. An AAAA RRset that `ipv6 = "off"` hides also counts.
-    pub fn has_records(&self) -> bool {
+    pub(crate) fn has_records(&self) -> bool {
         !self.unsteered.is_empty() || !self.steered.is_empty() || self.has_hidden_ipv6
     }
 
     /// Returns whether the name exists for clients, possibly as an empty non-terminal (RFC 4592 §2.2.2).
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.has_records() || self.child_count > 0
     }
 
     /// Returns the RRset of this type that all clients get.
-    pub fn unsteered_rrset(&self, rtype: u16) -> Option<&RrsetWrite> {
+    pub(crate) fn unsteered_rrset(&self, rtype: u16) -> Option<&RrsetWrite> {
         self.unsteered.iter().find(|write| write.key.rtype == rtype).map(|write| &**write)
     }
 
     /// Returns whether the records of this type are steered.
-    pub fn is_steered(&self, rtype: u16) -> bool {
+    pub(crate) fn is_steered(&self, rtype: u16) -> bool {
         self.steered.iter().any(|write| write.key.rtype == rtype)
     }
 
     /// Returns the RRsets that `writer` (a cluster or the zone's `keys`) stored at this name by UPDATE.
-    pub fn writes_by<'h>(&'h self, writer: &RrsetWriter) -> impl Iterator<Item = &'h Arc<RrsetWrite>> {
+    pub(crate) fn writes_by<'h>(&'h self, writer: &RrsetWriter) -> impl Iterator<Item = &'h Arc<RrsetWrite>> {
         self.writes.iter().filter(move |write| write.key.writer == *writer)
     }
 
@@ -174,7 +177,7 @@ fn filter_served_records(write: &RrsetWrite, config: &DynamicZoneConfig) -> Opti
 }
 
 /// Returns the size in bytes of an RRset in a message, counting each owner name as a compression pointer.
-pub fn rrset_wire_len(write: &RrsetWrite) -> usize {
+pub(crate) fn rrset_wire_len(write: &RrsetWrite) -> usize {
     write.rdata_bytes() + 12 * write.rdatas.len()
 }
 

@@ -30,14 +30,14 @@ impl NodeEndpoint {
     }
 
     /// Returns the endpoint of a dynamic node, or `None` if the node has no address.
-    pub fn from_node(node: &Node) -> Option<NodeEndpoint> {
+    pub(crate) fn from_node(node: &Node) -> Option<NodeEndpoint> {
         let NodeAddress { ip, target, host, .. } = node.addresses.first()?;
         Some(NodeEndpoint { ip: *ip, target: target.clone(), host: host.clone() })
     }
 
     /// Returns this endpoint's position among the cluster's addresses of the same family, or `None` if it is
     /// not a node of the cluster. The cluster's nodes must be sorted by endpoint.
-    pub fn member_index(&self, cluster: &Cluster) -> Option<usize> {
+    pub(crate) fn member_index(&self, cluster: &Cluster) -> Option<usize> {
         let compare = |node: &Node| {
             let address = node.addresses.first().map(|address| (address.ip, &address.target, &address.host));
             address.cmp(&Some((self.ip, &self.target, &self.host)))
@@ -132,18 +132,18 @@ impl NodeSet {
     }
 
     /// Returns whether the name is a CNAME to load balancers.
-    pub fn is_alias(&self) -> bool {
+    pub(crate) fn is_alias(&self) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.target.is_some())
     }
 
     /// Returns whether the name has a node in this family.
-    pub fn has_family(&self, family: IpFamily) -> bool {
+    pub(crate) fn has_family(&self, family: IpFamily) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.family() == family)
     }
 
     /// Returns the endpoints (addresses or load balancers) in `family` that `cluster` registered for this
     /// name.
-    pub fn pool_endpoints<'s>(
+    pub(crate) fn pool_endpoints<'s>(
         &'s self,
         cluster: &'s Cluster,
         family: IpFamily,
@@ -157,14 +157,14 @@ impl NodeSet {
 
     /// Returns which of the cluster's addresses in `family` this name uses, as a mask in which bit n is the
     /// nth address.
-    pub fn member_mask(&self, cluster: &Cluster, family: IpFamily) -> u128 {
+    pub(crate) fn member_mask(&self, cluster: &Cluster, family: IpFamily) -> u128 {
         let members =
             self.pool_endpoints(cluster, family).filter_map(|endpoint| endpoint.member_index(cluster));
         members.fold(0, |mask, member| mask | 1 << member)
     }
 
     /// Returns the set's service, clusters and families, without its addresses.
-    pub fn footprint(&self) -> ClusterFootprint {
+    pub(crate) fn footprint(&self) -> ClusterFootprint {
         let pools = self.endpoints.iter().map(|(key, endpoint)| (Arc::clone(key), endpoint.family()));
         let mut pools: Vec<_> = pools.collect();
         pools.dedup();
@@ -175,7 +175,7 @@ impl NodeSet {
 /// Which clusters serve a name, and in which families. While their nodes are healthy, names with equal
 /// footprints send each client to the same cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClusterFootprint {
+pub(crate) struct ClusterFootprint {
     /// The service, as an index into [`DynamicZoneConfig::services`].
     pub service: usize,
     /// Whether the names are CNAMEs to load balancers.

@@ -53,7 +53,7 @@ pub struct WriterUsage {
 
 /// The result of looking up a name in a dynamic zone (RFC 1034 §4.3.2, RFC 4592 §3.3.1).
 #[derive(Clone, Copy, Debug)]
-pub struct DynamicMatch<'z> {
+pub(crate) struct DynamicMatch<'z> {
     /// The entry of the name itself or of the matching wildcard; `None` if neither exists.
     pub entry: Option<&'z NameEntry>,
     /// The offset of the closest encloser within the name; 0 if the name exists.
@@ -91,7 +91,7 @@ impl DynamicZone {
 
     /// Returns the journal's head at the zone's last change, or at startup. It increases with each change and
     /// never decreases.
-    pub fn journal_head(&self) -> u64 {
+    pub(crate) fn journal_head(&self) -> u64 {
         self.journal_head
     }
 
@@ -112,7 +112,7 @@ impl DynamicZone {
     }
 
     /// Returns the number of names, including empty non-terminals.
-    pub fn name_count(&self) -> usize {
+    pub(crate) fn name_count(&self) -> usize {
         self.names.size()
     }
 
@@ -128,12 +128,12 @@ impl DynamicZone {
     }
 
     /// Returns the index of steered names by their nodes.
-    pub fn index(&self) -> &NameIndex {
+    pub(crate) fn index(&self) -> &NameIndex {
         &self.index
     }
 
     /// Looks up a name within the zone, including wildcard matches. `name` is in lowercase wire format.
-    pub fn lookup(&self, name: &[u8]) -> DynamicMatch<'_> {
+    pub(crate) fn lookup(&self, name: &[u8]) -> DynamicMatch<'_> {
         let existing = |name: &[u8]| self.entry(name).filter(|entry| entry.exists());
         if let Some(entry) = existing(name) {
             return DynamicMatch { entry: Some(entry), encloser_offset: 0, next_closer_offset: 0 };
@@ -152,7 +152,7 @@ impl DynamicZone {
     }
 
     /// Returns the NSEC or NSEC3 record that matches or covers a name, or `None` if the zone is not signed.
-    pub fn nsec_record(&self, name: &[u8], ttl_secs: u32) -> Option<Record> {
+    pub(crate) fn nsec_record(&self, name: &[u8], ttl_secs: u32) -> Option<Record> {
         let denial_method = self.denial_method?;
         let (position, name) = self.find_chain_predecessor(&denial_method.sort_key(name))?;
         let next =
@@ -168,7 +168,7 @@ impl DynamicZone {
     }
 
     /// Returns whether a name has its own NSEC or NSEC3 record.
-    pub fn has_nsec(&self, name: &Name) -> bool {
+    pub(crate) fn has_nsec(&self, name: &Name) -> bool {
         let needs_nsec = |entry: &NameEntry| match self.denial_method {
             Some(DenialMethod::Nsec) => entry.has_records() || *name == self.origin,
             Some(DenialMethod::Nsec3) => entry.exists(),
@@ -184,13 +184,13 @@ impl DynamicZone {
     }
 
     /// Returns a number that increases with each change to the records or the NSEC/NSEC3 chain.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
     /// Returns the names whose records or NSEC/NSEC3 records changed since `version`, or `None` if they are
     /// no longer all tracked.
-    pub fn names_changed_since(&self, version: u64) -> Option<BTreeSet<&Name>> {
+    pub(crate) fn names_changed_since(&self, version: u64) -> Option<BTreeSet<&Name>> {
         let is_known = version == self.version || self.changed_names.contains_key(&(version + 1));
         is_known.then(|| self.changed_names.range(version + 1..).map(|(_, name)| name).collect())
     }
@@ -229,7 +229,7 @@ impl DynamicZone {
 
     /// Stores an accepted RRset write, or deletes the RRset if the write has no records. `journal_head` is a
     /// journal position that includes the write. Returns whether any cluster's addresses changed.
-    pub fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
+    pub(crate) fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let RrsetWrite { key: subject, rdatas, .. } = &**write;
         let mut writes =
             self.entry(subject.owner.as_wire()).map(|entry| entry.writes.clone()).unwrap_or_default();
@@ -303,7 +303,7 @@ impl DynamicZone {
 
     /// Temporarily keeps nodes that an update has just replaced among a name's nodes, until its next write or
     /// [`DynamicZone::remove_replaced_nodes`].
-    pub fn retain_replaced_nodes(&mut self, name: &Name, replaced: &[(Arc<str>, NodeEndpoint)]) {
+    pub(crate) fn retain_replaced_nodes(&mut self, name: &Name, replaced: &[(Arc<str>, NodeEndpoint)]) {
         let Some(mut entry) = self.entry(name.as_wire()).cloned() else { return };
         let nodes = entry.nodes.as_ref().map(|nodes| nodes.with_endpoints(replaced));
         entry.nodes = self.index.replace_nodes(name, entry.nodes.as_ref(), nodes).0;
@@ -312,7 +312,7 @@ impl DynamicZone {
 
     /// Stops serving the old nodes that `name` kept after an update replaced them with `successors`. Does
     /// nothing if a later update has also replaced those. Returns whether any cluster's addresses changed.
-    pub fn remove_replaced_nodes(&mut self, name: &Name, successors: &NodeSet) -> bool {
+    pub(crate) fn remove_replaced_nodes(&mut self, name: &Name, successors: &NodeSet) -> bool {
         let (Some(entry), Some(config)) = (self.entry(name.as_wire()), &self.config) else {
             return false;
         };

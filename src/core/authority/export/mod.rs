@@ -226,7 +226,12 @@ fn collect_configured_records<'s>(
 
 /// Returns the RDATA of a type (or ANY) that a client of unknown location gets, or `None` if the query
 /// currently fails.
-pub fn resolve_rdatas(snapshot: &Snapshot, owner: &Name, rtype: u16, now: Instant) -> Option<Vec<Box<[u8]>>> {
+pub(crate) fn resolve_rdatas(
+    snapshot: &Snapshot,
+    owner: &Name,
+    rtype: u16,
+    now: Instant,
+) -> Option<Vec<Box<[u8]>>> {
     query_rdatas(snapshot, &mut vec![0; MESSAGE_MAX], owner, rtype, now)
 }
 

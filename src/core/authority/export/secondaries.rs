@@ -32,7 +32,7 @@ const AHEAD_GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// hour.
 const NOTIFY_BACKOFF_MAX: u32 = 5;
 /// Lagging secondaries are detected within this time after startup.
-pub const LAG_DETECTION_TIME: Duration = Duration::from_secs(240);
+pub(crate) const LAG_DETECTION_TIME: Duration = Duration::from_secs(240);
 
 /// Tracks which serial each secondary has for each zone.
 #[derive(Debug, Default)]

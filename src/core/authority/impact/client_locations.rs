@@ -83,7 +83,7 @@ impl ClientLocations {
 
     /// Returns the map area (country and grid cell) of `address` as an index into
     /// [`areas`](ClientLocations::areas), or `None` if it is not a client address.
-    pub fn find_area(&self, address: IpAddr) -> Option<u32> {
+    pub(crate) fn find_area(&self, address: IpAddr) -> Option<u32> {
         let (area_id, _) = match address {
             IpAddr::V4(v4) => self.area_maps[0].get_v4(v4.into()),
             IpAddr::V6(v6) => self.area_maps[1].get_v6((u128::from(v6) >> 64) as u64),

@@ -15,7 +15,7 @@ const NETWORKS_MAX: u64 = 1 << 12;
 
 /// A share of the clients of each family, 0..=1.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct ClientShare {
+pub(crate) struct ClientShare {
     /// The share of IPv4 clients, counted by address.
     pub v4: f64,
     /// The share of IPv6 clients, counted by /48.
@@ -25,7 +25,7 @@ pub struct ClientShare {
 impl ClientShare {
     /// Returns the share of all clients. Each family counts for half. `has_clients` says which families have
     /// known clients; the others are ignored.
-    pub fn combined_share(self, has_clients: [bool; 2]) -> f64 {
+    pub(crate) fn combined_share(self, has_clients: [bool; 2]) -> f64 {
         match has_clients {
             [true, true] => (self.v4 + self.v6) / 2.0,
             [_, false] => self.v4,
@@ -34,7 +34,7 @@ impl ClientShare {
     }
 
     /// Adds another share.
-    pub fn add(&mut self, other: ClientShare) {
+    pub(crate) fn add(&mut self, other: ClientShare) {
         self.v4 += other.v4;
         self.v6 += other.v6;
     }
@@ -44,7 +44,7 @@ impl ClientShare {
 ///
 /// The [address weights](crate::steering::address_weights) determine which addresses count as clients.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ClientWeights {
+pub(crate) struct ClientWeights {
     /// Shares by list and slot. They add up to 1 in each family.
     pub lists: Vec<[ClientShare; SLOTS as usize]>,
     /// For IPv4 and IPv6, whether any clients are known.
@@ -64,7 +64,11 @@ impl ClientWeights {
     /// Computes the share of all geolocated clients in each cluster preference list of `policy_map`, and in
     /// each of the 64 slots that a list's clients hash to. `slot_source` says whether the client subnet or
     /// the resolver address is hashed.
-    pub fn new(policy_map: &PolicyMap, slot_source: SlotSource, locations: &LocationTable) -> ClientWeights {
+    pub(crate) fn new(
+        policy_map: &PolicyMap,
+        slot_source: SlotSource,
+        locations: &LocationTable,
+    ) -> ClientWeights {
         let mut weights = ClientWeights {
             lists: vec![[ClientShare::default(); SLOTS as usize]; policy_map.lists.len()],
             has_clients: [false; 2],

@@ -16,7 +16,7 @@ use crate::steering::slots::SLOTS;
 use crate::topology::cluster::IpFamily;
 
 /// Maximum number of services to monitor.
-pub const SERVICES_MAX: usize = 8;
+pub(crate) const SERVICES_MAX: usize = 8;
 /// Maximum number of clients to monitor per service and family.
 const CLIENTS_MAX: usize = 3;
 /// Maximum number of map prefixes to search for clients.

@@ -73,7 +73,7 @@ pub struct ClientGroup {
 impl ClientGroup {
     /// Groups the services of a plan whose clients always get the same cluster choice, so that each group is
     /// evaluated once. Excludes dynamic zones.
-    pub fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
+    pub(crate) fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
         let (mut groups, mut indexes) = (Vec::new(), HashMap::new());
         for route in plan
             .routes
@@ -117,13 +117,13 @@ impl ClientGroup {
     }
 
     /// Returns a view of the group's services in `snapshot`.
-    pub fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
+    pub(crate) fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }
 
     /// Returns the clusters whose down nodes are served to some of these clients because no cluster available
     /// to them is up (fail open).
-    pub fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
+    pub(crate) fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
         let lists = snapshot.plan.maps[usize::from(self.route.map)].policy_map.lists.iter().zip(0..);
         let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
             ClientAssignment::FailOpen(cluster) => Some(cluster),

@@ -35,4 +35,4 @@ mod flow;
 mod percentiles;
 pub mod removals;
 pub mod report;
-pub mod text;
+pub(crate) mod text;

@@ -32,7 +32,7 @@ impl WeightedPercentiles {
     }
 
     /// Applies `transform` to all three values.
-    pub fn map_values(self, transform: impl Fn(f64) -> f64) -> WeightedPercentiles {
+    pub(crate) fn map_values(self, transform: impl Fn(f64) -> f64) -> WeightedPercentiles {
         WeightedPercentiles {
             median: transform(self.median),
             p95: transform(self.p95),

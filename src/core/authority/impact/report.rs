@@ -204,7 +204,7 @@ impl ImpactScore {
 
 impl ServiceImpact {
     /// Returns whether `other` has the same effects, ignoring service names and family.
-    pub fn has_same_effects(&self, other: &ServiceImpact) -> bool {
+    pub(crate) fn has_same_effects(&self, other: &ServiceImpact) -> bool {
         let without_names =
             |impact: &ServiceImpact| ServiceImpact { services: Vec::new(), family: "", ..impact.clone() };
         without_names(self) == without_names(other)
@@ -234,7 +234,7 @@ impl ImpactReport {
     }
 
     /// Returns the figures used to compare failures.
-    pub fn score(&self) -> ImpactScore {
+    pub(crate) fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {
             queries: self.queries.unwrap_or_default(),

@@ -280,7 +280,7 @@ pub(super) fn format_share(share: &ShareBreakdown) -> String {
 }
 
 /// Formats a share in 0..=1 as a percentage.
-pub fn format_percent(share: f64) -> String {
+pub(crate) fn format_percent(share: f64) -> String {
     match share {
         small if small > 0.0 && small < VISIBLE_SHARE_MIN => "<0.1 %".into(),
         share => format!("{:.1} %", share * 100.0),

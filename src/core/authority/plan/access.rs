@@ -63,7 +63,7 @@ impl AdminAccess {
 
     /// Returns whether a `push` token exists, which suggests that nodes push load reports. `operate` tokens
     /// do not count.
-    pub fn has_push_token(&self) -> bool {
+    pub(crate) fn has_push_token(&self) -> bool {
         self.tokens.iter().any(|admin_token| admin_token.role == AdminRole::Push)
     }
 

@@ -43,7 +43,7 @@ impl Plan {
 
     /// Returns whether client subnets from this resolver are ignored (`[ecs] distrust`).
     #[inline]
-    pub fn is_ecs_ignored_from(&self, resolver: IpAddr) -> bool {
+    pub(crate) fn is_ecs_ignored_from(&self, resolver: IpAddr) -> bool {
         !self.settings.ecs_distrust.is_empty() && self.is_in_ecs_distrust_list(resolver)
     }
 
@@ -64,7 +64,7 @@ impl Plan {
     /// Looks up a client's cluster preference list and ECS scope like [`Plan::map_client`], but borrows the
     /// query's source address `peer`, which saves a copy on the fast path.
     #[inline]
-    pub fn map_client_with_peer(
+    pub(crate) fn map_client_with_peer(
         &self,
         route: &ServiceRoute,
         client: &SteeringClient,
@@ -110,7 +110,7 @@ impl Plan {
     }
 
     /// Returns the resolver as the client if its location is used because the client subnet has none.
-    pub fn resolver_fallback_client(
+    pub(crate) fn resolver_fallback_client(
         &self,
         route: &ServiceRoute,
         client: &SteeringClient,
@@ -142,7 +142,7 @@ impl Plan {
     /// Returns where a client falls in a percentage split of traffic between clusters: its hash bucket
     /// (0..1000), and the group of clusters that this bucket gets first. Returns `None` if no split applies
     /// to the client.
-    pub fn find_share_group(
+    pub(crate) fn find_share_group(
         &self,
         route: &ServiceRoute,
         client: &SteeringClient,

@@ -59,7 +59,7 @@ pub struct DynamicService {
 impl DynamicService {
     /// Returns the inventory cluster that holds the nodes that the cluster named `writer` registers by UPDATE
     /// for this service.
-    pub fn cluster_for_writer(&self, writer: &str) -> Option<ClusterId> {
+    pub(crate) fn cluster_for_writer(&self, writer: &str) -> Option<ClusterId> {
         self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
     }
 
@@ -95,7 +95,7 @@ impl DynamicZoneConfig {
     }
 
     /// Describes who may write what, one rule per line.
-    pub fn describe_permissions(&self) -> Vec<String> {
+    pub(crate) fn describe_permissions(&self) -> Vec<String> {
         let cluster_keys = self.clusters.iter().flat_map(|cluster| {
             cluster.keys.iter().map(|key| format!("key {key} writes for {}", cluster.key))
         });
@@ -111,7 +111,7 @@ impl DynamicZoneConfig {
 
     /// Returns the index in [`DynamicZoneConfig::services`] of the service for `name`: an exact match, else
     /// the longest matching pattern, else the default.
-    pub fn find_service_index(&self, name: &Name) -> usize {
+    pub(crate) fn find_service_index(&self, name: &Name) -> usize {
         let matching =
             self.services.iter().enumerate().skip(1).filter(|(_, service)| service.matches_name(name));
         let best = matching
@@ -121,7 +121,7 @@ impl DynamicZoneConfig {
 
     /// Returns the inventory clusters whose nodes are registered by UPDATE in this zone, each with the name
     /// of the cluster that sends those updates.
-    pub fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
+    pub(crate) fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
         self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
     }
 
@@ -138,7 +138,7 @@ impl DynamicZoneConfig {
     }
 
     /// Returns whether both configurations serve the same records, with the same nodes for each name.
-    pub fn serves_same_records(&self, other: &DynamicZoneConfig) -> bool {
+    pub(crate) fn serves_same_records(&self, other: &DynamicZoneConfig) -> bool {
         let inputs = |config: &DynamicZoneConfig| {
             let writers: Vec<_> = config.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let services = config.services.iter().map(|service| {
@@ -151,7 +151,7 @@ impl DynamicZoneConfig {
     }
 
     /// Returns whether a cluster may write an address: it is in `networks` and is a valid host address.
-    pub fn is_address_allowed(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_address_allowed(&self, address: IpAddr) -> bool {
         let is_unassignable = match address {
             IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),
             IpAddr::V6(v6) => v6.is_unspecified() || v6.to_ipv4_mapped().is_some(),
@@ -163,7 +163,7 @@ impl DynamicZoneConfig {
 }
 
 /// Returns the target of a CNAME write, or `None` for other types.
-pub fn cname_target(write: &RrsetWrite) -> Option<Name> {
+pub(crate) fn cname_target(write: &RrsetWrite) -> Option<Name> {
     Name::from_wire(write.rdatas.first().filter(|_| write.key.rtype == rtype::CNAME)?)
 }
 
@@ -188,12 +188,12 @@ impl Plan {
 
     /// Returns the route in `family` for one of the [services](DynamicZoneConfig::services) of a dynamic
     /// zone.
-    pub fn dynamic_route(&self, zone: u32, service: usize, family: IpFamily) -> Option<&ServiceRoute> {
+    pub(crate) fn dynamic_route(&self, zone: u32, service: usize, family: IpFamily) -> Option<&ServiceRoute> {
         Some(self.route(self.dynamic_config(zone)?.services.get(service)?.routes[family as usize]?))
     }
 
     /// Returns the index of the dynamic zone that answers `name`, or `None` if no dynamic zone does.
-    pub fn find_dynamic_zone(&self, name: &Name) -> Option<u32> {
+    pub(crate) fn find_dynamic_zone(&self, name: &Name) -> Option<u32> {
         self.dynamic_zone_for_lookup(self.zones.lookup(
             &QueryName::from_wire(name.as_wire()),
             &mut QueryName::default(),

@@ -7,9 +7,9 @@ pub mod dynamic;
 pub mod input;
 mod json;
 pub mod router;
-pub mod runtime_nodes;
+pub(crate) mod runtime_nodes;
 mod service_lookup;
-pub mod services;
+pub(crate) mod services;
 pub mod zones;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -105,7 +105,7 @@ pub struct Plan {
 
 /// The value of [`ServiceRoute::group`] for a route that is in no group because it chooses no cluster
 /// ([`RouteRole::Passive`]).
-pub const NO_GROUP: u16 = u16::MAX;
+pub(crate) const NO_GROUP: u16 = u16::MAX;
 
 /// An answer that is computed at query time, other than one cluster's addresses at a service's name.
 #[derive(Clone, Debug)]
@@ -229,7 +229,7 @@ pub struct PoolKind {
 impl PoolKind {
     /// Returns the health check that decides which nodes of `cluster` are up for the services with these
     /// settings: their own check, or else the cluster's.
-    pub fn effective_check(&self, cluster: &Cluster) -> Option<CheckId> {
+    pub(crate) fn effective_check(&self, cluster: &Cluster) -> Option<CheckId> {
         self.check.or(cluster.check)
     }
 }
@@ -264,7 +264,11 @@ pub struct AddressAssignment {
 impl AddressAssignment {
     /// Computes which of a cluster's addresses in `family` each slot (one of 64 equal shares of the clients)
     /// prefers. Reuses the order from `previous_orders` if it has one.
-    pub fn new(cluster: &Cluster, family: IpFamily, previous_orders: &AssignmentCache) -> AddressAssignment {
+    pub(crate) fn new(
+        cluster: &Cluster,
+        family: IpFamily,
+        previous_orders: &AssignmentCache,
+    ) -> AddressAssignment {
         let (node_assignment, overrides) =
             (NodeAssignment::new_cached(cluster, family, previous_orders), OverrideMasks::default());
         let mut assignment = AddressAssignment { node_assignment, addresses: Vec::new(), overrides };
@@ -282,7 +286,7 @@ impl AddressAssignment {
 impl Plan {
     /// Returns the route with this ID.
     #[inline]
-    pub fn route(&self, id: RouteId) -> &ServiceRoute {
+    pub(crate) fn route(&self, id: RouteId) -> &ServiceRoute {
         &self.routes[id.0 as usize]
     }
 
@@ -295,7 +299,7 @@ impl Plan {
     }
 
     /// Returns the TTL of the NODATA response for a route whose address family is down.
-    pub fn family_down_ttl_secs(&self, route: &ServiceRoute) -> u32 {
+    pub(crate) fn family_down_ttl_secs(&self, route: &ServiceRoute) -> u32 {
         let soa = self.served_zones[route.zone as usize].soa.as_ref();
         let zone_ttl_secs = soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata));
         FAMILY_DOWN_TTL_SECS.min(route.ttl_secs).min(zone_ttl_secs)
@@ -303,7 +307,7 @@ impl Plan {
 
     /// Returns the definition of an answer that is computed per query instead of precompiled, such as HTTPS
     /// or SRV records, a service's CNAME, or an ACME challenge.
-    pub fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
+    pub(crate) fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
         &self.computed_answers[id.0 as usize]
     }
 
@@ -327,18 +331,18 @@ impl Plan {
     }
 
     /// Returns the ACME challenge name that equals `owner`, if any.
-    pub fn find_challenge(&self, owner: &Name) -> Option<&ChallengeName> {
+    pub(crate) fn find_challenge(&self, owner: &Name) -> Option<&ChallengeName> {
         self.challenges().find(|challenge| challenge.owner == *owner)
     }
 
     /// Returns the index in `served_zones` of the zone whose apex is `name`, if any.
-    pub fn find_zone_by_apex(&self, name: &QueryName) -> Option<u32> {
+    pub(crate) fn find_zone_by_apex(&self, name: &QueryName) -> Option<u32> {
         self.apexes.get(&Name::from_wire(&name.to_vec())?).copied()
     }
 
     /// Returns the index of the closest zone that contains `name`. For DS at an apex, prefers the parent zone
     /// (RFC 4035 §3.1.4.1).
-    pub fn find_enclosing_zone(&self, name: &QueryName, qtype: u16) -> Option<u32> {
+    pub(crate) fn find_enclosing_zone(&self, name: &QueryName, qtype: u16) -> Option<u32> {
         let name = Name::from_wire(&name.to_vec())?;
         let closest = |name: Name| {
             std::iter::successors(Some(name), Name::parent).find_map(|name| self.apexes.get(&name).copied())
@@ -350,7 +354,7 @@ impl Plan {
 
     /// Returns the settings that select a route's nodes within each cluster: health check, address family,
     /// addresses per answer and failback mode.
-    pub fn pool_kind(&self, route: &ServiceRoute) -> &PoolKind {
+    pub(crate) fn pool_kind(&self, route: &ServiceRoute) -> &PoolKind {
         &self.pool_kinds[usize::from(route.kind)]
     }
 }

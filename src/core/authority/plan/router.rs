@@ -26,7 +26,7 @@ pub struct MapSpec {
 
 impl MapSpec {
     /// Returns the inputs from which the map is compiled.
-    pub fn map_input<'a>(&'a self, input: &'a PlanInput) -> PolicyMapInput<'a> {
+    pub(crate) fn map_input<'a>(&'a self, input: &'a PlanInput) -> PolicyMapInput<'a> {
         let policy = &input.policies[usize::from(self.policy.0)];
         PolicyMapInput { policy, candidates: &self.candidates, inventory: &input.inventory }
     }

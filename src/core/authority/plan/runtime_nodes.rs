@@ -16,7 +16,7 @@ use crate::topology::geo::location::Prefix;
 
 /// The current nodes of a cluster.
 #[derive(Clone, Debug)]
-pub struct RuntimeNodes {
+pub(crate) struct RuntimeNodes {
     /// The cluster.
     pub cluster: ClusterId,
     /// All of its nodes.
@@ -28,7 +28,7 @@ pub struct RuntimeNodes {
 impl Plan {
     /// Returns a copy of this Plan with the nodes of some clusters replaced, or `None` if nothing would
     /// change.
-    pub fn with_nodes(&self, mut changes: Vec<RuntimeNodes>) -> Option<Plan> {
+    pub(crate) fn with_nodes(&self, mut changes: Vec<RuntimeNodes>) -> Option<Plan> {
         changes.retain(|change| change.nodes != self.inventory.cluster(change.cluster).nodes);
         if changes.is_empty() {
             return None;

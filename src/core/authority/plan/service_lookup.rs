@@ -15,7 +15,7 @@ use crate::topology::cluster::IpFamily;
 impl Plan {
     /// Returns the service route that a lookup result leads to, directly or through CNAMEs. Returns `None`
     /// for generated names and for names that are not steered.
-    pub fn route_for_lookup(&self, lookup: LookupResult) -> Option<RouteId> {
+    pub(crate) fn route_for_lookup(&self, lookup: LookupResult) -> Option<RouteId> {
         let route_for = |kind| match kind {
             SteeredKind::Addresses(route) => Some(route),
             SteeredKind::Binding(binding) => match self.computed_answer(binding) {
@@ -42,7 +42,7 @@ impl Plan {
     }
 
     /// Returns the index of the dynamic zone that a lookup result points to, if any.
-    pub fn dynamic_zone_for_lookup(&self, lookup: LookupResult) -> Option<u32> {
+    pub(crate) fn dynamic_zone_for_lookup(&self, lookup: LookupResult) -> Option<u32> {
         match lookup {
             LookupResult::Binding(binding) => {
                 if let ComputedAnswer::Dynamic(zone) = self.computed_answer(binding) {
@@ -56,7 +56,7 @@ impl Plan {
     }
 
     /// Returns the CNAME of a service, or `None` if the service answers with addresses.
-    pub fn find_service_alias(&self, service: ServiceId) -> Option<&ServiceAlias> {
+    pub(crate) fn find_service_alias(&self, service: ServiceId) -> Option<&ServiceAlias> {
         self.computed_answers.iter().find_map(|computed| match computed {
             ComputedAnswer::Alias(alias) if self.route(alias.route).service == service => Some(alias),
             _ => None,

@@ -47,7 +47,7 @@ pub struct ServiceAlias {
 
 impl ServiceAlias {
     /// Returns the CNAME target for a cluster.
-    pub fn cname_target(&self, cluster: ClusterId) -> Option<&Name> {
+    pub(crate) fn cname_target(&self, cluster: ClusterId) -> Option<&Name> {
         let index = self.targets.binary_search_by_key(&cluster, |(id, _)| *id).ok()?;
         Some(&self.targets[index].1)
     }

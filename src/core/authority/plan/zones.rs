@@ -16,9 +16,8 @@ use crate::topology::geo::location::Prefix;
 pub struct ZoneCounterId(pub u8);
 
 impl ZoneCounterId {
-    /// Responses that belong to no zone: names outside our zones, other classes, ANY queries, and transfers.
-    pub const NONE: ZoneCounterId = ZoneCounterId(0);
-    /// Responses from all zones without their own counter.
+    /// Responses from all zones without their own counter. ID 0 is for responses that belong to no zone: names
+    /// outside our zones, other classes, ANY queries, and transfers.
     pub const OTHER: ZoneCounterId = ZoneCounterId(1);
 }
 
@@ -80,7 +79,7 @@ pub struct TransferGrant {
 
 impl TransferGrant {
     /// Returns whether the grant applies to a client with this address and TSIG signer.
-    pub fn allows_client(&self, peer: IpAddr, signer: Option<&TsigSigner>) -> bool {
+    pub(crate) fn allows_client(&self, peer: IpAddr, signer: Option<&TsigSigner>) -> bool {
         let key_matches =
             self.key.as_ref().is_none_or(|key| signer.is_some_and(|signer| signer.key_name() == key));
         key_matches && self.from.as_ref().is_none_or(|from| from.contains(peer))

@@ -144,7 +144,7 @@ fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<Cluste
 /// Translates the load and path quality adjustments of cluster preference orders from an old plan to a new
 /// one. The result applies until the balancer's first step with the new plan, so clients keep their cluster
 /// if it still exists.
-pub fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
+pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
     let remap = PlanRemap::new(old, new);
     let remap_penalties = |penalties: &Vec<Vec<f32>>| match penalties.is_empty() {
         true => Vec::new(),

@@ -2,7 +2,7 @@
 
 pub mod name_groups;
 mod outage;
-pub mod view;
+pub(crate) mod view;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -79,7 +79,11 @@ pub struct PoolSnapshot {
 impl ClusterPools {
     /// Returns which of the cluster's addresses in `family` have a probe target matching `predicate`, as a
     /// mask in which bit n is the nth address.
-    pub fn member_mask_where(&self, family: IpFamily, predicate: impl Fn(&TargetState) -> bool) -> u128 {
+    pub(crate) fn member_mask_where(
+        &self,
+        family: IpFamily,
+        predicate: impl Fn(&TargetState) -> bool,
+    ) -> u128 {
         let matching =
             self.targets.iter().filter(|state| state.target.family() == family && predicate(state));
         matching.fold(0, |mask, state| mask | 1u128.checked_shl(state.target.member.into()).unwrap_or(0))
@@ -96,7 +100,7 @@ impl PoolSnapshot {
     /// Returns how many slots (64ths of the clients) each node of a cluster accepts: the maximum of
     /// `member_value` over its addresses in `family`. `member_value` takes an index among the cluster's
     /// addresses in that family.
-    pub fn slots_per_node(
+    pub(crate) fn slots_per_node(
         cluster: &Cluster,
         family: IpFamily,
         member_value: impl Fn(usize) -> u8,
@@ -141,7 +145,7 @@ pub struct TargetState {
 
 impl TargetState {
     /// Returns whether the target counts as up, regardless of overrides.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         matches!(self.effective_verdict, Verdict::Up | Verdict::Suspect { .. })
     }
 }
@@ -273,7 +277,7 @@ impl Snapshot {
     /// # Errors
     /// The client gets no address.
     #[inline]
-    pub fn choose_cluster_in_pools(
+    pub(crate) fn choose_cluster_in_pools(
         &self,
         pools: &[Arc<ClusterPools>],
         route: &ServiceRoute,
@@ -325,7 +329,7 @@ impl Snapshot {
     ///
     /// # Errors
     /// The client gets no address.
-    pub fn choose_cluster_preferring_home(
+    pub(crate) fn choose_cluster_preferring_home(
         &self,
         home_cluster: Option<ClusterId>,
         pools: &[Arc<ClusterPools>],
@@ -352,7 +356,7 @@ impl Snapshot {
 
     /// Returns whether a cluster can serve a client: it has its own nodes (unlike a CDN), is up, and accepts
     /// the client's slot (one of 64 equal shares of the clients).
-    pub fn accepts_client(
+    pub(crate) fn accepts_client(
         &self,
         pools: &[Arc<ClusterPools>],
         route: &ServiceRoute,
@@ -366,7 +370,7 @@ impl Snapshot {
     /// Returns the client's clusters in their current order of preference, best first, and the position at
     /// which the choice starts. That position is 0 unless load balancing has moved the client.
     #[inline]
-    pub fn current_ranking<'s>(
+    pub(crate) fn current_ranking<'s>(
         &'s self,
         route: &ServiceRoute,
         mapping: &ClientMapping<'s>,
@@ -384,7 +388,7 @@ impl Snapshot {
     /// Returns the addresses that a client gets from the chosen cluster. Like
     /// [`Snapshot::addresses_in_pools`], but first looks up the cluster health that applies to the client's
     /// region.
-    pub fn addresses_for_client(
+    pub(crate) fn addresses_for_client(
         &self,
         route: &ServiceRoute,
         choice: &ClusterChoice,
@@ -417,7 +421,7 @@ impl Snapshot {
     /// given the cluster health from [`Snapshot::pools_for_client`]. Without a client subnet they change with
     /// `rotation`, unless the route is sticky.
     #[inline]
-    pub fn addresses_in_pools<'s>(
+    pub(crate) fn addresses_in_pools<'s>(
         &'s self,
         pools: &'s [Arc<ClusterPools>],
         route: &ServiceRoute,
@@ -439,7 +443,7 @@ impl Snapshot {
     /// nameservers that probe from the client's region see different nodes as up, this is their view;
     /// otherwise it is the fleet-wide one.
     #[inline]
-    pub fn pools_for_client(
+    pub(crate) fn pools_for_client(
         &self,
         route: &ServiceRoute,
         mapping: &ClientMapping<'_>,
@@ -453,7 +457,7 @@ impl Snapshot {
 
     /// Iterates over the views of all clusters' health: the fleet-wide one, then that of each region whose
     /// nameservers see different nodes as up.
-    pub fn all_regional_pools(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
+    pub(crate) fn all_regional_pools(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
         let regional = self.regional_pools.iter().filter(|pools| !pools.is_empty());
         std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
     }

@@ -17,7 +17,7 @@ use crate::dns::wire::name::Name;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// Number of names that a group lists; the rest are only counted.
-pub const LISTED_NAMES_MAX: usize = 3;
+pub(crate) const LISTED_NAMES_MAX: usize = 3;
 
 /// Dynamic names that send their clients to the same clusters in one address family.
 #[derive(Clone, Debug)]
@@ -38,13 +38,13 @@ pub struct NameGroup {
 impl NameGroup {
     /// Returns a view of this group of dynamic names in `snapshot`, so that it can be evaluated like one
     /// configured service.
-    pub fn service_view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
+    pub(crate) fn service_view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: Some(&self.nodes) }
     }
 }
 
 /// Returns the first name in `groups` and the number of other names, or `None` if there are no groups.
-pub fn first_name_and_remainder<'g>(
+pub(crate) fn first_name_and_remainder<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> Option<(&'g Name, usize)> {
     let firsts = groups.into_iter().filter_map(|group| Some((group.names.first()?, group.count)));
@@ -80,7 +80,7 @@ pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
 }
 
 /// Groups the dynamic names that use a given node of a cluster, in the node's address family.
-pub fn name_groups_using_node(
+pub(crate) fn name_groups_using_node(
     snapshot: &Snapshot,
     cluster: ClusterId,
     node: &NodeEndpoint,

@@ -24,7 +24,7 @@ use crate::topology::cluster::{ClusterId, IpFamily};
 const ANSWERS_MAX: usize = 64;
 
 /// Space for the addresses of a response that the Snapshot has not precomputed. Starts as `None`.
-pub type AddressBuffer = Option<[u8; 16 * ANSWERS_MAX]>;
+pub(crate) type AddressBuffer = Option<[u8; 16 * ANSWERS_MAX]>;
 
 /// A service in one address family.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ pub struct ServiceView<'s> {
 
 /// The state of a cluster for a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     /// The slots that the cluster accepts, and how usable it is.
     pub pool: PoolAvailability,
     /// See [`PoolSnapshot::failback_pending`](super::PoolSnapshot::failback_pending).
@@ -53,13 +53,13 @@ pub struct ClusterState {
 impl Snapshot {
     /// Returns the view of a route's service, with all nodes of its clusters.
     #[inline(always)]
-    pub fn service_view<'s>(&'s self, route: &'s ServiceRoute) -> ServiceView<'s> {
+    pub(crate) fn service_view<'s>(&'s self, route: &'s ServiceRoute) -> ServiceView<'s> {
         ServiceView { snapshot: self, route, nodes: None }
     }
 
     /// Returns the service that answers `qtype` at a name of a dynamic zone, or `None` if that answer is not
     /// steered.
-    pub fn dynamic_service_view<'s>(
+    pub(crate) fn dynamic_service_view<'s>(
         &'s self,
         zone: u32,
         entry: &'s NameEntry,
@@ -111,13 +111,13 @@ impl Snapshot {
 
 impl<'s> ServiceView<'s> {
     /// Returns the name of the record type that the service chooses.
-    pub fn rtype_name(&self) -> &'static str {
+    pub(crate) fn rtype_name(&self) -> &'static str {
         if self.nodes.is_some_and(NodeSet::is_alias) { "CNAME" } else { self.route.rtype_name() }
     }
 
     /// Returns whether a candidate cluster currently has nodes for this service. A cluster whose nodes arrive
     /// at run time is in the clients' preference lists even while it has none.
-    pub fn has_nodes(&self, id: ClusterId) -> bool {
+    pub(crate) fn has_nodes(&self, id: ClusterId) -> bool {
         let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
         match self.nodes {
             Some(nodes) => nodes.pool_endpoints(cluster, family).next().is_some(),
@@ -127,14 +127,14 @@ impl<'s> ServiceView<'s> {
 
     /// Returns which of a cluster's addresses the service uses, as a mask in which bit n is the nth address
     /// of the route's family. A configured service uses all of them.
-    pub fn member_mask(&self, id: ClusterId) -> u128 {
+    pub(crate) fn member_mask(&self, id: ClusterId) -> u128 {
         let cluster = self.snapshot.plan.inventory.cluster(id);
         self.nodes.map_or(u128::MAX, |nodes| nodes.member_mask(cluster, self.route.family))
     }
 
     /// Returns whether a cluster is up for this service, which clients it accepts, and its failback state.
     /// `pools` is the cluster health that applies to the client, from [`Snapshot::pools_for_client`].
-    pub fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
+    pub(crate) fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
         let pool_snapshot = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
         let (pool, failback_pending, is_mostly_failing, is_forced_up) =
             match (self.nodes, &pool_snapshot.health) {
@@ -159,7 +159,10 @@ impl<'s> ServiceView<'s> {
     ///
     /// # Errors
     /// The client gets no address.
-    pub fn choose_cluster(&self, mapping: &ClientMapping<'_>) -> Result<ClusterChoice, NoClusterReason> {
+    pub(crate) fn choose_cluster(
+        &self,
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
         self.choose_cluster_in_pools(self.snapshot.pools_for_client(self.route, mapping), mapping)
     }
 
@@ -169,7 +172,7 @@ impl<'s> ServiceView<'s> {
     /// # Errors
     /// The client gets no address.
     #[inline(always)]
-    pub fn choose_cluster_in_pools(
+    pub(crate) fn choose_cluster_in_pools(
         self,
         pools: &[Arc<ClusterPools>],
         mapping: &ClientMapping<'_>,
@@ -187,7 +190,7 @@ impl<'s> ServiceView<'s> {
     /// client's slot (one of 64 equal shares), whether it is identified by subnet or resolver, and the
     /// round-robin counter. A dynamic name's addresses are written to `buffer`.
     #[inline(always)]
-    pub fn select_addresses<'b>(
+    pub(crate) fn select_addresses<'b>(
         self,
         pools: &'b [Arc<ClusterPools>],
         choice: &ClusterChoice,
@@ -204,7 +207,7 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Returns the CNAME target for the chosen cluster, or `None` if the service answers with addresses.
-    pub fn cname_target(
+    pub(crate) fn cname_target(
         &self,
         pools: &[Arc<ClusterPools>],
         choice: &ClusterChoice,

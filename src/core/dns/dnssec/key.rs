@@ -11,9 +11,9 @@ use super::signer::ZoneKey;
 use crate::dns::wire::name::Name;
 
 /// Length of a private key in bytes, for all supported algorithms.
-pub const PRIVATE_KEY_LEN: usize = 32;
+pub(crate) const PRIVATE_KEY_LEN: usize = 32;
 /// Length of a signature in bytes, for all supported algorithms.
-pub const SIGNATURE_LEN: usize = 64;
+pub(crate) const SIGNATURE_LEN: usize = 64;
 
 /// DNSKEY flags of a zone-signing key (ZSK), which signs only zone data.
 pub const ZSK: u16 = 256;
@@ -44,7 +44,7 @@ impl DnssecAlgorithm {
     }
 
     /// Returns the algorithm with this number, or `None` if steerdns cannot sign with it.
-    pub fn from_number(number: u8) -> Option<DnssecAlgorithm> {
+    pub(crate) fn from_number(number: u8) -> Option<DnssecAlgorithm> {
         DnssecAlgorithm::ALL
             .into_iter()
             .map(|(_, algorithm)| algorithm)
@@ -81,7 +81,7 @@ pub struct PublicKey {
 
 impl PublicKey {
     /// Returns the RDATA of the key's DNSKEY record.
-    pub fn to_rdata(&self) -> Box<[u8]> {
+    pub(crate) fn to_rdata(&self) -> Box<[u8]> {
         [&self.flags.to_be_bytes()[..], &[3, self.algorithm.number()], &self.bytes].concat().into()
     }
 
@@ -89,7 +89,7 @@ impl PublicKey {
     ///
     /// # Errors
     /// Returns why steerdns cannot use the key, as a sentence without a subject.
-    pub fn from_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
+    pub(crate) fn from_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
         let [high, low, 3, number, bytes @ ..] = rdata else { return Err("is no DNSKEY record".into()) };
         let flags = u16::from_be_bytes([*high, *low]);
         let Some(algorithm) = DnssecAlgorithm::from_number(*number) else {
@@ -117,7 +117,7 @@ impl PublicKey {
     }
 
     /// Returns the RDATA of a DS record for this key in the zone `origin`.
-    pub fn ds_rdata(&self, origin: &Name, digest: DsDigest) -> Box<[u8]> {
+    pub(crate) fn ds_rdata(&self, origin: &Name, digest: DsDigest) -> Box<[u8]> {
         let input = [origin.as_wire(), &self.to_rdata()].concat();
         let hash = match digest {
             DsDigest::Sha1 => Sha1::digest(input).to_vec(),
@@ -130,7 +130,7 @@ impl PublicKey {
 
     /// Returns whether the DS RDATA `ds` refers to this key in the zone `origin`. Always `false` for digest
     /// types other than SHA-1, SHA-256 and SHA-384.
-    pub fn matches_ds(&self, origin: &Name, ds: &[u8]) -> bool {
+    pub(crate) fn matches_ds(&self, origin: &Name, ds: &[u8]) -> bool {
         let digests = [DsDigest::Sha1, DsDigest::Sha256, DsDigest::Sha384];
         let digest = digests.into_iter().find(|digest| ds.get(3) == Some(&(*digest as u8)));
         digest.is_some_and(|digest| *self.ds_rdata(origin, digest) == *ds)
@@ -150,11 +150,11 @@ pub enum DsDigest {
 
 /// A private key. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PrivateKey([u8; PRIVATE_KEY_LEN]);
+pub(crate) struct PrivateKey([u8; PRIVATE_KEY_LEN]);
 
 impl PrivateKey {
     /// Returns the raw private key, for writing to its key file.
-    pub fn as_bytes(&self) -> &[u8; PRIVATE_KEY_LEN] {
+    pub(crate) fn as_bytes(&self) -> &[u8; PRIVATE_KEY_LEN] {
         &self.0
     }
 }
@@ -260,7 +260,7 @@ impl DnssecKey {
     }
 
     /// Returns the private key.
-    pub fn private_key(&self) -> &PrivateKey {
+    pub(crate) fn private_key(&self) -> &PrivateKey {
         &self.private
     }
 
@@ -268,7 +268,7 @@ impl DnssecKey {
     ///
     /// # Errors
     /// Fails if the random number generator does.
-    pub fn sign(&self, message: &[u8]) -> Result<[u8; SIGNATURE_LEN], RngError> {
+    pub(crate) fn sign(&self, message: &[u8]) -> Result<[u8; SIGNATURE_LEN], RngError> {
         let signature = match &self.pair {
             SigningKeyPair::Ecdsa(pair) => pair.sign(&SystemRandom::new(), message).map_err(|_| RngError)?,
             SigningKeyPair::Ed25519(pair) => pair.sign(message),

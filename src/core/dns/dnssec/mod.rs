@@ -14,6 +14,6 @@ pub mod key;
 pub mod key_file;
 pub mod pem;
 pub mod rollover;
-pub mod rrset;
+pub(crate) mod rrset;
 pub mod signature_cache;
 pub mod signer;

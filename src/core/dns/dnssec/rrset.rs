@@ -8,11 +8,11 @@ use crate::dns::zone::record::CLASS_IN;
 /// Identifies one key's signature over an RRset: a hash of the owner, type, original TTL, RDATA (in any
 /// order) and key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RrsetFingerprint(pub u64, pub u64);
+pub(crate) struct RrsetFingerprint(pub u64, pub u64);
 
 /// Computes an RRset's fingerprint, one record at a time.
 #[derive(Clone, Copy, Debug)]
-pub struct RrsetHasher {
+pub(crate) struct RrsetHasher {
     header_hash: u64,
     sums: [u64; 2],
 }
@@ -24,7 +24,7 @@ impl RrsetHasher {
     /// Starts the fingerprint of an RRset whose owner has the given
     /// [hash](crate::dns::wire::qname::QueryName::hash).
     #[inline]
-    pub fn new(owner_hash: u64, rtype: u16, ttl_secs: u32) -> RrsetHasher {
+    pub(crate) fn new(owner_hash: u64, rtype: u16, ttl_secs: u32) -> RrsetHasher {
         RrsetHasher {
             header_hash: owner_hash
                 ^ (u64::from(rtype) << 32 | u64::from(ttl_secs)).wrapping_mul(MULTIPLIERS[0]),
@@ -34,7 +34,7 @@ impl RrsetHasher {
 
     /// Adds one record's RDATA. The order of records does not matter.
     #[inline]
-    pub fn add_rdata(&mut self, rdata: &[u8]) {
+    pub(crate) fn add_rdata(&mut self, rdata: &[u8]) {
         // Most records are IPv4 addresses. With the length known, the compiler eliminates the loop and the
         // copy.
         match <&[u8; 4]>::try_from(rdata) {
@@ -64,7 +64,7 @@ impl RrsetHasher {
     /// Returns the fingerprint for a signature by the key with the given
     /// [salt](crate::dns::dnssec::signer::SigningKey::salt).
     #[inline]
-    pub fn finish(self, salt: u64) -> RrsetFingerprint {
+    pub(crate) fn finish(self, salt: u64) -> RrsetFingerprint {
         let [first, second] = self.sums;
         RrsetFingerprint(
             mix_hash(self.header_hash ^ salt ^ first, MULTIPLIERS[0]),
@@ -82,7 +82,7 @@ fn mix_hash(hash: u64, multiplier: u64) -> u64 {
 
 /// Builds the data that a signature covers (RFC 4034 §3.1.8.1). `rrsig_header` is the RRSIG RDATA up to the
 /// signature. `owner` is the name in the zone, including the `*` for a wildcard.
-pub fn build_signed_data(
+pub(crate) fn build_signed_data(
     rrsig_header: &[u8],
     owner: &Name,
     type_covered: u16,
@@ -111,6 +111,8 @@ mod tests {
     use crate::dns::zone::record::rtype;
     use proptest::prelude::*;
 
+    const NAPTR: u16 = 35;
+
     #[test]
     fn canonical_form_lowercases_names_only_in_listed_types() {
         assert_eq!(canonicalize_rdata(rtype::MX, b"\0\x41\x01A\0"), b"\0\x41\x01a\0");
@@ -119,7 +121,7 @@ mod tests {
             b"\0\x41\0\x41\0\x41\x01a\0"
         );
         assert_eq!(
-            canonicalize_rdata(rtype::NAPTR, b"\0\x41\0\x41\x01U\x01A\0\x01A\0"),
+            canonicalize_rdata(NAPTR, b"\0\x41\0\x41\x01U\x01A\0\x01A\0"),
             b"\0\x41\0\x41\x01U\x01A\0\x01a\0"
         );
         assert_eq!(canonicalize_rdata(rtype::TXT, b"\x01A"), b"\x01A");

@@ -21,7 +21,7 @@ const SHARD_CAPACITY: usize = 2048;
 
 /// A signature and its validity period, as Unix times in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RrsetSignature {
+pub(crate) struct RrsetSignature {
     /// When the signature becomes valid.
     pub inception: u32,
     /// When the signature expires.
@@ -69,7 +69,7 @@ impl SignatureCache {
 
     /// Returns the cached signature with this fingerprint, which may have expired.
     #[inline]
-    pub fn get(&self, fingerprint: RrsetFingerprint) -> Option<RrsetSignature> {
+    pub(crate) fn get(&self, fingerprint: RrsetFingerprint) -> Option<RrsetSignature> {
         self.shard_for(fingerprint)
             .load()
             .find(fingerprint.0, |(key, _)| *key == fingerprint)
@@ -78,7 +78,7 @@ impl SignatureCache {
 
     /// Caches a signature, replacing any with the same fingerprint. Evicts the shard's expired signatures
     /// and, if it is still full, the half that expires first.
-    pub fn insert(&self, fingerprint: RrsetFingerprint, signature: RrsetSignature, unix_secs: u64) {
+    pub(crate) fn insert(&self, fingerprint: RrsetFingerprint, signature: RrsetSignature, unix_secs: u64) {
         let _guard = lock_ignore_poison(&self.write_lock);
         self.generated.increment();
         let shard = self.shard_for(fingerprint);

@@ -29,7 +29,7 @@ const RENEWAL_PERIOD_SECS: u64 = 16;
 /// this machine's clock being hours ahead after boot if the hardware clock uses local time.
 const INCEPTION_BACKDATE_SECS: u64 = 86_400;
 /// The TTL of DNSKEY, CDS and CDNSKEY records.
-pub const DNSKEY_TTL_SECS: u32 = 3600;
+pub(crate) const DNSKEY_TTL_SECS: u32 = 3600;
 /// Length in bytes of the RRSIG RDATA before the signer's name.
 const RRSIG_FIXED_LEN: usize = 18;
 
@@ -96,7 +96,7 @@ pub struct ZoneSigner {
 
 /// An active key, and the salt that identifies its signatures in the cache.
 #[derive(Clone, Debug)]
-pub struct SigningKey {
+pub(crate) struct SigningKey {
     key: Arc<DnssecKey>,
     /// Mixed into the [`RrsetFingerprint`] of each of this key's signatures, since other keys sign the same
     /// RRsets.
@@ -112,7 +112,7 @@ impl SigningKey {
     }
 
     /// Returns the public key.
-    pub fn public_key(&self) -> &PublicKey {
+    pub(crate) fn public_key(&self) -> &PublicKey {
         self.key.public_key()
     }
 }
@@ -146,7 +146,7 @@ pub struct CoveredRrset<'r> {
 
 /// The RRSIG fields that describe the covered RRset.
 #[derive(Clone, Copy, Debug)]
-pub struct RrsigFields {
+pub(crate) struct RrsigFields {
     /// The type covered.
     pub rtype: u16,
     /// The number of labels in the owner, not counting a wildcard's `*` (RFC 4034 §3.1.3).
@@ -225,7 +225,7 @@ impl ZoneSigner {
     }
 
     /// Returns the RDATA of the zone's DNSKEY, CDS, CDNSKEY or NSEC3PARAM records. Empty for other types.
-    pub fn apex_rdatas(&self, rtype: u16) -> Vec<Box<[u8]>> {
+    pub(crate) fn apex_rdatas(&self, rtype: u16) -> Vec<Box<[u8]>> {
         match rtype {
             rtype::DNSKEY => self.dnskeys.clone(),
             // SHA-1, no flags, no iterations, no salt.
@@ -243,7 +243,7 @@ impl ZoneSigner {
 
     /// Returns the keys that sign RRsets of this type.
     #[inline]
-    pub fn keys_for_type(&self, rtype: u16) -> &[SigningKey] {
+    pub(crate) fn keys_for_type(&self, rtype: u16) -> &[SigningKey] {
         if matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY) {
             &self.dnskey_signers
         } else {
@@ -255,7 +255,7 @@ impl ZoneSigner {
     /// whether the caller can renew it; a caller that cannot usually still gets a signature that has more
     /// than a day left.
     #[inline]
-    pub fn cached_signature(
+    pub(crate) fn cached_signature(
         &self,
         cache: &SignatureCache,
         fingerprint: RrsetFingerprint,
@@ -280,7 +280,7 @@ impl ZoneSigner {
     ///
     /// # Errors
     /// Fails if the random number generator fails and no unexpired signature is cached.
-    pub fn sign_and_cache(
+    pub(crate) fn sign_and_cache(
         &self,
         cache: &SignatureCache,
         signing_key: &SigningKey,
@@ -313,7 +313,7 @@ impl ZoneSigner {
 
     /// Returns the RDATA length in bytes of this zone's RRSIG records.
     #[inline]
-    pub fn rrsig_len(&self) -> usize {
+    pub(crate) fn rrsig_len(&self) -> usize {
         RRSIG_FIXED_LEN + self.origin.as_wire().len() + SIGNATURE_LEN
     }
 
@@ -338,7 +338,7 @@ impl ZoneSigner {
 
     /// Writes the RDATA of an RRSIG record into `out`, which must be [`ZoneSigner::rrsig_len`] bytes long.
     #[inline]
-    pub fn write_rrsig(
+    pub(crate) fn write_rrsig(
         &self,
         out: &mut [u8],
         signing_key: &SigningKey,

@@ -34,13 +34,13 @@ pub struct EncodedDots(Vec<(u32, Vec<(u64, u64)>)>);
 impl EncodedDots {
     /// Encodes a set of dots (unique IDs of journal entries) for JSON, as runs of sequence numbers per
     /// replica.
-    pub fn new(dots: &CausalContext) -> EncodedDots {
+    pub(crate) fn new(dots: &CausalContext) -> EncodedDots {
         EncodedDots::from_ranges(dot_ranges(dots))
     }
 
     /// Encodes only the `count` longest runs of consecutive dots (unique IDs of journal entries) in `dots`,
     /// to limit the size.
-    pub fn from_longest_ranges(dots: &CausalContext, count: usize) -> EncodedDots {
+    pub(crate) fn from_longest_ranges(dots: &CausalContext, count: usize) -> EncodedDots {
         let mut ranges: Vec<_> = dot_ranges(dots).collect();
         if ranges.len() > count {
             ranges.sort_by_key(|range| {
@@ -69,7 +69,7 @@ impl EncodedDots {
     }
 
     /// Returns whether the set has no dots (unique IDs of journal entries).
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

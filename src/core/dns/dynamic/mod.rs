@@ -29,6 +29,6 @@ pub mod draft;
 pub mod journal;
 pub mod journal_entry;
 pub mod replica;
-pub mod rrset;
+pub(crate) mod rrset;
 pub mod rrset_write;
 pub mod sync;

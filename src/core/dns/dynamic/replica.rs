@@ -67,7 +67,7 @@ impl DotIssuer {
     }
 
     /// Returns a new dot (unique ID of a replicated change) and advances the counter.
-    pub fn issue_dot(&mut self) -> Dot {
+    pub(crate) fn issue_dot(&mut self) -> Dot {
         let dot = self.next;
         self.next = dot.successor();
         dot

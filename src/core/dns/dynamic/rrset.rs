@@ -50,13 +50,13 @@ pub enum RrsetEntryKind {
 impl RrsetEntry {
     /// Wraps a write from an older release, which replaces an entire RRset instead of adding single records,
     /// as a replicated entry.
-    pub fn from_legacy_write(write: Arc<RrsetWrite>) -> RrsetEntry {
+    pub(crate) fn from_legacy_write(write: Arc<RrsetWrite>) -> RrsetEntry {
         RrsetEntry { kind: RrsetEntryKind::Legacy { origin: Arc::clone(&write.author) }, write }
     }
 
     /// Returns the logical clock that orders this entry after those its author had seen in the RRset, or 0
     /// for a legacy entry (an entire RRset from an older release).
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         match self.kind {
             RrsetEntryKind::Record { version } => version,
             RrsetEntryKind::Legacy { .. } => 0,
@@ -65,7 +65,7 @@ impl RrsetEntry {
 
     /// Returns who originally wrote this entry if it is a legacy entry (an entire RRset from an older
     /// release), or `None` otherwise.
-    pub fn legacy_origin(&self) -> Option<&Arc<ChangeAuthor>> {
+    pub(crate) fn legacy_origin(&self) -> Option<&Arc<ChangeAuthor>> {
         match &self.kind {
             RrsetEntryKind::Record { .. } => None,
             RrsetEntryKind::Legacy { origin } => Some(origin),

@@ -10,10 +10,10 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 
 /// The maximum number of records in one writer's RRset.
-pub const RRSET_RECORDS_MAX: usize = 256;
+pub(crate) const RRSET_RECORDS_MAX: usize = 256;
 /// The maximum total RDATA size of one writer's RRset, so that a write fits in one message between
 /// nameservers.
-pub const RRSET_BYTES_MAX: usize = 16 << 10;
+pub(crate) const RRSET_BYTES_MAX: usize = 16 << 10;
 
 /// The writer whose records a write replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -128,12 +128,12 @@ impl RrsetWrite {
 
     /// Returns a key that orders writes by time: the author's clock, then its nameserver's name. Under the
     /// rules of older releases, the write with the higher key wins.
-    pub fn rank(&self) -> (u64, &str) {
+    pub(crate) fn rank(&self) -> (u64, &str) {
         (self.author.clock, &self.author.server)
     }
 
     /// Returns whether the records, TTL or lease differ from `before`, the write that this one replaces.
-    pub fn differs_from(&self, before: Option<&RrsetWrite>) -> bool {
+    pub(crate) fn differs_from(&self, before: Option<&RrsetWrite>) -> bool {
         match before.filter(|before| !before.rdatas.is_empty()) {
             Some(before) => {
                 (self.ttl_secs, &self.rdatas, &self.lease) != (before.ttl_secs, &before.rdatas, &before.lease)
@@ -143,7 +143,7 @@ impl RrsetWrite {
     }
 
     /// Returns the total size of the RDATA in bytes.
-    pub fn rdata_bytes(&self) -> usize {
+    pub(crate) fn rdata_bytes(&self) -> usize {
         self.rdatas.iter().map(|rdata| rdata.len()).sum()
     }
 
@@ -159,7 +159,7 @@ impl RrsetWrite {
 }
 
 /// Parses the RDATA of an A or AAAA record. Returns `None` for other types.
-pub fn parse_address(rtype: u16, rdata: &[u8]) -> Option<IpAddr> {
+pub(crate) fn parse_address(rtype: u16, rdata: &[u8]) -> Option<IpAddr> {
     match rtype {
         rtype::A => <[u8; 4]>::try_from(rdata).ok().map(IpAddr::from),
         rtype::AAAA => <[u8; 16]>::try_from(rdata).ok().map(IpAddr::from),

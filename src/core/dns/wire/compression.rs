@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 /// The highest offset that a compression pointer can hold: 14 bits.
-pub const POINTER_OFFSET_MAX: usize = 0x3fff;
+pub(crate) const POINTER_OFFSET_MAX: usize = 0x3fff;
 
 /// Tracks the offsets of the name suffixes in a message, to compress later names.
 #[derive(Clone, Debug, Default)]
-pub struct NameCompressor {
+pub(crate) struct NameCompressor {
     offsets: HashMap<Box<[u8]>, u16>,
     /// Whether `a` and `A` differ, for messages that must preserve the case of names.
     is_case_sensitive: bool,
@@ -15,7 +15,7 @@ pub struct NameCompressor {
 
 impl NameCompressor {
     /// Creates a compressor for a message in which names keep their case (RFC 5936 §3.4).
-    pub fn new_case_sensitive() -> NameCompressor {
+    pub(crate) fn new_case_sensitive() -> NameCompressor {
         NameCompressor { is_case_sensitive: true, ..NameCompressor::default() }
     }
 
@@ -25,7 +25,7 @@ impl NameCompressor {
     }
 
     /// Records that the wire-format `name`, and so each of its suffixes, appears uncompressed at `offset`.
-    pub fn register_name(&mut self, name: &[u8], offset: usize) {
+    pub(crate) fn register_name(&mut self, name: &[u8], offset: usize) {
         let mut label = 0;
         while name[label] != 0 {
             self.offsets.insert(self.lookup_key(&name[label..]), (offset + label) as u16);
@@ -35,14 +35,14 @@ impl NameCompressor {
 
     /// Returns the offset of a wire-format name in the message. `name` must be lowercase unless the
     /// compressor is case-sensitive.
-    pub fn find_offset(&self, name: &[u8]) -> Option<u16> {
+    pub(crate) fn find_offset(&self, name: &[u8]) -> Option<u16> {
         self.offsets.get(name).copied()
     }
 
     /// Appends a compressed name to `body`, which starts at `body_offset` in the message. Returns the
     /// position of its pointer in `body`, if it ends with one. Suffixes beyond `max_offset` are not recorded
     /// as targets for later pointers.
-    pub fn write_name(
+    pub(crate) fn write_name(
         &mut self,
         name: &[u8],
         body: &mut Vec<u8>,
@@ -70,7 +70,7 @@ impl NameCompressor {
     }
 
     /// Clears all suffixes, for the next message.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.offsets.clear();
     }
 }

@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use siphasher::sip::SipHasher24;
 
 /// Length of a client cookie in bytes.
-pub const CLIENT_COOKIE_LEN: usize = 8;
+pub(crate) const CLIENT_COOKIE_LEN: usize = 8;
 /// Length of our server cookies in bytes: version, three reserved bytes, timestamp and hash (RFC 9018 §4).
-pub const SERVER_COOKIE_LEN: usize = 16;
+pub(crate) const SERVER_COOKIE_LEN: usize = 16;
 /// Length in bytes of a COOKIE option with both a client and a server cookie.
-pub const COOKIE_LEN: usize = CLIENT_COOKIE_LEN + SERVER_COOKIE_LEN;
+pub(crate) const COOKIE_LEN: usize = CLIENT_COOKIE_LEN + SERVER_COOKIE_LEN;
 /// Length of a server secret in bytes.
 pub const COOKIE_SECRET_LEN: usize = 16;
 
@@ -29,7 +29,7 @@ const CLOCK_SKEW_S_MAX: u32 = 300;
 
 /// The COOKIE option of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CookieOption {
+pub(crate) struct CookieOption {
     /// The client cookie.
     pub client: [u8; CLIENT_COOKIE_LEN],
     /// The server cookie, if it has the same length as ours.
@@ -74,14 +74,9 @@ impl CookieSecrets {
         CookieSecrets(secrets.into())
     }
 
-    /// Returns whether there are no secrets, which disables cookies.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Verifies a cookie from `peer`, and returns its status and the COOKIE option for the response. Returns
     /// `None` if cookies are disabled.
-    pub fn verify_cookie(
+    pub(crate) fn verify_cookie(
         &self,
         cookie: &CookieOption,
         peer: IpAddr,

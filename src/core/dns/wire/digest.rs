@@ -23,7 +23,7 @@ impl HashedToken {
 
     /// Returns whether `presented` is the token. Compares digests, so that timing reveals nothing about the
     /// token.
-    pub fn matches(&self, presented: &str) -> bool {
+    pub(crate) fn matches(&self, presented: &str) -> bool {
         *self == HashedToken::new(presented)
     }
 }

@@ -9,7 +9,7 @@ use super::cookie::{COOKIE_LEN, CookieOption};
 /// The type of the OPT record.
 pub const OPT: u16 = 41;
 /// The minimum UDP payload size. A lower advertised size is treated as this (RFC 6891 §6.2.3).
-pub const PAYLOAD_MIN: u16 = 512;
+pub(crate) const PAYLOAD_MIN: u16 = 512;
 /// Length of an OPT record without options: root owner, type, class, TTL, RDLENGTH.
 pub const EMPTY_OPT_LEN: usize = 11;
 
@@ -54,18 +54,18 @@ impl RequestedOptions {
 
     /// Returns whether the query has none of the NSID, COOKIE, TCP keepalive and zone version options.
     #[inline]
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.0 == 0
     }
 
     /// Returns whether the client requested the server's identifier (RFC 5001).
-    pub fn has_nsid(self) -> bool {
+    pub(crate) fn has_nsid(self) -> bool {
         self.0 & Self::NSID != 0
     }
 
     /// Returns whether the query has a COOKIE option, so the response needs one.
     #[inline]
-    pub fn has_cookie(self) -> bool {
+    pub(crate) fn has_cookie(self) -> bool {
         self.0 & Self::COOKIE != 0
     }
 
@@ -75,7 +75,7 @@ impl RequestedOptions {
     }
 
     /// Returns whether the client requested the zone version (RFC 9660).
-    pub fn has_zone_version(self) -> bool {
+    pub(crate) fn has_zone_version(self) -> bool {
         self.0 & Self::ZONE_VERSION != 0
     }
 }
@@ -93,7 +93,7 @@ pub struct ClientSubnet {
 
 /// Why an OPT record is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EdnsError {
+pub(crate) enum EdnsError {
     /// An option extends past the end of the record.
     TruncatedOption,
     /// A client subnet violates RFC 7871 §6, or there are two.
@@ -105,15 +105,15 @@ pub enum EdnsError {
 /// Extended error INFO-CODE "Other" (RFC 8914 §4).
 pub const EDE_OTHER: u16 = 0;
 /// Extended error "Prohibited": the client is not allowed to make this transfer or UPDATE.
-pub const EDE_PROHIBITED: u16 = 18;
+pub(crate) const EDE_PROHIBITED: u16 = 18;
 /// Extended error "Not Authoritative": the name is not in any served zone.
-pub const EDE_NOT_AUTHORITATIVE: u16 = 20;
+pub(crate) const EDE_NOT_AUTHORITATIVE: u16 = 20;
 /// Extended error "Not Supported": the operation is not supported.
-pub const EDE_NOT_SUPPORTED: u16 = 21;
+pub(crate) const EDE_NOT_SUPPORTED: u16 = 21;
 
 impl EdnsError {
     /// Returns the extended error that explains the problem to the client.
-    pub fn extended_error(self) -> &'static ExtendedError {
+    pub(crate) fn extended_error(self) -> &'static ExtendedError {
         match self {
             EdnsError::TruncatedOption => {
                 &ExtendedError { code: EDE_OTHER, text: "an EDNS option reaches beyond its record" }
@@ -138,7 +138,7 @@ impl ClientSubnet {
 
     /// Returns whether FAMILY is IPv6. FAMILY 0 counts as IPv4.
     #[inline]
-    pub fn is_ipv6(&self) -> bool {
+    pub(crate) fn is_ipv6(&self) -> bool {
         self.family == 2
     }
 
@@ -219,7 +219,7 @@ fn to_left_aligned_u64(bytes: &[u8]) -> u64 {
 /// Returns the OPT record, starting at its type field, if `bytes` contains exactly that record. Returns
 /// `None` if there is any other record.
 #[inline(always)]
-pub fn sole_opt_record(bytes: &[u8]) -> Option<&[u8]> {
+pub(crate) fn sole_opt_record(bytes: &[u8]) -> Option<&[u8]> {
     let (&[root, high, low, .., len_high, len_low], options) = bytes.split_first_chunk::<EMPTY_OPT_LEN>()?;
     let is_exact_len = options.len() == usize::from(u16::from_be_bytes([len_high, len_low]));
     (is_exact_len && root == 0 && u16::from_be_bytes([high, low]) == OPT).then(|| &bytes[1..])
@@ -232,7 +232,7 @@ impl Edns {
     /// Options are skipped if the version is not 0, since the response is BADVERS regardless
     /// (RFC 6891 §6.1.3).
     #[inline(always)]
-    pub fn parse_record(&mut self, record: &[u8]) -> Result<(), EdnsError> {
+    pub(crate) fn parse_record(&mut self, record: &[u8]) -> Result<(), EdnsError> {
         let Some((fixed, mut options)) = record.split_first_chunk::<{ EMPTY_OPT_LEN - 1 }>() else {
             return Err(EdnsError::TruncatedOption);
         };
@@ -277,14 +277,14 @@ impl Edns {
     }
 
     /// Returns the query's COOKIE option, if any.
-    pub fn cookie(&self) -> Option<&CookieOption> {
+    pub(crate) fn cookie(&self) -> Option<&CookieOption> {
         self.requested.has_cookie().then_some(&self.cookie)
     }
 }
 
 /// Returns the length of the OPT record in a response that echoes `subnet`.
 #[inline]
-pub fn response_opt_len(subnet: Option<&ClientSubnet>) -> usize {
+pub(crate) fn response_opt_len(subnet: Option<&ClientSubnet>) -> usize {
     EMPTY_OPT_LEN + subnet.map_or(0, |subnet| 8 + subnet.address_len())
 }
 
@@ -293,7 +293,7 @@ pub fn response_opt_len(subnet: Option<&ClientSubnet>) -> usize {
 /// `subnet` is the client subnet and the scope prefix length for which the answer is valid. FAMILY, SOURCE
 /// and ADDRESS are echoed unchanged (RFC 7871 §7.2.1).
 #[inline]
-pub fn write_opt(
+pub(crate) fn write_opt(
     out: &mut [u8],
     payload_size: u16,
     rcode: u16,
@@ -336,7 +336,7 @@ const PADDING_BLOCK_LEN: usize = 468;
 
 /// Pads a message that ends with the OPT record at `opt` in `buf` (RFC 7830), and returns its new length.
 /// Leaves the message unchanged if the padding does not fit in `buf`.
-pub fn pad_message(buf: &mut [u8], opt: Range<usize>) -> usize {
+pub(crate) fn pad_message(buf: &mut [u8], opt: Range<usize>) -> usize {
     let padding = opt.end..(opt.end + 4).next_multiple_of(PADDING_BLOCK_LEN);
     let Some(option) = buf.get_mut(padding.clone()) else { return opt.end };
     let (header, zeros) = option.split_at_mut(4);
@@ -374,23 +374,18 @@ pub struct ExtendedError {
 
 impl ResponseOptions<'_> {
     /// Returns the encoded length of the options, excluding the optional extended error.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let nsid = if self.nsid.is_empty() { 0 } else { 4 + self.nsid.len() };
         let cookie = self.cookie.map_or(0, |cookie| 4 + cookie.len());
         let keepalive = self.keepalive.map_or(0, |_| 6);
         nsid + cookie + keepalive + self.zone_version.map_or(0, |_| 10)
     }
 
-    /// Returns whether there are no options at all.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0 && self.error.is_none()
-    }
-
     /// Appends the options to the OPT record of `len` bytes that [`write_opt()`] put at the start of `out`,
     /// and returns its new length. `out` must end at the message size limit. Anything that does not fit is
     /// omitted, starting with the text of the extended error.
     #[cold]
-    pub fn append_to_opt(&self, out: &mut [u8], len: usize) -> usize {
+    pub(crate) fn append_to_opt(&self, out: &mut [u8], len: usize) -> usize {
         let capacity = out.len();
         let mut offset = len;
         let mut write_option = |code: u16, parts: [&[u8]; 2]| {

@@ -3,9 +3,9 @@
 use std::fmt;
 
 /// The maximum length of a name in bytes, including the root label (RFC 1035 §2.3.4).
-pub const NAME_LEN_MAX: usize = 255;
+pub(crate) const NAME_LEN_MAX: usize = 255;
 /// The maximum length of a label in bytes (RFC 1035 §2.3.4).
-pub const LABEL_LEN_MAX: usize = 63;
+pub(crate) const LABEL_LEN_MAX: usize = 63;
 
 /// A domain name in uncompressed wire format: 1 to 255 bytes, with ASCII letters in lowercase.
 ///

@@ -6,7 +6,7 @@ use super::query::{BUFFER_LEN_MIN, HEADER_LEN};
 type NameWords = [u64; NAME_LEN_MAX.div_ceil(8) + 1];
 
 /// A buffer large enough for any name, rounded up to 64-bit words.
-pub type NameBuffer = [u8; size_of::<NameWords>()];
+pub(crate) type NameBuffer = [u8; size_of::<NameWords>()];
 
 /// A lowercase query name, stored as 64-bit words with a hash: the zone lookup key.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl QueryName {
 
     /// Returns the wildcard name directly under `parent`, a lowercase wire-format name, or `None` if it would
     /// be too long.
-    pub fn wildcard_under(parent: &[u8]) -> Option<QueryName> {
+    pub(crate) fn wildcard_under(parent: &[u8]) -> Option<QueryName> {
         let mut bytes = [0; NAME_LEN_MAX];
         let (star, rest) = bytes.split_at_mut(2);
         star.copy_from_slice(b"\x01*");
@@ -81,55 +81,55 @@ impl QueryName {
 
     /// Returns whether the first label is `*` (RFC 4592 §2.1.1).
     #[inline]
-    pub fn is_wildcard(&self) -> bool {
+    pub(crate) fn is_wildcard(&self) -> bool {
         self.words[0] & 0xffff == u64::from_le_bytes(*b"\x01*\0\0\0\0\0\0")
     }
 
     /// Returns the length in bytes, including the root label.
     #[inline]
-    pub fn wire_len(&self) -> usize {
+    pub(crate) fn wire_len(&self) -> usize {
         self.len
     }
 
     /// Returns the number of labels, excluding the root label.
     #[inline]
-    pub fn label_count(&self) -> usize {
+    pub(crate) fn label_count(&self) -> usize {
         self.labels
     }
 
     /// Returns the hash of the name. Equal names have equal hashes.
     #[inline]
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
     /// Returns the wire format as zero-padded little-endian words.
     #[inline]
-    pub fn words(&self) -> &[u64] {
+    pub(crate) fn words(&self) -> &[u64] {
         &self.words[..(self.len + 7) >> 3]
     }
 
     /// Returns the byte at `offset`.
     #[inline]
-    pub fn byte_at(&self, offset: usize) -> u8 {
+    pub(crate) fn byte_at(&self, offset: usize) -> u8 {
         (self.words[offset / 8] >> (offset % 8 * 8)) as u8
     }
 
     /// Returns whether the first label is `_why`, which asks for an explanation of the answer for the rest of
     /// the name.
     #[inline]
-    pub fn has_why_label(&self) -> bool {
+    pub(crate) fn has_why_label(&self) -> bool {
         self.words[0] & 0xff_ffff_ffff == u64::from_le_bytes(*b"\x04_why\0\0\0")
     }
 
     /// Returns whether this name equals the lowercase wire-format name in `bytes`.
-    pub fn equals_wire(&self, bytes: &[u8]) -> bool {
+    pub(crate) fn equals_wire(&self, bytes: &[u8]) -> bool {
         self.len == bytes.len()
             && bytes.iter().enumerate().all(|(offset, byte)| self.byte_at(offset) == *byte)
     }
 
     /// Writes the wire format to `out` and returns the written bytes.
-    pub fn write_to<'o>(&self, out: &'o mut NameBuffer) -> &'o [u8] {
+    pub(crate) fn write_to<'o>(&self, out: &'o mut NameBuffer) -> &'o [u8] {
         for (chunk, word) in out.chunks_exact_mut(8).zip(self.words()) {
             chunk.copy_from_slice(&word.to_le_bytes());
         }
@@ -137,13 +137,13 @@ impl QueryName {
     }
 
     /// Returns a copy of the wire format.
-    pub fn to_vec(&self) -> Vec<u8> {
+    pub(crate) fn to_vec(&self) -> Vec<u8> {
         (0..self.len).map(|offset| self.byte_at(offset)).collect()
     }
 
     /// Writes the suffix that begins at byte offset `start`, which must be a label boundary, to `out`. Does
     /// not set the label count, since a suffix lookup does not need it.
-    pub fn copy_suffix(&self, start: usize, out: &mut QueryName) {
+    pub(crate) fn copy_suffix(&self, start: usize, out: &mut QueryName) {
         let len = self.len - start;
         let (skip, shift) = (start / 8, start % 8 * 8);
         let mut hash = HASH_SEED ^ len as u64;

@@ -33,7 +33,7 @@ impl Query {
     /// Returns whether the query qualifies for the fast path: it has no TSIG record, and no NSID, COOKIE, TCP
     /// keepalive or zone version option.
     #[inline]
-    pub fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         self.tsig_offset == 0 && self.edns.as_ref().is_none_or(|edns| edns.requested.is_empty())
     }
 }
@@ -69,19 +69,19 @@ pub mod rcode {
     pub const FORMERR: u16 = 1;
     pub const SERVFAIL: u16 = 2;
     pub const NXDOMAIN: u16 = 3;
-    pub const NOTIMP: u16 = 4;
-    pub const REFUSED: u16 = 5;
+    pub(crate) const NOTIMP: u16 = 4;
+    pub(crate) const REFUSED: u16 = 5;
     pub const YXDOMAIN: u16 = 6;
     pub const YXRRSET: u16 = 7;
     pub const NXRRSET: u16 = 8;
-    pub const NOTAUTH: u16 = 9;
-    pub const NOTZONE: u16 = 10;
-    pub const BADVERS: u16 = 16;
-    pub const BADCOOKIE: u16 = 23;
+    pub(crate) const NOTAUTH: u16 = 9;
+    pub(crate) const NOTZONE: u16 = 10;
+    pub(crate) const BADVERS: u16 = 16;
+    pub(crate) const BADCOOKIE: u16 = 23;
 }
 
 /// Parses the query in the first `len` bytes of `buf` and stores its name in `name`.
-pub fn parse_query(buf: &[u8], len: usize, name: &mut QueryName) -> Result<Query, QueryRejection> {
+pub(crate) fn parse_query(buf: &[u8], len: usize, name: &mut QueryName) -> Result<Query, QueryRejection> {
     let mut query = Query::default();
     parse_query_into(buf, len, name, &mut query)?;
     Ok(query)
@@ -206,7 +206,7 @@ fn scan_records_for_opt<'b>(
 }
 
 /// The type of TSIG records.
-pub const TSIG: u16 = 250;
+pub(crate) const TSIG: u16 = 250;
 /// Class ANY and TTL 0, which every TSIG record has (RFC 8945 §4.2).
 const TSIG_CLASS_AND_TTL: [u8; 6] = [0, 255, 0, 0, 0, 0];
 
@@ -267,7 +267,7 @@ fn reject_other_opcode(
 }
 
 /// The extended error for unsupported opcodes.
-pub static UNSUPPORTED_OPCODE_ERROR: ExtendedError =
+pub(crate) static UNSUPPORTED_OPCODE_ERROR: ExtendedError =
     ExtendedError { code: edns::EDE_NOT_SUPPORTED, text: "no opcode but QUERY is served here" };
 
 /// Returns the end of the name at `offset`, and whether it is the root. Does not follow pointers.

@@ -32,7 +32,7 @@ fn skip_character_strings(rdata: &[u8], offset: usize, count: usize) -> usize {
 }
 
 /// Returns the RDATA with its names in lowercase (RFC 4034 §6.2), the form used for signing and comparison.
-pub fn canonicalize_rdata(rtype: u16, rdata: &[u8]) -> Vec<u8> {
+pub(crate) fn canonicalize_rdata(rtype: u16, rdata: &[u8]) -> Vec<u8> {
     let (mut offset, name_count) = embedded_name_layout(rtype, rdata);
     let mut canonical = rdata.to_vec();
     for _ in 0..name_count {
@@ -45,13 +45,13 @@ pub fn canonicalize_rdata(rtype: u16, rdata: &[u8]) -> Vec<u8> {
 
 /// Returns whether two RDATA values of the same type are equal, ignoring the case of embedded names
 /// (RFC 2136 §1.1.1).
-pub fn is_same_rdata(rtype: u16, a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn is_same_rdata(rtype: u16, a: &[u8], b: &[u8]) -> bool {
     a == b || a.eq_ignore_ascii_case(b) && canonicalize_rdata(rtype, a) == canonicalize_rdata(rtype, b)
 }
 
 /// Returns the decompressed RDATA at `span` in a message, or `None` if it contains a malformed name. Empty
 /// RDATA stays empty, since it has a special meaning in an UPDATE.
-pub fn decompress_rdata(message: &[u8], rtype: u16, span: Range<usize>) -> Option<Box<[u8]>> {
+pub(crate) fn decompress_rdata(message: &[u8], rtype: u16, span: Range<usize>) -> Option<Box<[u8]>> {
     let (message, raw) = (message.get(..span.end)?, message.get(span.clone())?);
     if raw.is_empty() {
         return Some(Box::default());

@@ -19,38 +19,43 @@ pub struct ResponseHeader {
 impl ResponseHeader {
     /// Returns the flags and the packed section counts, for storage.
     #[inline]
-    pub fn to_parts(self) -> (u16, u64) {
+    pub(crate) fn to_parts(self) -> (u16, u64) {
         (self.flags, self.counts)
     }
 
     /// Creates a header from its fields; the inverse of [`ResponseHeader::to_parts`].
     #[inline]
-    pub fn from_parts(flags: u16, counts: u64) -> ResponseHeader {
+    pub(crate) fn from_parts(flags: u16, counts: u64) -> ResponseHeader {
         ResponseHeader { flags, counts }
     }
 
     /// Creates a header with one question, no records, and the low four bits of `rcode`. The OPT record
     /// carries the other bits.
     #[inline]
-    pub const fn new(rcode: u16) -> ResponseHeader {
+    pub(crate) const fn new(rcode: u16) -> ResponseHeader {
         ResponseHeader { flags: QR | rcode & RCODE_MASK, counts: 1 << 48 }
     }
 
     /// Sets the AA flag.
     #[inline]
-    pub const fn with_authoritative(self) -> ResponseHeader {
+    pub(crate) const fn with_authoritative(self) -> ResponseHeader {
         ResponseHeader { flags: self.flags | AA, ..self }
     }
 
     /// Sets the TC flag.
     #[inline]
-    pub const fn with_truncated(self) -> ResponseHeader {
+    pub(crate) const fn with_truncated(self) -> ResponseHeader {
         ResponseHeader { flags: self.flags | TC, ..self }
     }
 
     /// Sets the counts of the answer, authority and additional sections.
     #[inline]
-    pub const fn with_counts(self, answers: u16, authorities: u16, additionals: u16) -> ResponseHeader {
+    pub(crate) const fn with_counts(
+        self,
+        answers: u16,
+        authorities: u16,
+        additionals: u16,
+    ) -> ResponseHeader {
         let questions = self.counts >> 48 << 48;
         let counts = questions | (answers as u64) << 32 | (authorities as u64) << 16 | additionals as u64;
         ResponseHeader { counts, ..self }
@@ -58,55 +63,49 @@ impl ResponseHeader {
 
     /// Sets QDCOUNT to 0, for a response that does not echo the question.
     #[inline]
-    pub const fn without_question(self) -> ResponseHeader {
+    pub(crate) const fn without_question(self) -> ResponseHeader {
         ResponseHeader { counts: self.counts & !(0xffff << 48), ..self }
-    }
-
-    /// Increments ANCOUNT.
-    #[inline]
-    pub const fn add_answer(&mut self) {
-        self.counts += 1 << 32;
     }
 
     /// Increments ARCOUNT.
     #[inline]
-    pub const fn add_additional(&mut self) {
+    pub(crate) const fn add_additional(&mut self) {
         self.counts += 1;
     }
 
     /// Returns ANCOUNT.
     #[inline]
-    pub const fn answer_count(&self) -> u16 {
+    pub(crate) const fn answer_count(&self) -> u16 {
         (self.counts >> 32) as u16
     }
 
     /// Returns NSCOUNT.
     #[inline]
-    pub const fn authority_count(&self) -> u16 {
+    pub(crate) const fn authority_count(&self) -> u16 {
         (self.counts >> 16) as u16
     }
 
     /// Returns ARCOUNT.
     #[inline]
-    pub const fn additional_count(&self) -> u16 {
+    pub(crate) const fn additional_count(&self) -> u16 {
         self.counts as u16
     }
 
     /// Returns whether AA is set.
     #[inline]
-    pub const fn is_authoritative(&self) -> bool {
+    pub(crate) const fn is_authoritative(&self) -> bool {
         self.flags & AA != 0
     }
 
     /// Returns the low four bits of the RCODE.
     #[inline]
-    pub const fn rcode(&self) -> u16 {
+    pub(crate) const fn rcode(&self) -> u16 {
         self.flags & RCODE_MASK
     }
 
     /// Returns whether TC is set.
     #[inline]
-    pub const fn is_truncated(&self) -> bool {
+    pub(crate) const fn is_truncated(&self) -> bool {
         self.flags & TC != 0
     }
 

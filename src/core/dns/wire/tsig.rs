@@ -13,7 +13,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Sha256, Sha384, Sha512};
 
 use super::name::Name;
-use super::query::{HEADER_LEN, TSIG, rcode};
+use super::query::{HEADER_LEN, TSIG};
 
 /// The clock skew that our signatures allow, in seconds (RFC 8945 §10 recommends 300).
 const FUDGE_SECS: u16 = 300;
@@ -24,13 +24,13 @@ const MAC_LEN_MIN: usize = 10;
 const MAC_LEN_MAX: usize = 64;
 
 /// TSIG error codes (RFC 8945 §3).
-pub mod error {
+pub(crate) mod error {
     #![allow(missing_docs)]
-    pub const NONE: u16 = 0;
-    pub const BADSIG: u16 = 16;
-    pub const BADKEY: u16 = 17;
-    pub const BADTIME: u16 = 18;
-    pub const BADTRUNC: u16 = 22;
+    pub(crate) const NONE: u16 = 0;
+    pub(crate) const BADSIG: u16 = 16;
+    pub(crate) const BADKEY: u16 = 17;
+    pub(crate) const BADTIME: u16 = 18;
+    pub(crate) const BADTRUNC: u16 = 22;
 }
 
 /// The HMAC algorithm of a key.
@@ -110,7 +110,7 @@ impl TsigKey {
     }
 
     /// Returns the name of the key's algorithm, such as `hmac-sha256`.
-    pub fn algorithm_name(&self) -> &'static str {
+    pub(crate) fn algorithm_name(&self) -> &'static str {
         TsigAlgorithm::ALL[self.algorithm as usize].0
     }
 
@@ -218,7 +218,7 @@ impl TsigRecord<'_> {
 
 /// The unverified claims that a TSIG record makes about its sender.
 #[derive(Clone, Debug)]
-pub struct TsigClaim {
+pub(crate) struct TsigClaim {
     /// The name of the key.
     pub key: Name,
     /// The name of the algorithm.
@@ -229,7 +229,7 @@ pub struct TsigClaim {
 
 /// Reads the key name, algorithm and signing time, without verifying them, from the TSIG record that starts
 /// at `offset` and ends `message`. Returns `None` if it is malformed.
-pub fn parse_claim(message: &[u8], offset: usize) -> Option<TsigClaim> {
+pub(crate) fn parse_claim(message: &[u8], offset: usize) -> Option<TsigClaim> {
     let TsigRecord { key, algorithm, time_secs, .. } = TsigRecord::parse(message, offset)?;
     Some(TsigClaim { key, algorithm, time_secs })
 }
@@ -247,7 +247,7 @@ pub struct TsigSigner {
 
 /// Why a TSIG record was rejected.
 #[derive(Debug)]
-pub enum TsigError {
+pub(crate) enum TsigError {
     /// The TSIG record cannot be parsed. Respond with FORMERR and no TSIG record.
     Malformed,
     /// Respond with NOTAUTH and a TSIG record that carries the error.
@@ -256,7 +256,7 @@ pub enum TsigError {
 
 /// A rejected TSIG record, with the contents of the TSIG record for the response.
 #[derive(Debug)]
-pub struct TsigRejection {
+pub(crate) struct TsigRejection {
     /// The reason: one of the codes in [`error`].
     pub error: u16,
     key: Name,
@@ -272,7 +272,7 @@ pub struct TsigRejection {
 
 /// Verifies the TSIG record that starts at `offset` and ends `message` (RFC 8945 §5.2), and returns a signer
 /// for the response.
-pub fn verify_query(
+pub(crate) fn verify_query(
     keys: &[Arc<TsigKey>],
     message: &[u8],
     offset: usize,
@@ -331,12 +331,12 @@ pub fn verify_query(
 
 impl TsigSigner {
     /// Returns the name of the key.
-    pub fn key_name(&self) -> &Name {
+    pub(crate) fn key_name(&self) -> &Name {
         &self.key.name
     }
 
     /// Returns the maximum number of bytes that [`TsigSigner::sign`] appends.
-    pub fn max_record_len(&self) -> usize {
+    pub(crate) fn max_record_len(&self) -> usize {
         self.key.max_record_len()
     }
 
@@ -380,7 +380,7 @@ impl TsigSigner {
 
     /// Returns whether `message`, with its TSIG record at `offset`, is a validly signed response to the last
     /// signed query.
-    pub fn verify_response(&self, message: &[u8], offset: usize, unix_secs: u64) -> bool {
+    pub(crate) fn verify_response(&self, message: &[u8], offset: usize, unix_secs: u64) -> bool {
         let Some(record) = TsigRecord::parse(message, offset) else { return false };
         let TsigKey { name, algorithm, keyed_hmac } = &*self.key;
         let Some([_, _, flags_and_counts @ .., ar_high, ar_low]) = message.first_chunk::<HEADER_LEN>() else {
@@ -416,7 +416,7 @@ impl TsigSigner {
 
 impl TsigRejection {
     /// Returns the maximum number of bytes that [`TsigRejection::append_record`] appends.
-    pub fn max_record_len(&self) -> usize {
+    pub(crate) fn max_record_len(&self) -> usize {
         let mac_len = self.signer.as_ref().map_or(0, |signer| signer.key.algorithm.mac_len());
         self.key.as_wire().len() + 10 + self.algorithm.as_wire().len() + 16 + mac_len + 6
     }
@@ -425,7 +425,7 @@ impl TsigRejection {
     /// length.
     ///
     /// For BADTIME, it carries the client's time and fudge, with our time as Other Data (RFC 8945 §5.2.3).
-    pub fn append_record(&self, buf: &mut [u8], len: usize) -> usize {
+    pub(crate) fn append_record(&self, buf: &mut [u8], len: usize) -> usize {
         let server_time = self.server_time_secs.map(encode_time);
         let other_data = server_time.as_ref().map_or(&[][..], |server_time| server_time);
         let mac = self.signer.as_ref().map_or(TsigMac::NONE, |signer| {
@@ -462,9 +462,6 @@ impl fmt::Display for TsigRejection {
         write!(f, "{error_name} of key `{}`", self.key)
     }
 }
-
-/// The RCODE of a response whose TSIG record carries an error.
-pub const TSIG_ERROR_RCODE: u16 = rcode::NOTAUTH;
 
 /// A TSIG record to be written.
 struct OutgoingTsigRecord<'w> {

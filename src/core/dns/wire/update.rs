@@ -6,16 +6,16 @@ use super::query::HEADER_LEN;
 use super::rdata::decompress_rdata;
 
 /// The opcode of UPDATE.
-pub const OPCODE: u8 = 5;
+pub(crate) const OPCODE: u8 = 5;
 /// The maximum number of records in an UPDATE, including OPT and TSIG: as many as fit in the largest message.
-pub const RECORDS_MAX: u32 = 65_535 / 11;
+pub(crate) const RECORDS_MAX: u32 = 65_535 / 11;
 
 /// Classes with a special meaning in an UPDATE (RFC 2136 §2.4, §2.5).
-pub mod class {
+pub(crate) mod class {
     #![allow(missing_docs)]
-    pub const IN: u16 = 1;
-    pub const NONE: u16 = 254;
-    pub const ANY: u16 = 255;
+    pub(crate) const IN: u16 = 1;
+    pub(crate) const NONE: u16 = 254;
+    pub(crate) const ANY: u16 = 255;
 }
 
 /// An UPDATE message.
@@ -83,7 +83,7 @@ impl UpdateRecord {
     }
 
     /// Returns whether the type is a meta-type, which cannot appear in a zone (RFC 2136 §3.4.1.2).
-    pub fn is_meta(&self) -> bool {
+    pub(crate) fn is_meta(&self) -> bool {
         matches!(self.rtype, 0 | OPT | 249..=255)
     }
 }

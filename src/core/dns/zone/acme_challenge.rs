@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use crate::dns::wire::name::Name;
 
 /// The TTL of the TXT records in seconds. It is short so that the CA's resolver sees a new token quickly.
-pub const CHALLENGE_TTL_SECS: u32 = 1;
+pub(crate) const CHALLENGE_TTL_SECS: u32 = 1;
 /// The RDATA served when there is no token: one empty string. CAs search all TXT records for their token and
 /// ignore this one.
-pub const PLACEHOLDER_RDATA: &[u8] = &[0];
+pub(crate) const PLACEHOLDER_RDATA: &[u8] = &[0];
 /// The maximum number of tokens at one name. A certificate for a name and its wildcard needs two, and several
 /// machines may renew at once.
 pub const TOKENS_PER_NAME_MAX: usize = 32;
 /// The maximum RDATA length of a token: one character-string. ACME tokens have 43 characters.
-pub const TOKEN_RDATA_LEN_MAX: usize = 256;
+pub(crate) const TOKEN_RDATA_LEN_MAX: usize = 256;
 
 /// A name whose TXT records can change while the server runs.
 #[derive(Clone, Debug, PartialEq)]
@@ -141,12 +141,12 @@ impl ChallengeStore {
     }
 
     /// Returns whether any token has expired.
-    pub fn has_expired_tokens(&self, now: Instant) -> bool {
+    pub(crate) fn has_expired_tokens(&self, now: Instant) -> bool {
         self.0.values().flatten().any(|token| token.expires_at <= now)
     }
 
     /// Removes expired tokens, and all tokens at names for which `is_challenge_name` no longer returns true.
-    pub fn remove_expired(&mut self, now: Instant, is_challenge_name: impl Fn(&Name) -> bool) {
+    pub(crate) fn remove_expired(&mut self, now: Instant, is_challenge_name: impl Fn(&Name) -> bool) {
         self.0.retain(|owner, tokens| {
             tokens.retain(|token| token.expires_at > now);
             !tokens.is_empty() && is_challenge_name(owner)

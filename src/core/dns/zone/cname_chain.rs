@@ -9,7 +9,7 @@ pub const CNAME_CHAIN_MAX: usize = 8;
 
 /// One CNAME in a chain.
 #[derive(Debug)]
-pub struct CnameLink {
+pub(crate) struct CnameLink {
     /// The CNAME's owner.
     pub owner: Name,
     /// The TTL, in seconds.
@@ -20,7 +20,7 @@ pub struct CnameLink {
 
 /// Where a CNAME chain ends.
 #[derive(Debug)]
-pub enum ChainEnd<'t> {
+pub(crate) enum ChainEnd<'t> {
     /// The last target, whose name is given, is this node or matches it as a wildcard.
     Node(&'t TreeNode, Name),
     /// The last target does not exist in the zone with this index.
@@ -37,7 +37,7 @@ pub enum ChainEnd<'t> {
 
 /// Follows up to [`CNAME_CHAIN_MAX`] CNAMEs from `node`, visiting each name once. Returns the chain and where
 /// it ends.
-pub fn follow_cnames<'t>(tree: &'t NameTree, node: &'t TreeNode) -> (Vec<CnameLink>, ChainEnd<'t>) {
+pub(crate) fn follow_cnames<'t>(tree: &'t NameTree, node: &'t TreeNode) -> (Vec<CnameLink>, ChainEnd<'t>) {
     let mut links: Vec<CnameLink> = Vec::new();
     let mut owner = node.name.clone();
     let mut current = node;

@@ -22,13 +22,13 @@ use crate::dns::wire::query::rcode;
 /// would cost more than they help (CVE-2024-11187).
 const ADDITIONAL_NAMES_MAX: usize = 13;
 /// TTL of the HINFO record that answers ANY (RFC 8482).
-pub const ANY_TTL_SECS: u32 = 3600;
+pub(crate) const ANY_TTL_SECS: u32 = 3600;
 /// RDATA of the HINFO record that answers ANY.
-pub const ANY_RDATA: &[u8] = b"\x07RFC8482\0";
+pub(crate) const ANY_RDATA: &[u8] = b"\x07RFC8482\0";
 
 /// The maximum TTL in a dynamic zone's answers, in seconds. Key rollovers need to know how long caches keep
 /// signatures.
-pub const DYNAMIC_TTL_S_MAX: u32 = 86_400;
+pub(crate) const DYNAMIC_TTL_S_MAX: u32 = 86_400;
 
 /// An RRset does not fit in a DNS message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ impl DenialMethod {
 
     /// Returns the key that orders a lowercase wire-format name in the chain: canonical order for NSEC, and
     /// the hash for NSEC3.
-    pub fn sort_key(self, name: &[u8]) -> Box<[u8]> {
+    pub(crate) fn sort_key(self, name: &[u8]) -> Box<[u8]> {
         match self {
             DenialMethod::Nsec => nsec::canonical_sort_key(name),
             DenialMethod::Nsec3 => nsec3::hash_name(name).into(),
@@ -49,7 +49,7 @@ impl DenialMethod {
 
     /// Builds the NSEC or NSEC3 record for `name`, which has data of the given `types` and is followed by
     /// `next` in the chain.
-    pub fn build_record(
+    pub(crate) fn build_record(
         self,
         origin: &Name,
         name: &Name,
@@ -74,7 +74,7 @@ pub struct NsecId(pub u32);
 
 /// The NSEC or NSEC3 records that an answer needs: at most three, without duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DenialProof {
+pub(crate) struct DenialProof {
     ids: [u32; 3],
     count: usize,
 }
@@ -95,7 +95,7 @@ impl DenialProof {
     }
 
     /// Returns the IDs of the records.
-    pub fn ids(self) -> impl Iterator<Item = NsecId> {
+    pub(crate) fn ids(self) -> impl Iterator<Item = NsecId> {
         self.ids.into_iter().take(self.count).map(NsecId)
     }
 }
@@ -118,7 +118,7 @@ pub struct DenialChain {
 
 /// A record and its signatures, ready to be copied into a response.
 #[derive(Debug)]
-pub struct PresignedRecord {
+pub(crate) struct PresignedRecord {
     /// The salt of the `ZoneSigner` whose keys signed the records.
     pub salt: u64,
     /// When these signatures may be served, as Unix times in seconds. They must be renewed afterward.
@@ -216,7 +216,7 @@ impl DenialChain {
     /// Returns the cell that caches the signed form of the NSEC or NSEC3 record `id`, or the SOA's signatures
     /// if `id` is `None`.
     #[inline]
-    pub fn cache_slot(&self, id: Option<NsecId>) -> &ArcSwapOption<PresignedRecord> {
+    pub(crate) fn cache_slot(&self, id: Option<NsecId>) -> &ArcSwapOption<PresignedRecord> {
         id.map_or(&self.signed_soa, |NsecId(id)| &self.signed_records[id as usize])
     }
 
@@ -237,7 +237,7 @@ impl DenialChain {
     }
 
     /// Returns an NSEC or NSEC3 record.
-    pub fn record(&self, id: NsecId) -> Record {
+    pub(crate) fn record(&self, id: NsecId) -> Record {
         Record {
             owner: self.owner(id),
             rtype: self.rtype(),
@@ -263,12 +263,12 @@ impl DenialChain {
     }
 
     /// Returns the DS RRset of the delegation that a record describes, if any.
-    pub fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&RrSet> {
+    pub(crate) fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&RrSet> {
         self.type_bitmaps().ds.get(&id)
     }
 
     /// Returns the record that lists the types at `name`, if there is one.
-    pub fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
+    pub(crate) fn find_matching(&self, name: &[u8]) -> Option<NsecId> {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.find_matching(name),
             ChainKind::Nsec3(chain) => chain.find_matching(name),
@@ -278,7 +278,7 @@ impl DenialChain {
     /// Matches a nonexistent name against the zone's wildcards. Returns the number of leading bytes that the
     /// `*` replaces, and the record that proves that the name does not exist (RFC 4035 §3.1.3.3,
     /// RFC 5155 §7.2.6).
-    pub fn match_wildcard(&self, name: &[u8]) -> Option<(usize, NsecId)> {
+    pub(crate) fn match_wildcard(&self, name: &[u8]) -> Option<(usize, NsecId)> {
         let found = match &self.kind {
             ChainKind::Nsec(chain) => chain.match_wildcard(name),
             ChainKind::Nsec3(chain) => chain.match_wildcard(name),
@@ -289,19 +289,19 @@ impl DenialChain {
 
     /// Returns the wildcard that a nonexistent name matches, and the record that proves that the name does
     /// not exist.
-    pub fn find_wildcard_source(&self, name: &Name) -> Option<(Name, NsecId)> {
+    pub(crate) fn find_wildcard_source(&self, name: &Name) -> Option<(Name, NsecId)> {
         let (replaced, id) = self.match_wildcard(name.as_wire())?;
         Some((Name::from_wire(&[b"\x01*", &name.as_wire()[replaced..]].concat())?, id))
     }
 
     /// Returns whether a record's type bitmap includes `rtype`.
-    pub fn has_type(&self, NsecId(id): NsecId, rtype: u16) -> bool {
+    pub(crate) fn has_type(&self, NsecId(id): NsecId, rtype: u16) -> bool {
         bitmap_has_type(self.type_bitmaps().bitmap_at(id as usize), rtype)
     }
 
     /// Returns the records that prove that neither `name` nor a matching wildcard exists (RFC 4035 §3.1.3.2,
     /// RFC 5155 §7.2.2).
-    pub fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
+    pub(crate) fn prove_nxdomain(&self, name: &[u8]) -> DenialProof {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.prove_nxdomain(name),
             ChainKind::Nsec3(chain) => chain.prove_nxdomain(name),
@@ -310,7 +310,7 @@ impl DenialChain {
 
     /// Returns the records that prove that `name`, or the wildcard that it matches, has no records of the
     /// query type (RFC 4035 §3.1.3.1, §3.1.3.4; RFC 5155 §7.2.3 to §7.2.5).
-    pub fn prove_nodata(&self, name: &[u8]) -> DenialProof {
+    pub(crate) fn prove_nodata(&self, name: &[u8]) -> DenialProof {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.prove_nodata(name),
             ChainKind::Nsec3(chain) => chain.prove_nodata(name),
@@ -397,7 +397,7 @@ fn chain_name_for_delegation<'t>(
 
 /// Removes one type from an NSEC or NSEC3 record, to prove that a name has no addresses of a family while
 /// that family is down.
-pub fn remove_type(record: Record, removed: u16) -> Record {
+pub(crate) fn remove_type(record: Record, removed: u16) -> Record {
     let bitmaps_offset = match record.rtype {
         rtype::NSEC3 => nsec3::BITMAPS_OFFSET,
         _ => Name::from_message(&record.rdata, &mut 0).map_or(0, |next| next.as_wire().len()),

@@ -28,7 +28,7 @@ pub enum LookupResult {
 
 /// An early guess at a query's answer, used for prefetching. The name has not been compared yet.
 #[derive(Clone, Copy, Debug)]
-pub struct PrefetchHint {
+pub(crate) struct PrefetchHint {
     node: u32,
     name_offset: u32,
     /// The likely answer.
@@ -42,7 +42,7 @@ impl Default for PrefetchHint {
 }
 
 /// The zone index of an answer that belongs to no zone.
-pub const NO_ZONE: u32 = u32::MAX;
+pub(crate) const NO_ZONE: u32 = u32::MAX;
 
 /// An index for [`CompiledZones::alias`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -297,7 +297,7 @@ impl CompiledZones {
     /// Finds the node that most likely has the name with this hash. This is the first of three steps that
     /// load a query's data into the CPU cache before its lookup.
     #[inline]
-    pub fn prefetch_slot(&self, hash: u64) -> PrefetchHint {
+    pub(crate) fn prefetch_slot(&self, hash: u64) -> PrefetchHint {
         PrefetchHint {
             node: self.candidate_nodes(hash).next().unwrap_or(EMPTY_SLOT),
             ..PrefetchHint::default()
@@ -307,7 +307,7 @@ impl CompiledZones {
     /// Reads the node that `hint` refers to, and stores its answer for `qtype` in `hint`. This is the second
     /// of three steps that load a query's data into the CPU cache before its lookup.
     #[inline]
-    pub fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
+    pub(crate) fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
         if let Some(node) = self.nodes.get(hint.node as usize) {
             (hint.name_offset, hint.result) = (node.name_offset, self.answer_for_type(node, qtype));
         }
@@ -316,7 +316,7 @@ impl CompiledZones {
     /// Reads the name and the template into the CPU cache. This is the last prefetch step. The result only
     /// keeps the compiler from optimizing the reads away.
     #[inline]
-    pub fn prefetch_answer(&self, hint: &PrefetchHint) -> u64 {
+    pub(crate) fn prefetch_answer(&self, hint: &PrefetchHint) -> u64 {
         let template = match hint.result {
             LookupResult::Template(template) => u64::from(self.template(template).body_len),
             _ => 0,
@@ -325,7 +325,7 @@ impl CompiledZones {
     }
 
     /// Looks up the name without its first label, such as `<name>` for `_why.<name>`.
-    pub fn lookup_without_first_label(&self, name: &QueryName, qtype: u16) -> LookupResult {
+    pub(crate) fn lookup_without_first_label(&self, name: &QueryName, qtype: u16) -> LookupResult {
         if name.label_count() < 2 {
             return LookupResult::OutOfZone;
         }
@@ -334,7 +334,7 @@ impl CompiledZones {
     }
 
     /// Returns whether the name exists, ignoring wildcard matches.
-    pub fn has_exact_name(&self, name: &QueryName) -> bool {
+    pub(crate) fn has_exact_name(&self, name: &QueryName) -> bool {
         self.find_node(name).is_some()
     }
 
@@ -345,7 +345,7 @@ impl CompiledZones {
     }
 
     /// Returns a zone's negative answer: NODATA if the name `exists`, otherwise NXDOMAIN.
-    pub fn negative_template(&self, zone: u32, exists: bool) -> TemplateId {
+    pub(crate) fn negative_template(&self, zone: u32, exists: bool) -> TemplateId {
         self.negative[zone as usize][usize::from(!exists)]
     }
 

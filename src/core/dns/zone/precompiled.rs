@@ -76,7 +76,7 @@ pub struct TemplateStore {
 impl TemplateStore {
     /// Returns the precompiled wire-format response with this ID.
     #[inline]
-    pub fn get(&self, id: TemplateId) -> &ResponseTemplate {
+    pub(crate) fn get(&self, id: TemplateId) -> &ResponseTemplate {
         &self.templates[id.0 as usize]
     }
 
@@ -98,14 +98,14 @@ impl TemplateStore {
     }
 
     /// Returns the memory used by the templates.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.templates.capacity() * size_of::<ResponseTemplate>()
             + self.bodies.capacity()
             + self.fixups.capacity() * 2
     }
 
     /// Frees spare capacity.
-    pub fn shrink_to_fit(&mut self) {
+    pub(crate) fn shrink_to_fit(&mut self) {
         self.templates.shrink_to_fit();
         self.bodies.shrink_to_fit();
         self.fixups.shrink_to_fit();
@@ -114,7 +114,7 @@ impl TemplateStore {
 
 /// The query names that a template answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TemplateScope {
+pub(crate) enum TemplateScope {
     /// Only the name that it was built for.
     Exact,
     /// Names that match a wildcard, whose `*` replaces one or more labels.
@@ -132,7 +132,7 @@ enum MessageSection {
 }
 
 /// Builds one template.
-pub struct TemplateBuilder<'t> {
+pub(crate) struct TemplateBuilder<'t> {
     store: &'t mut TemplateStore,
     name: Name,
     scope: TemplateScope,
@@ -150,12 +150,12 @@ pub struct TemplateBuilder<'t> {
 
 /// The answer does not fit in a DNS message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AnswerTooLargeError;
+pub(crate) struct AnswerTooLargeError;
 
 impl<'t> TemplateBuilder<'t> {
     /// Starts a precompiled response for the query name `name` in the zone with index `zone`. `scope` says
     /// whether it answers only that name, the names that match it as a wildcard, or its whole subtree.
-    pub fn new(
+    pub(crate) fn new(
         store: &'t mut TemplateStore,
         zone: u32,
         name: &Name,
@@ -182,18 +182,18 @@ impl<'t> TemplateBuilder<'t> {
     }
 
     /// Directs subsequent records to the authority section.
-    pub fn start_authority(&mut self) {
+    pub(crate) fn start_authority(&mut self) {
         self.section = MessageSection::Authority;
     }
 
     /// Directs subsequent records to the additional section.
-    pub fn start_additional(&mut self) {
+    pub(crate) fn start_additional(&mut self) {
         self.authority_end = self.body.len();
         self.section = MessageSection::Additional;
     }
 
     /// Adds a record. An `owner` that equals the query name becomes the pointer `C0 0C`.
-    pub fn add_record(&mut self, owner: &Name, rtype: u16, ttl_secs: u32, rdata: &[u8]) {
+    pub(crate) fn add_record(&mut self, owner: &Name, rtype: u16, ttl_secs: u32, rdata: &[u8]) {
         self.write_owner(owner);
         self.body.extend(rtype.to_be_bytes());
         self.body.extend([0, 1]);
@@ -207,20 +207,20 @@ impl<'t> TemplateBuilder<'t> {
     }
 
     /// Assigns the answer to another zone, that of a CNAME's target.
-    pub fn set_zone(&mut self, zone: u32) {
+    pub(crate) fn set_zone(&mut self, zone: u32) {
         self.zone = zone;
     }
 
     /// Marks the serial of the SOA just added, so that the current zone version's serial replaces it at query
     /// time.
-    pub fn mark_serial_for_patching(&mut self) {
+    pub(crate) fn mark_serial_for_patching(&mut self) {
         // Four 32-bit numbers follow the serial.
         self.serial_offset = self.body.len().saturating_sub(20) as u16;
     }
 
     /// Returns the compression pointer to a name in an earlier record, for use as the owner of records added
     /// at query time.
-    pub fn pointer_to(&mut self, name: &Name) -> OwnerPointer {
+    pub(crate) fn pointer_to(&mut self, name: &Name) -> OwnerPointer {
         if self.is_query_name(name) {
             return OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
         }
@@ -233,14 +233,14 @@ impl<'t> TemplateBuilder<'t> {
     }
 
     /// Returns whether a compression pointer to `owner` is possible.
-    pub fn can_point_to(&self, owner: &Name) -> bool {
+    pub(crate) fn can_point_to(&self, owner: &Name) -> bool {
         self.is_query_name(owner) || self.compressor.find_offset(owner.as_wire()).is_some()
     }
 
     /// Adds the finished response to the [`TemplateStore`] and returns its ID, or fails if it is too large.
     /// `authoritative` sets AA, and `has_required_glue` means that the additional section must not be
     /// omitted.
-    pub fn finish(
+    pub(crate) fn finish(
         mut self,
         rcode: u8,
         authoritative: bool,
@@ -332,11 +332,12 @@ pub struct OwnerPointer {
 
 impl OwnerPointer {
     /// `C0 0C`: the query name.
-    pub const QUESTION: OwnerPointer = OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
+    pub(crate) const QUESTION: OwnerPointer =
+        OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
 
     /// Returns the pointer for a query name that is `delta` bytes longer.
     #[inline]
-    pub fn shift_by(self, delta: u16) -> [u8; 2] {
+    pub(crate) fn shift_by(self, delta: u16) -> [u8; 2] {
         if self.needs_shift { (u16::from_be_bytes(self.bytes) + delta).to_be_bytes() } else { self.bytes }
     }
 }

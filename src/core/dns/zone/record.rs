@@ -29,12 +29,10 @@ pub mod rtype {
     pub const HINFO: u16 = 13;
     pub const MX: u16 = 15;
     pub const TXT: u16 = 16;
-    pub const RP: u16 = 17;
     pub const SIG: u16 = 24;
     pub const AAAA: u16 = 28;
     pub const NXT: u16 = 30;
     pub const SRV: u16 = 33;
-    pub const NAPTR: u16 = 35;
     pub const DNAME: u16 = 39;
     pub const OPT: u16 = 41;
     pub const DS: u16 = 43;
@@ -53,6 +51,6 @@ pub mod rtype {
 }
 
 /// Returns the TTL of a negative answer (RFC 2308 §5): the lower of the SOA's TTL and its MINIMUM field.
-pub fn negative_ttl_secs(soa_ttl_secs: u32, soa_rdata: &[u8]) -> u32 {
+pub(crate) fn negative_ttl_secs(soa_ttl_secs: u32, soa_rdata: &[u8]) -> u32 {
     soa_ttl_secs.min(soa_rdata.last_chunk().map_or(0, |minimum| u32::from_be_bytes(*minimum)))
 }

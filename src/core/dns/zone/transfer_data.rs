@@ -8,7 +8,7 @@ use crate::dns::wire::name::wire_len;
 
 /// A zone's records, excluding the SOA, which changes with each serial.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WireRecordList {
+pub(crate) struct WireRecordList {
     /// Concatenated records: owner, type, class, TTL, RDLENGTH, RDATA, uncompressed.
     bytes: Box<[u8]>,
     /// The offset of each record, and the end of the last one.
@@ -20,7 +20,7 @@ const FIXED_FIELDS_LEN: usize = 10;
 
 /// One record in a [`WireRecordList`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WireRecord<'c> {
+pub(crate) struct WireRecord<'c> {
     /// The record in uncompressed wire format.
     pub bytes: &'c [u8],
     owner_len: usize,
@@ -28,34 +28,34 @@ pub struct WireRecord<'c> {
 
 impl<'c> WireRecord<'c> {
     /// Wraps a record in uncompressed wire format.
-    pub fn from_wire(bytes: &'c [u8]) -> WireRecord<'c> {
+    pub(crate) fn from_wire(bytes: &'c [u8]) -> WireRecord<'c> {
         let owner_len = wire_len(bytes).expect("records are made of names");
         WireRecord { bytes, owner_len }
     }
 
     /// Returns the owner in wire format.
-    pub fn owner(self) -> &'c [u8] {
+    pub(crate) fn owner(self) -> &'c [u8] {
         &self.bytes[..self.owner_len]
     }
 
     /// Returns the record's type.
-    pub fn rtype(self) -> u16 {
+    pub(crate) fn rtype(self) -> u16 {
         u16::from_be_bytes([self.bytes[self.owner_len], self.bytes[self.owner_len + 1]])
     }
 
     /// Returns the record's type, class and TTL in wire format.
-    pub fn type_class_ttl(self) -> &'c [u8] {
+    pub(crate) fn type_class_ttl(self) -> &'c [u8] {
         &self.bytes[self.owner_len..self.owner_len + FIXED_FIELDS_LEN - 2]
     }
 
     /// Returns the record's RDATA.
-    pub fn rdata(self) -> &'c [u8] {
+    pub(crate) fn rdata(self) -> &'c [u8] {
         &self.bytes[self.owner_len + FIXED_FIELDS_LEN..]
     }
 }
 
 /// Encodes a record in uncompressed wire format.
-pub fn encode_record(record: &Record) -> Vec<u8> {
+pub(crate) fn encode_record(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(record.owner.as_wire().len() + FIXED_FIELDS_LEN + record.rdata.len());
     bytes.extend(record.owner.as_wire());
     bytes.extend(record.rtype.to_be_bytes());
@@ -68,7 +68,7 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
 
 impl WireRecordList {
     /// Sorts the records, and removes duplicates and SOA records.
-    pub fn new(records: impl IntoIterator<Item = Record>) -> WireRecordList {
+    pub(crate) fn new(records: impl IntoIterator<Item = Record>) -> WireRecordList {
         let rows = records.into_iter().filter(|record| record.rtype != rtype::SOA);
         let mut rows: Vec<Vec<u8>> = rows.map(|record| encode_record(&record)).collect();
         rows.sort_by(|a, b| cmp_canonical(WireRecord::from_wire(a), WireRecord::from_wire(b)));
@@ -77,14 +77,18 @@ impl WireRecordList {
     }
 
     /// Keeps the records in the given order, for a transfer that is never [diffed](WireRecordList::diff).
-    pub fn from_unsorted(records: impl IntoIterator<Item = Record>) -> WireRecordList {
+    pub(crate) fn from_unsorted(records: impl IntoIterator<Item = Record>) -> WireRecordList {
         let rows: Vec<Vec<u8>> = records.into_iter().map(|record| encode_record(&record)).collect();
         WireRecordList::from_sorted(rows.iter().map(|row| &row[..]))
     }
 
     /// Returns a copy with all records of `owners` replaced by `replacements`. The other records are copied
     /// without sorting them again.
-    pub fn replace_owners(&self, owners: &HashSet<&[u8]>, replacements: &WireRecordList) -> WireRecordList {
+    pub(crate) fn replace_owners(
+        &self,
+        owners: &HashSet<&[u8]>,
+        replacements: &WireRecordList,
+    ) -> WireRecordList {
         let unchanged: Vec<WireRecord<'_>> =
             self.records().filter(|row| !owners.contains(row.owner())).collect();
         let (mut rows, mut rest) = (Vec::with_capacity(unchanged.len() + replacements.len()), &unchanged[..]);
@@ -108,37 +112,32 @@ impl WireRecordList {
     }
 
     /// Returns the number of records.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.offsets.len().saturating_sub(1)
     }
 
-    /// Returns whether there are no records.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Returns the record at `index`, which must be less than [`WireRecordList::len`].
-    pub fn record_at(&self, index: usize) -> WireRecord<'_> {
+    pub(crate) fn record_at(&self, index: usize) -> WireRecord<'_> {
         WireRecord::from_wire(&self.bytes[self.offsets[index] as usize..self.offsets[index + 1] as usize])
     }
 
     /// Returns all records, in canonical order.
-    pub fn records(&self) -> impl Iterator<Item = WireRecord<'_>> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = WireRecord<'_>> {
         (0..self.len()).map(|index| self.record_at(index))
     }
 
     /// Returns all records, concatenated in wire format.
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
     /// Returns the total size of the records in bytes.
-    pub fn byte_len(&self) -> usize {
+    pub(crate) fn byte_len(&self) -> usize {
         self.bytes.len()
     }
 
     /// Returns the records that are only in `self` (removed) and those only in `next` (added).
-    pub fn diff(&self, next: &WireRecordList) -> (WireRecordList, WireRecordList) {
+    pub(crate) fn diff(&self, next: &WireRecordList) -> (WireRecordList, WireRecordList) {
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         let (mut old, mut new) = (0, 0);
         while old < self.len() || new < next.len() {

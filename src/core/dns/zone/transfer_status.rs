@@ -40,13 +40,13 @@ impl TransferLog {
     }
 
     /// Returns the serial and time of the last transfer to `peer`.
-    pub fn last_transfer(&self, peer: IpAddr) -> Option<(u32, Instant)> {
+    pub(crate) fn last_transfer(&self, peer: IpAddr) -> Option<(u32, Instant)> {
         lock_ignore_poison(&self.0).get(&peer).map(|transfer| (transfer.serial, transfer.time))
     }
 
     /// Returns the addresses whose last transfer used a TLS connection that RFC 9103 does not allow, each
     /// with the time it started doing so. Transfers before `cutoff` are ignored.
-    pub fn noncompliant_tls_peers(&self, cutoff: Option<Instant>) -> Vec<(IpAddr, Instant)> {
+    pub(crate) fn noncompliant_tls_peers(&self, cutoff: Option<Instant>) -> Vec<(IpAddr, Instant)> {
         let transfers = lock_ignore_poison(&self.0);
         let is_recent = |transfer: &LastTransfer| cutoff.is_none_or(|cutoff| transfer.time >= cutoff);
         transfers

@@ -45,7 +45,7 @@ pub struct SteeredName {
 
 impl SteeredName {
     /// Returns the owner name, the TTL in seconds, and the record types whose answers are chosen per client.
-    pub fn owner_ttl_and_types(&self) -> (Name, u32, Vec<u16>) {
+    pub(crate) fn owner_ttl_and_types(&self) -> (Name, u32, Vec<u16>) {
         let types = self.types.iter().map(|(rtype, _)| *rtype).chain(self.alias.map(|_| rtype::CNAME));
         (self.owner.clone(), self.ttl_secs, types.collect())
     }
@@ -62,7 +62,7 @@ pub enum SteeredKind {
 
 /// All names of all zones.
 #[derive(Debug, Default)]
-pub struct NameTree {
+pub(crate) struct NameTree {
     /// The names.
     pub nodes: Vec<TreeNode>,
     /// The zones.
@@ -75,7 +75,7 @@ pub struct NameTree {
 
 /// A zone, with the data that its negative answers need.
 #[derive(Debug)]
-pub struct TreeZone {
+pub(crate) struct TreeZone {
     /// The apex.
     pub origin: Name,
     /// The SOA's RDATA.
@@ -92,14 +92,14 @@ pub struct TreeZone {
 
 impl TreeZone {
     /// Returns the TTL of negative answers in this zone.
-    pub fn negative_ttl_secs(&self) -> u32 {
+    pub(crate) fn negative_ttl_secs(&self) -> u32 {
         super::record::negative_ttl_secs(self.soa_ttl_secs, &self.soa)
     }
 }
 
 /// A name that exists, possibly as an empty non-terminal (RFC 4592 §2.2.2).
 #[derive(Debug)]
-pub struct TreeNode {
+pub(crate) struct TreeNode {
     /// The name.
     pub name: Name,
     /// The index of the zone that is authoritative for the name.
@@ -119,7 +119,7 @@ pub struct TreeNode {
 
 /// The delegation or DNAME that occludes a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NameOcclusion {
+pub(crate) enum NameOcclusion {
     /// The name is not occluded.
     None,
     /// The delegation at this node occludes the name.
@@ -130,7 +130,7 @@ pub enum NameOcclusion {
 
 /// The records with one owner and type.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RrSet {
+pub(crate) struct RrSet {
     /// The type.
     pub rtype: u16,
     /// The lowest TTL among the records.
@@ -141,24 +141,24 @@ pub struct RrSet {
 
 impl TreeNode {
     /// Returns the RRset of type `rtype`.
-    pub fn rrset(&self, rtype: u16) -> Option<&RrSet> {
+    pub(crate) fn rrset(&self, rtype: u16) -> Option<&RrSet> {
         self.rrsets.iter().find(|set| set.rtype == rtype)
     }
 
     /// Returns whether the name is an empty non-terminal.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rrsets.is_empty() && self.steered.is_none()
     }
 
     /// Returns the target of the name's CNAME, if it has one.
-    pub fn cname_target(&self) -> Option<Name> {
+    pub(crate) fn cname_target(&self) -> Option<Name> {
         Name::from_wire(self.rrset(rtype::CNAME)?.rdatas.first()?)
     }
 }
 
 /// The node that answers for a name, regardless of type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TreeMatch {
+pub(crate) enum TreeMatch {
     /// The name itself, or the wildcard that matches it.
     Node(u32),
     /// The name is at or below the delegation at this node.
@@ -173,7 +173,7 @@ pub enum TreeMatch {
 
 impl NameTree {
     /// Collects the names of `zones`. A name belongs to the deepest zone that contains it.
-    pub fn new(zones: Vec<ZoneRecords>) -> NameTree {
+    pub(crate) fn new(zones: Vec<ZoneRecords>) -> NameTree {
         let mut tree = NameTree::default();
         for zone in &zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
@@ -196,12 +196,12 @@ impl NameTree {
     }
 
     /// Returns the index of the node with exactly this name.
-    pub fn find_node(&self, name: &Name) -> Option<u32> {
+    pub(crate) fn find_node(&self, name: &Name) -> Option<u32> {
         self.by_name.get(name).copied()
     }
 
     /// Finds the node that answers for a name (RFC 1034 §4.3.2 step 3, RFC 4592 §3.3).
-    pub fn resolve_name(&self, name: &Name) -> TreeMatch {
+    pub(crate) fn resolve_name(&self, name: &Name) -> TreeMatch {
         let mut is_exact = true;
         let mut current = Some(name.clone());
         while let Some(candidate) = current {
@@ -216,7 +216,7 @@ impl NameTree {
 
     /// Returns the addresses of a nameserver or other host: its own, a matching wildcard's, or glue
     /// (RFC 1034 §4.3.2 step 3b).
-    pub fn host_addresses(&self, host: &Name) -> impl Iterator<Item = &RrSet> {
+    pub(crate) fn host_addresses(&self, host: &Name) -> impl Iterator<Item = &RrSet> {
         let own_sets = self.find_node_or_wildcard(host).map_or(&[][..], |node| &node.rrsets);
         let is_address = |set: &&RrSet| matches!(set.rtype, rtype::A | rtype::AAAA);
         let glue = || self.glue.get(host).map_or(&[][..], |sets| sets);
@@ -264,7 +264,7 @@ impl NameTree {
     }
 
     /// Returns whether this node is a delegation point.
-    pub fn is_delegation(&self, id: u32) -> bool {
+    pub(crate) fn is_delegation(&self, id: u32) -> bool {
         let node = &self.nodes[id as usize];
         node.rrset(rtype::NS).is_some() && node.name != self.zones[node.zone as usize].origin
     }
@@ -350,7 +350,7 @@ impl NameTree {
     }
 
     /// Returns the delegation or DNAME, if any, between `apex` and the apex of the served zone above it.
-    pub fn find_occlusion_above(&self, apex: &Name) -> Option<NameOcclusion> {
+    pub(crate) fn find_occlusion_above(&self, apex: &Name) -> Option<NameOcclusion> {
         let parent = apex.parent()?;
         match self.resolve_name(&parent) {
             TreeMatch::Delegation(cut) => Some(NameOcclusion::Delegation(cut)),
@@ -440,7 +440,7 @@ pub fn non_alias_target(record: &Record) -> Option<Name> {
 
 /// Returns the host that the RDATA points to, if its addresses belong in the additional section
 /// (RFC 1034 §3.7, RFC 2782, RFC 9460 §4.1). `owner` is the record's owner.
-pub fn additional_target(owner: &Name, rtype: u16, rdata: &[u8]) -> Option<Name> {
+pub(crate) fn additional_target(owner: &Name, rtype: u16, rdata: &[u8]) -> Option<Name> {
     let offset = match rtype {
         rtype::NS => 0,
         rtype::MX | rtype::SVCB | rtype::HTTPS => 2,

@@ -50,7 +50,7 @@ impl ZoneCheckpoint {
     /// Returns the first SOA serial after a restart, for a zone whose records change with node health, by
     /// adding the seconds since this checkpoint. The serial increases at most once per second, so the result
     /// is newer than any secondary's, even if the checkpoint comes from an old backup.
-    pub fn serial_after_restart(&self, unix_secs: u64) -> u32 {
+    pub(crate) fn serial_after_restart(&self, unix_secs: u64) -> u32 {
         let elapsed_secs = self.assigned_unix_secs.map_or(0, |assigned| unix_secs.saturating_sub(assigned));
         self.serial.wrapping_add(elapsed_secs.clamp(1, SERIAL_JUMP_MAX) as u32)
     }
@@ -58,7 +58,7 @@ impl ZoneCheckpoint {
 
 /// The difference between two consecutive serials.
 #[derive(Debug)]
-pub struct ZoneDiff {
+pub(crate) struct ZoneDiff {
     /// The SOA record before the change.
     pub old_soa: Box<[u8]>,
     /// The serial before the change.
@@ -73,7 +73,7 @@ pub struct ZoneDiff {
 
 impl ZoneVersion {
     /// Creates a zone version that has no known predecessor.
-    pub fn new(soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
+    pub(crate) fn new(soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
         let (soa, records) = (with_serial(soa, serial), Arc::new(records));
         ZoneVersion {
             serial,
@@ -89,7 +89,7 @@ impl ZoneVersion {
     /// Continues from the checkpoint of a previous run. If that run published different records under this
     /// serial or a newer one, it is unknown which records secondaries have, so the checkpoint's serial is
     /// marked as tainted.
-    pub fn resume_from(self, checkpoint: ZoneCheckpoint) -> ZoneVersion {
+    pub(crate) fn resume_from(self, checkpoint: ZoneCheckpoint) -> ZoneVersion {
         let conflicting = self.conflicts_with(checkpoint).then_some(checkpoint.serial);
         let tainted_serial = match (conflicting, checkpoint.tainted_serial) {
             (Some(conflicting), Some(tainted_serial)) if is_newer_serial(tainted_serial, conflicting) => {
@@ -120,7 +120,7 @@ impl ZoneVersion {
     /// Creates the next version with the given serial. Retains at most `DIFFS_MAX` diffs, and only while they
     /// are smaller than the zone (RFC 1995 §5). If the serial does not increase, all diffs are dropped: a
     /// secondary at an earlier serial could have either set of records, so it gets a full transfer.
-    pub fn next_version(&self, soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
+    pub(crate) fn next_version(&self, soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
         let soa = with_serial(soa, serial);
         let (removed, added) = self.records.diff(&records);
         let diff = ZoneDiff {
@@ -158,12 +158,12 @@ impl ZoneVersion {
     }
 
     /// Sets the version of the dynamic zone that the records came from.
-    pub fn with_dynamic_version(self, dynamic_version: Option<u64>) -> ZoneVersion {
+    pub(crate) fn with_dynamic_version(self, dynamic_version: Option<u64>) -> ZoneVersion {
         ZoneVersion { dynamic_version, ..self }
     }
 
     /// Returns the version of the dynamic zone that the records came from, or `None` for other zones.
-    pub fn dynamic_version(&self) -> Option<u64> {
+    pub(crate) fn dynamic_version(&self) -> Option<u64> {
         self.dynamic_version
     }
 
@@ -189,23 +189,23 @@ impl ZoneVersion {
     }
 
     /// Returns this version's SOA record.
-    pub fn soa(&self) -> &Record {
+    pub(crate) fn soa(&self) -> &Record {
         &self.soa
     }
 
     /// Returns all records except the SOA.
-    pub fn records(&self) -> &Arc<WireRecordList> {
+    pub(crate) fn records(&self) -> &Arc<WireRecordList> {
         &self.records
     }
 
     /// Returns the diffs from `serial` to this version, or `None` if they are not available.
-    pub fn diffs_since(&self, serial: u32) -> Option<&[Arc<ZoneDiff>]> {
+    pub(crate) fn diffs_since(&self, serial: u32) -> Option<&[Arc<ZoneDiff>]> {
         let index = self.diffs.iter().position(|diff| diff.old_serial == serial)?;
         Some(&self.diffs[index..])
     }
 
     /// Returns whether this version has the given records and SOA, ignoring the serial.
-    pub fn has_same_content(&self, soa: &Record, records: &WireRecordList) -> bool {
+    pub(crate) fn has_same_content(&self, soa: &Record, records: &WireRecordList) -> bool {
         with_serial(soa.clone(), self.serial) == self.soa && *self.records == *records
     }
 }
@@ -216,7 +216,7 @@ pub fn is_newer_serial(serial: u32, than: u32) -> bool {
 }
 
 /// Sets the serial of a SOA record.
-pub fn with_serial(mut soa: Record, serial: u32) -> Record {
+pub(crate) fn with_serial(mut soa: Record, serial: u32) -> Record {
     if soa.rtype == rtype::SOA
         && let Some(offset) = soa.rdata.len().checked_sub(20)
     {
@@ -226,7 +226,7 @@ pub fn with_serial(mut soa: Record, serial: u32) -> Record {
 }
 
 /// Reads the serial from SOA RDATA, compressed or not. It is the first of the five numbers at the end.
-pub fn read_soa_serial(rdata: &[u8]) -> Option<u32> {
+pub(crate) fn read_soa_serial(rdata: &[u8]) -> Option<u32> {
     let offset = rdata.len().checked_sub(20)?;
     Some(u32::from_be_bytes(rdata[offset..offset + 4].try_into().ok()?))
 }
@@ -234,7 +234,7 @@ pub fn read_soa_serial(rdata: &[u8]) -> Option<u32> {
 impl ZoneDiff {
     /// Returns the record at `index` in IXFR order (RFC 1995 §4): the old SOA, removed records, the new SOA,
     /// then added records.
-    pub fn record_at(&self, index: usize) -> Option<WireRecord<'_>> {
+    pub(crate) fn record_at(&self, index: usize) -> Option<WireRecord<'_>> {
         let (removed_count, added_count) = (self.removed.len(), self.added.len());
         match index {
             0 => Some(WireRecord::from_wire(&self.old_soa)),

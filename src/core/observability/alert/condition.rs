@@ -298,7 +298,7 @@ impl AlertKind {
     /// Returns whether alerts of this kind skip the `hold` delay. If all clusters of a service are down or
     /// its name was removed, viewers get unreachable addresses or none at all. The expiry of an override
     /// cannot be transient.
-    pub fn is_urgent(self) -> bool {
+    pub(crate) fn is_urgent(self) -> bool {
         matches!(self, AlertKind::AllDown | AlertKind::AnswersRemoved) || self.is_scheduled()
     }
 
@@ -331,7 +331,7 @@ impl AlertKind {
 
     /// Returns whether conditions of this kind result from the scheduled expiry of an override. Such
     /// conditions do not flap, and each occurrence is a new alert.
-    pub fn is_scheduled(self) -> bool {
+    pub(crate) fn is_scheduled(self) -> bool {
         matches!(self, AlertKind::OverrideExpiring | AlertKind::OverrideExpired)
     }
 }
@@ -472,7 +472,7 @@ impl AlertCondition {
     }
 
     /// Returns the region of the affected cluster, if any.
-    pub fn region(&self) -> Option<&AffectedRegion> {
+    pub(crate) fn region(&self) -> Option<&AffectedRegion> {
         self.place.as_ref()?.region.as_ref()
     }
 }

@@ -63,7 +63,7 @@ impl DisplayState {
 
     /// Derives a node's state from the states of its addresses under each check that services use.
     /// `is_draining` says whether the node itself has requested no new clients.
-    pub fn from_address_states(
+    pub(crate) fn from_address_states(
         addresses: &[DisplayState],
         override_kind: Option<OverrideKind>,
         is_draining: bool,

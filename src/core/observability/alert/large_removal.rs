@@ -18,7 +18,7 @@ pub struct LargeRemoval {
 
 impl LargeRemoval {
     /// Returns the command that restores the previous configuration.
-    pub fn rollback_command(&self) -> &'static str {
+    pub(crate) fn rollback_command(&self) -> &'static str {
         match self.is_from_repository {
             true => "steerdns rollback --why \"answers are gone\"",
             false => "steerdns reload --last-good",

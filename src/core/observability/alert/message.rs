@@ -119,7 +119,7 @@ fn event_name(notification: &Notification) -> &'static str {
 }
 
 /// Converts an alert to the JSON that `/status` and webhooks use.
-pub fn alert_to_json(alert: &Alert) -> Value {
+pub(crate) fn alert_to_json(alert: &Alert) -> Value {
     let labels =
         alert.identity.labels.iter().map(|(label, value)| (label.name().to_owned(), json!(&**value)));
     json!({

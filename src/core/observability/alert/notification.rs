@@ -71,7 +71,7 @@ pub enum AlertScope {
 
 impl AlertScope {
     /// Returns the key of the cluster or region.
-    pub fn key(&self) -> &Arc<str> {
+    pub(crate) fn key(&self) -> &Arc<str> {
         match self {
             AlertScope::Cluster(key) | AlertScope::Region(key) => key,
         }
@@ -97,7 +97,7 @@ pub struct Alert {
 
 impl Alert {
     /// Creates the alert for a condition.
-    pub fn from_condition(condition: &AlertCondition) -> Alert {
+    pub(crate) fn from_condition(condition: &AlertCondition) -> Alert {
         Alert {
             identity: condition.identity.clone(),
             summary: condition.summary.clone(),

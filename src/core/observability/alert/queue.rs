@@ -8,7 +8,7 @@ use crate::topology::cluster::CLUSTERS_MAX;
 
 /// The maximum number of notifications queued for one receiver. An outage of all clusters may start with one
 /// per cluster.
-pub const MAX_PENDING_NOTIFICATIONS: usize = CLUSTERS_MAX;
+pub(crate) const MAX_PENDING_NOTIFICATIONS: usize = CLUSTERS_MAX;
 
 /// The notifications queued for one receiver, oldest first.
 #[derive(Clone, Debug, Default)]

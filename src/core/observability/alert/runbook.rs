@@ -26,7 +26,7 @@ impl Default for RunbookLink {
 impl RunbookLink {
     /// Returns the URL or path of the runbook entry for an alert kind. The fragment is the lowercase alert
     /// name, which is the anchor that GitHub and mdBook generate for a heading.
-    pub fn link_for(&self, kind: AlertKind) -> String {
+    pub(crate) fn link_for(&self, kind: AlertKind) -> String {
         let page = self.0.render(&|_| Some(kind.name().to_owned()));
         match self.0.has_placeholder(ALERT_PLACEHOLDER) || page.contains('#') || kind == AlertKind::Test {
             true => page,
@@ -35,7 +35,7 @@ impl RunbookLink {
     }
 
     /// Returns the link for an alert kind if it is an HTTP or HTTPS URL.
-    pub fn http_url_for(&self, kind: AlertKind) -> Option<String> {
+    pub(crate) fn http_url_for(&self, kind: AlertKind) -> Option<String> {
         Some(self.link_for(kind)).filter(|page| page.starts_with("https://") || page.starts_with("http://"))
     }
 }

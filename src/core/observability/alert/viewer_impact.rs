@@ -106,7 +106,7 @@ impl ViewerImpact {
     }
 
     /// Returns whether all viewers get answers that point to healthy nodes.
-    pub fn are_viewers_served(self) -> bool {
+    pub(crate) fn are_viewers_served(self) -> bool {
         self < ViewerImpact::MaybeDownNodes
     }
 }

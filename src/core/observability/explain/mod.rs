@@ -329,7 +329,7 @@ fn describe_ttl(
 }
 
 /// Splits concatenated address bytes into addresses of the given family.
-pub fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
+pub(crate) fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
     match family {
         IpFamily::V4 => {
             bytes.chunks_exact(4).filter_map(|v4| Some(IpAddr::from(*v4.first_chunk::<4>()?))).collect()

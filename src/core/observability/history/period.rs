@@ -27,7 +27,7 @@ impl ReportPeriod {
     }
 
     /// Returns whether any time from `since_ms` to `until_ms` is in the period.
-    pub fn overlaps(self, since_ms: u64, until_ms: u64) -> bool {
+    pub(crate) fn overlaps(self, since_ms: u64, until_ms: u64) -> bool {
         since_ms <= self.until_ms && until_ms >= self.since_ms
     }
 
@@ -55,7 +55,7 @@ pub struct ClockReading {
 
 impl ClockReading {
     /// Converts an earlier instant to Unix milliseconds.
-    pub fn unix_ms_at(self, earlier: Instant) -> u64 {
+    pub(crate) fn unix_ms_at(self, earlier: Instant) -> u64 {
         self.unix_ms.saturating_sub(saturating_millis(self.instant.saturating_duration_since(earlier)))
     }
 }

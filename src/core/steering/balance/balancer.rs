@@ -43,7 +43,7 @@ pub struct LearnedDemand {
 
 /// A list as it was before a reload.
 #[derive(Clone, Copy, Debug)]
-pub struct PreviousList<'a> {
+pub(crate) struct PreviousList<'a> {
     /// The list's old index.
     pub index: usize,
     /// The list's clusters, by their old IDs.
@@ -70,7 +70,7 @@ impl LoadBalancer {
     }
 
     /// Restores the demand per cluster that an earlier run learned. The first step applies it immediately.
-    pub fn restore_demand(&mut self, saved: Vec<Option<LearnedDemand>>) {
+    pub(crate) fn restore_demand(&mut self, saved: Vec<Option<LearnedDemand>>) {
         self.restored_demand = saved;
     }
 
@@ -127,7 +127,7 @@ impl LoadBalancer {
     /// counterpart of each new preference list and cluster, or `None` if it has none. Only clients whose
     /// cluster is gone move, and they go to their first-choice cluster. Clients that were at their first
     /// choice get their new list's first choice.
-    pub fn migrate(
+    pub(crate) fn migrate(
         &mut self,
         config: BalanceConfig,
         input: &BalanceInput<'_>,

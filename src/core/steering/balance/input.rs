@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::topology::cluster::ClusterId;
 
 /// The maximum number of clusters considered per list, since the table stores a rank in one byte.
-pub const RANKS_MAX: usize = 256;
+pub(crate) const RANKS_MAX: usize = 256;
 /// The highest plausible utilization in a report. A higher value indicates a wrong unit.
 pub const UTILIZATION_MAX: f64 = 10.0;
 /// The lower bound on a cluster's available fraction. Avoids division by zero when the whole cluster is down.
@@ -63,12 +63,12 @@ impl<'a> BalanceInput<'a> {
 
     /// Returns the cluster preference lists whose clients are to be balanced. The balance table has one row
     /// for each.
-    pub fn lists(&self) -> &'a [WeightedList<'a>] {
+    pub(crate) fn lists(&self) -> &'a [WeightedList<'a>] {
         self.lists
     }
 
     /// Returns the clusters.
-    pub fn clusters(&self) -> &'a [ClusterCapacity<'a>] {
+    pub(crate) fn clusters(&self) -> &'a [ClusterCapacity<'a>] {
         self.clusters
     }
 }
@@ -100,7 +100,7 @@ impl<'a> WeightedList<'a> {
     /// as the clients' home.
     ///
     /// Returns `None` if the arguments are inconsistent.
-    pub fn with_current_costs(self, costs_ms: &'a [f32], order: &'a [u8]) -> Option<WeightedList<'a>> {
+    pub(crate) fn with_current_costs(self, costs_ms: &'a [f32], order: &'a [u8]) -> Option<WeightedList<'a>> {
         let costs_ms = costs_ms.get(..self.clusters.len())?;
         let cost = |rank: &u8| costs_ms.get(usize::from(*rank));
         let is_valid = order.len() == costs_ms.len()
@@ -111,7 +111,7 @@ impl<'a> WeightedList<'a> {
     }
 
     /// Returns the clusters in their static order, best first.
-    pub fn clusters(&self) -> &'a [ClusterId] {
+    pub(crate) fn clusters(&self) -> &'a [ClusterId] {
         self.clusters
     }
 
@@ -128,13 +128,13 @@ impl<'a> WeightedList<'a> {
     }
 
     /// Returns the list's part of all clients, in a unit common to all lists.
-    pub fn weight(&self) -> f64 {
+    pub(crate) fn weight(&self) -> f64 {
         self.weight
     }
 
     /// Returns the index of the pool kind (a combination of address family, health check and answer size)
     /// that serves the list's clients.
-    pub fn pool_kind(&self) -> usize {
+    pub(crate) fn pool_kind(&self) -> usize {
         self.pool_kind
     }
 
@@ -175,19 +175,19 @@ impl<'a> ClusterCapacity<'a> {
     }
 
     /// Returns the currently available capacity.
-    pub fn capacity(&self) -> f64 {
+    pub(crate) fn capacity(&self) -> f64 {
         self.nominal_capacity * self.available_fraction
     }
 
     /// Returns the capacity when the whole cluster is up.
-    pub fn nominal_capacity(&self) -> f64 {
+    pub(crate) fn nominal_capacity(&self) -> f64 {
         self.nominal_capacity
     }
 
     /// Returns a mask of the slots (64 equal shares of the clients) that the cluster accepts for `pool_kind`,
     /// the index of a combination of address family, health check and answer size.
     #[inline]
-    pub fn open_slots(&self, pool_kind: usize) -> u64 {
+    pub(crate) fn open_slots(&self, pool_kind: usize) -> u64 {
         self.open_slots.get(pool_kind).copied().unwrap_or(0)
     }
 
@@ -198,12 +198,12 @@ impl<'a> ClusterCapacity<'a> {
     }
 
     /// Returns whether the cluster takes any clients.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.open_slots.iter().any(|&open| open != 0)
     }
 
     /// Returns the cluster's load report, if it is plausible and no older than `max_age`.
-    pub fn valid_report(&self, max_age: Duration) -> Option<UtilizationReport> {
+    pub(crate) fn valid_report(&self, max_age: Duration) -> Option<UtilizationReport> {
         let is_valid = |report: &UtilizationReport| {
             (0.0..=UTILIZATION_MAX).contains(&report.utilization) && report.age <= max_age // NaN fails the range check.
         };

@@ -49,7 +49,7 @@ impl BalanceTable {
 
 /// Copies `ranks`, the position in a preference list at which each 64th of its clients starts, into an `Arc`.
 /// Returns `None` if all are 0, so that nothing needs to be stored.
-pub fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
+pub(crate) fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
     let is_default = ranks.iter().all(|&rank| rank == 0);
     (!is_default).then(|| Arc::new(*ranks))
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 /// The price of a cluster at its high watermark, in ms. Between the middle and high watermarks, a cluster
 /// sheds clients that have an alternative within this difference. With 100 ms, clients leave their continent
 /// only when it has no spare capacity.
-pub const HIGH_WATERMARK_PRICE_MS: f64 = 100.0;
+pub(crate) const HIGH_WATERMARK_PRICE_MS: f64 = 100.0;
 /// The minimum gain, in ms, for a slot to move between two clusters that are not its home. A smaller gain is
 /// not worth a new connection.
-pub const STICKINESS_MS: f64 = 5.0;
+pub(crate) const STICKINESS_MS: f64 = 5.0;
 /// The fraction of its home clients, by weight, that a cluster always retains, so that false load reports
 /// cannot empty a region.
-pub const MIN_RETAINED_FRACTION: f64 = 0.25;
+pub(crate) const MIN_RETAINED_FRACTION: f64 = 0.25;
 /// The fraction of its load that a cluster may shed at once. It may shed as much again after clients have
 /// followed, so that reports show the effect before more clients move.
-pub const MAX_SHED_FRACTION: f64 = 0.125;
+pub(crate) const MAX_SHED_FRACTION: f64 = 0.125;
 
 /// Load thresholds as fractions of a cluster's capacity: 0 < low <= high <= 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -31,18 +31,18 @@ impl LoadWatermarks {
     }
 
     /// Returns the low watermark. Below it, a cluster takes back the clients that it shed.
-    pub fn low(&self) -> f64 {
+    pub(crate) fn low(&self) -> f64 {
         self.low
     }
 
     /// Returns the midpoint of the two watermarks. From this load up, a cluster sheds the clients that lose
     /// least, and accepts others only if their alternatives are much farther.
-    pub fn middle(&self) -> f64 {
+    pub(crate) fn middle(&self) -> f64 {
         f64::midpoint(self.low, self.high)
     }
 
     /// Returns the high watermark. A cluster exceeds it only if no other cluster has spare capacity.
-    pub fn high(&self) -> f64 {
+    pub(crate) fn high(&self) -> f64 {
         self.high
     }
 }

@@ -32,7 +32,7 @@ pub struct GeofeedEntry {
 
 impl GeofeedEntry {
     /// Returns the location according to this entry alone.
-    pub fn location(&self) -> GeoLocation {
+    pub(crate) fn location(&self) -> GeoLocation {
         let continent = self.country.and_then(countries::continent);
         GeoLocation {
             continent,
@@ -61,7 +61,7 @@ impl GeofeedEntry {
 
 impl Geofeed {
     /// Returns the longest-prefix match for `address`.
-    pub fn find_entry(&self, address: IpAddr) -> Option<&GeofeedEntry> {
+    pub(crate) fn find_entry(&self, address: IpAddr) -> Option<&GeofeedEntry> {
         let matching = self.entries.iter().filter(|entry| entry.prefix.contains(address));
         matching.max_by_key(|entry| entry.prefix.prefix_len())
     }

@@ -31,7 +31,7 @@ impl WorldGridCell {
     }
 
     /// Returns the cell that contains `point`, or `None` outside the grid.
-    pub fn from_point(point: GeoPoint) -> Option<WorldGridCell> {
+    pub(crate) fn from_point(point: GeoPoint) -> Option<WorldGridCell> {
         let (x, y) = grid_position(point);
         // 180 degrees east equals 180 degrees west.
         if y < 0.0 { None } else { WorldGridCell::new(x as usize % COLUMNS, y as usize) }
@@ -64,7 +64,7 @@ pub fn grid_position(point: GeoPoint) -> (f64, f64) {
 }
 
 /// Returns all land cells, row by row, each with the country that covers most of it.
-pub fn land_cells() -> Vec<(WorldGridCell, Country)> {
+pub(crate) fn land_cells() -> Vec<(WorldGridCell, Country)> {
     let mut land = Vec::new();
     for (row, runs) in land_data::ROWS.iter().enumerate() {
         let mut column = 0;

@@ -194,7 +194,7 @@ pub struct Prefix {
 
 impl Prefix {
     /// Creates a prefix. Returns `None` if `prefix_len` is too long for the family or a host bit is set.
-    pub fn new(address: IpAddr, prefix_len: u8) -> Option<Prefix> {
+    pub(crate) fn new(address: IpAddr, prefix_len: u8) -> Option<Prefix> {
         let fits = match address {
             IpAddr::V4(v4) => prefix_len <= 32 && u64::from(u32::from(v4)) << prefix_len & 0xffff_ffff == 0,
             IpAddr::V6(v6) => prefix_len <= 128 && (prefix_len == 128 || u128::from(v6) << prefix_len == 0),

@@ -59,7 +59,7 @@ impl LocationTable {
 
     /// Returns the widest prefix around `address` that has a single location. For IPv6, it is never longer
     /// than /64.
-    pub fn uniform_prefix(&self, address: IpAddr) -> Prefix {
+    pub(crate) fn uniform_prefix(&self, address: IpAddr) -> Prefix {
         let prefix_len = match address {
             IpAddr::V4(v4) => {
                 let address = u32::from(v4);

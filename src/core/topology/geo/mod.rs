@@ -2,7 +2,7 @@
 
 pub mod cities;
 mod cities_table;
-pub mod codec;
+pub(crate) mod codec;
 pub mod compact_geofeed;
 pub mod countries;
 mod country_data;
@@ -27,4 +27,4 @@ pub mod subnet_locations;
 mod table_file;
 #[cfg(test)]
 mod test_databases;
-pub mod vector;
+pub(crate) mod vector;

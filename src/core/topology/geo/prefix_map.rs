@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::codec::{BinaryReader, BinaryWriter};
 
 /// Exclusive upper bound on a map's values.
-pub const VALUES_MAX: u32 = 1 << 24;
+pub(crate) const VALUES_MAX: u32 = 1 << 24;
 
 /// Number of leading address bits that index the root table.
 const ROOT_BITS: u8 = 16;
@@ -172,7 +172,7 @@ impl TrieNode {
 
 /// One prefix of a [`PrefixMap`], with its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MappedPrefix {
+pub(crate) struct MappedPrefix {
     /// The leading 64 bits of the first address.
     pub key: u64,
     /// The prefix length.
@@ -189,7 +189,7 @@ impl PrefixMap {
     /// IPv4, 56 for IPv6.
     ///
     /// The key of an IPv4 address is `u64::from(address) << 32`.
-    pub fn new(runs: impl IntoIterator<Item = (u64, u32)>, max_prefix_len: u8) -> PrefixMap {
+    pub(crate) fn new(runs: impl IntoIterator<Item = (u64, u32)>, max_prefix_len: u8) -> PrefixMap {
         assert!((16..=56).contains(&max_prefix_len), "a grain of {max_prefix_len} bits");
         let mut builder = PrefixMapBuilder::new();
         let mut open: Option<(u64, u32)> = None;
@@ -215,19 +215,19 @@ impl PrefixMap {
 
     /// Returns the value and prefix length for an IPv4 address.
     #[inline]
-    pub fn get_v4(&self, address: u32) -> (u32, u8) {
+    pub(crate) fn get_v4(&self, address: u32) -> (u32, u8) {
         self.get(u64::from(address) << 32)
     }
 
     /// Returns the value and prefix length for the upper 64 bits of an IPv6 address.
     #[inline]
-    pub fn get_v6(&self, upper: u64) -> (u32, u8) {
+    pub(crate) fn get_v6(&self, upper: u64) -> (u32, u8) {
         self.get(upper)
     }
 
     /// Returns the value and prefix length for the leading 64 bits of an address.
     #[inline]
-    pub fn get(&self, key: u64) -> (u32, u8) {
+    pub(crate) fn get(&self, key: u64) -> (u32, u8) {
         let entry = self.root[(key >> 48) as usize];
         let Some(mut node_index) = entry.node_index() else { return (entry.0 >> 8, entry.0 as u8) };
         let (mut rest, mut consumed_bits) = (key << ROOT_BITS, ROOT_BITS);
@@ -245,7 +245,7 @@ impl PrefixMap {
     }
 
     /// Iterates over all prefixes in address order.
-    pub fn prefixes(&self) -> impl Iterator<Item = MappedPrefix> {
+    pub(crate) fn prefixes(&self) -> impl Iterator<Item = MappedPrefix> {
         let mut next = Some(0);
         std::iter::from_fn(move || {
             let key: u64 = next?;
@@ -255,13 +255,8 @@ impl PrefixMap {
         })
     }
 
-    /// Returns whether both maps are clones that share memory.
-    pub fn ptr_eq(&self, other: &PrefixMap) -> bool {
-        Arc::ptr_eq(&self.root, &other.root)
-    }
-
     /// Encodes the map for [`decode`](PrefixMap::decode).
-    pub fn encode(&self, writer: &mut BinaryWriter) {
+    pub(crate) fn encode(&self, writer: &mut BinaryWriter) {
         writer.write_u64(self.prefix_count as u64);
         self.root.iter().for_each(|entry| writer.write_u32(entry.0));
         writer.write_u32(self.nodes.len() as u32);
@@ -286,7 +281,7 @@ impl PrefixMap {
     }
 
     /// Decodes a map. Returns `None` if the input is truncated.
-    pub fn decode(reader: &mut BinaryReader<'_>) -> Option<PrefixMap> {
+    pub(crate) fn decode(reader: &mut BinaryReader<'_>) -> Option<PrefixMap> {
         /// Reads `count` items of `N` bytes each and converts them. Returns `None` if the input is truncated.
         fn read_table<const N: usize, T>(
             reader: &mut BinaryReader<'_>,
@@ -325,7 +320,7 @@ impl PrefixMap {
     }
 
     /// Returns the map's memory usage.
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         size_of_val(&*self.root) + size_of_val(&*self.nodes) + self.entries.size_bytes()
     }
 }

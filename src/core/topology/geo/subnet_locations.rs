@@ -9,9 +9,9 @@ use super::sources::SourceLookup;
 
 /// Prefix length of the smallest IPv4 subnet that gets its own answer. This is the longest client subnet that
 /// RFC 7871 §11.1 recommends.
-pub const SUBNET_LEN_V4: u8 = 24;
+pub(crate) const SUBNET_LEN_V4: u8 = 24;
 /// Prefix length of the smallest IPv6 subnet that gets its own answer.
-pub const SUBNET_LEN_V6: u8 = 56;
+pub(crate) const SUBNET_LEN_V6: u8 = 56;
 
 /// Returns the /24 or /56 that contains `address`.
 pub fn enclosing_subnet(address: IpAddr) -> Prefix {

@@ -6,11 +6,11 @@ use super::location::{EARTH_RADIUS_KM, GeoPoint};
 
 /// A point on the globe, as a unit vector from the center of the Earth.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct UnitVector([f64; 3]);
+pub(crate) struct UnitVector([f64; 3]);
 
 impl UnitVector {
     /// Converts coordinates to a unit vector.
-    pub fn from_point(point: GeoPoint) -> UnitVector {
+    pub(crate) fn from_point(point: GeoPoint) -> UnitVector {
         let (lat_sin, lat_cos) = point.lat().to_radians().sin_cos();
         let (lon_sin, lon_cos) = point.lon().to_radians().sin_cos();
         UnitVector([lat_cos * lon_cos, lat_cos * lon_sin, lat_sin])
@@ -20,7 +20,7 @@ impl UnitVector {
     /// result is rounded to whole meters, so that floating-point differences between machines cannot affect a
     /// decision.
     #[inline]
-    pub fn distance_meters(self, other: UnitVector) -> f64 {
+    pub(crate) fn distance_meters(self, other: UnitVector) -> f64 {
         let ([a, b, c], [x, y, z]) = (self.0, other.0);
         let chord_squared = (a - x) * (a - x) + (b - y) * (b - y) + (c - z) * (c - z);
         let meters = 2000.0 * EARTH_RADIUS_KM * asin_sqrt((chord_squared / 4.0).min(1.0));

@@ -41,9 +41,9 @@ use steerdns_core::observability::status::ServerStatus;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 /// The style sheet.
-pub const STYLESHEET: &str = include_str!("page.css");
+pub(crate) const STYLESHEET: &str = include_str!("page.css");
 /// The script that refreshes the dashboard.
-pub const SCRIPT: &str = include_str!("page.js");
+pub(crate) const SCRIPT: &str = include_str!("page.js");
 /// The dashboard's Content Security Policy (CSP 3): the browser may load its style sheet and script, and send
 /// requests to this listener.
 pub const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; \
@@ -83,7 +83,7 @@ pub struct DashboardParams {
 
 impl DashboardParams {
     /// Returns the query string for `/explain`.
-    pub fn explain_query(&self) -> String {
+    pub(crate) fn explain_query(&self) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         query
             .append_pair("name", &self.name)
@@ -93,7 +93,7 @@ impl DashboardParams {
     }
 
     /// Returns the request for the selected map.
-    pub fn map_request(&self) -> MapRequest {
+    pub(crate) fn map_request(&self) -> MapRequest {
         let parts = self.map.split_once(' ');
         let (service, rtype) = parts.map(|(service, rtype)| (service.to_owned(), rtype.to_owned())).unzip();
         MapRequest { service, rtype }

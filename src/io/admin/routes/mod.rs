@@ -35,7 +35,7 @@ pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
 /// How many requests may read the disk concurrently. A database may be large.
 const MAX_CONCURRENT_DISK_READS: usize = 2;
 /// The OpenAPI 3.1 description of all routes.
-pub const OPENAPI_SPEC: &str = include_str!("openapi.json");
+pub(crate) const OPENAPI_SPEC: &str = include_str!("openapi.json");
 
 /// Builds the router for all admin routes, which call into `backend`.
 pub(super) fn build_router(backend: SharedBackend) -> Router {

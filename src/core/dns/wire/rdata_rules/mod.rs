@@ -89,7 +89,7 @@ pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
 
 /// Returns whether an RRset of this type may have at most one record. Excludes CNAME, SOA and DNAME, which
 /// have their own UPDATE rules.
-pub fn is_singleton(rtype: u16) -> bool {
+pub(crate) fn is_singleton(rtype: u16) -> bool {
     rtype == RESINFO
 }
 

@@ -13,17 +13,17 @@ const IPV6HINT: u16 = 6;
 const DOHPATH: u16 = 7;
 
 /// Returns whether a type is SVCB or HTTPS.
-pub fn is_service_binding(rtype: u16) -> bool {
+pub(crate) fn is_service_binding(rtype: u16) -> bool {
     matches!(rtype, 64 | 65)
 }
 
 /// Returns the TargetName. The root means the record's owner.
-pub fn target_name(rdata: &[u8]) -> Option<Name> {
+pub(crate) fn target_name(rdata: &[u8]) -> Option<Name> {
     Name::from_wire(rdata.get(2..)?)
 }
 
 /// Returns the addresses in `ipv4hint` and `ipv6hint`.
-pub fn address_hints(rdata: &[u8]) -> impl Iterator<Item = IpAddr> {
+pub(crate) fn address_hints(rdata: &[u8]) -> impl Iterator<Item = IpAddr> {
     parameters(rdata).flat_map(|(key, value)| {
         let value_for = |wanted_key| if key == wanted_key { value } else { &[][..] };
         let ipv4 = value_for(IPV4HINT).chunks_exact(4).filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok());
