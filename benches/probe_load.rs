@@ -134,7 +134,7 @@ async fn measure_prober(load: ProbeWorkload, port: u16, servers: &mut Child) {
                 }
                 ProbeResult::Late => late += 1,
                 ProbeResult::Failed(_) => failed += 1,
-                ProbeResult::LocalError(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => local += 1,
+                ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => local += 1,
                 ProbeResult::SucceededUntimed => succeeded += 1,
             }
         }

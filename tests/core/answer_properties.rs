@@ -268,7 +268,7 @@ fn apply_event(sim: &mut SimServer, event: &TargetEvent) {
         TargetEventKind::Success => ProbeResult::Succeeded(Duration::from_millis(8)),
         TargetEventKind::Failure => ProbeResult::Failed(FailureCause::refused("connect")),
         TargetEventKind::Late => ProbeResult::Late,
-        TargetEventKind::LocalError => ProbeResult::LocalError("no descriptor".into()),
+        TargetEventKind::LocalError => ProbeResult::Local("no descriptor".into()),
         TargetEventKind::Reload => return sim.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&plan))),
     };
     sim.record_result(target, result, sim.now + Duration::from_millis(u64::from(event.delay_ms) * 3));

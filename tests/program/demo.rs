@@ -172,7 +172,8 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     assert!(
         host.run_ok(&["overrides"]).starts_with("sin/sin-1  drain  until it is cleared, 1 node, set by ana")
     );
-    assert!(host.run_ok(&["events"]).contains("override given: sin/sin-1 drain"));
+    // On a busy machine, nodes become suspect for a moment, and each time is an event.
+    assert!(host.run_ok(&["events", "--last", "1000"]).contains("override given: sin/sin-1 drain"));
     assert!(host.run_ok(&["audit"]).contains("new disk"));
     assert_eq!(host.run_ok(&["undrain", "sin-1"]), "sin/sin-1: override cleared, probes decide again\n");
     let no_match = "no node matches `snn`. Did you mean `sin`?";

@@ -605,7 +605,7 @@ async fn probe_over_the_concurrency_limit_is_not_a_target_failure() {
             break result;
         }
     };
-    assert_eq!(result, ProbeResult::LocalError("0 probes are already in flight".into()));
+    assert_eq!(result, ProbeResult::Local("0 probes are already in flight".into()));
     assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Unknown);
 }
 

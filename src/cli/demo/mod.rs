@@ -42,6 +42,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs an example on this machine: twelve clusters on five continents, with a small server for each node, and the nameserver on
 /// 127.0.0.1:5300 and [::1]:5300. Ask it with dig, kill a node, and watch it leave the answers.
+#[allow(rustdoc::broken_intra_doc_links, reason = "help text: `[::1]` is an address")]
 #[derive(Debug, clap::Args)]
 pub(super) struct DemoArgs {
     /// Answer on this address instead of the two above

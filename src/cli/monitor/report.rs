@@ -16,6 +16,7 @@ use steerdns_config::diagnostic::render;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
 use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
 use steerdns_core::observability::history::period::ReportPeriod;
 use steerdns_core::observability::history::report::IncidentReport;
@@ -26,7 +27,7 @@ use steerdns_io::admin::control;
 use steerdns_io::admin::dashboard::render_report_html;
 use steerdns_io::clock::{duration_to_millis, unix_now};
 use steerdns_io::load;
-use steerdns_io::state::{self, HISTORY_DIR, HistoryPage, MAX_HISTORY_BYTES};
+use steerdns_io::state::{self, HISTORY_DIR, MAX_HISTORY_BYTES};
 use steerdns_server::history::history_server_name;
 
 /// The maximum size of a --with file: the full histories of sixteen servers.

@@ -128,10 +128,9 @@ impl PartialFailureTracker {
                 return;
             }
             ProbeResult::Failed(cause) => (Some(cause), !probe.is_lost(cause, check)),
-            ProbeResult::Late
-            | ProbeResult::LocalError(_)
-            | ProbeResult::Unsent(_)
-            | ProbeResult::Interrupted => return,
+            ProbeResult::Late | ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {
+                return;
+            }
         };
         let push_bit = |bits: u32, bit: bool| (bits << 1 | u32::from(bit)) & ((1 << WINDOW_LEN) - 1);
         (self.failure_bits, self.error_bits) =

@@ -92,7 +92,7 @@ impl PathStats {
                 self.record_loss(now_secs);
             }
             ProbeResult::Failed(_)
-            | ProbeResult::LocalError(_)
+            | ProbeResult::Local(_)
             | ProbeResult::Unsent(_)
             | ProbeResult::Interrupted => {}
         }

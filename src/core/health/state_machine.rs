@@ -304,9 +304,7 @@ impl VerdictTracker {
             }
             ProbeResult::Late => self.handle_late_probe(timed),
             ProbeResult::Failed(cause) => self.handle_failure(cause, timed, check),
-            ProbeResult::LocalError(message) | ProbeResult::Unsent(message) => {
-                self.handle_local_error(message)
-            }
+            ProbeResult::Local(message) | ProbeResult::Unsent(message) => self.handle_local_error(message),
             ProbeResult::Interrupted => {}
         }
         self.partial_failures.evaluate(&check.hold_down, timed.timestamp);
@@ -337,7 +335,7 @@ impl VerdictTracker {
                 self.first_failure_at.get_or_insert(timed.started);
             }
             ProbeResult::Late => _ = self.first_failure_at.get_or_insert(timed.started),
-            ProbeResult::LocalError(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {}
+            ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {}
         }
     }
 

@@ -90,7 +90,7 @@ pub enum ProbeResult {
     Failed(FailureCause),
     /// This server could not run the probe for lack of a resource (file descriptors, a permission, a
     /// program). This says nothing about the target.
-    LocalError(Arc<str>),
+    Local(Arc<str>),
     /// The probe could not leave this server (no route for the address family, no source address, an
     /// interface that is down, the local firewall). This says nothing about the target.
     Unsent(Arc<str>),

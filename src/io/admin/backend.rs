@@ -12,11 +12,11 @@ use super::explain_request::ExplainRequest;
 use super::requests::{ChangeRequest, HistoryRequest, MapRequest, PushedLoad, RecordQuery};
 use super::responses::{ChangeResponse, DrillStatus, ListedRecord};
 use super::token_auth::TokenAuthenticator;
-use crate::state::HistoryPage;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
 /// The backend that the admin listener and the control socket share.

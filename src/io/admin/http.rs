@@ -85,12 +85,12 @@ mod tests {
     use crate::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
     use crate::admin::routes::MAX_BODY_BYTES;
     use crate::admin::token_auth::TokenAuthenticator;
-    use crate::state::HistoryPage;
     use steerdns_core::authority::impact::coverage_map::CoverageMap;
     use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
     use steerdns_core::base::metrics::{Exposition, MetricKind};
     use steerdns_core::dns::wire::digest::HashedToken;
     use steerdns_core::observability::explain::AnswerExplanation;
+    use steerdns_core::observability::history::entry::HistoryPage;
     use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.

@@ -88,7 +88,7 @@ fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
 /// Another server of the fleet.
 #[derive(Clone, Debug, Default)]
 pub struct FleetMember {
-    /// The engine generation of the server's latest value; see [`GossipEntry`](super::gossip::GossipEntry).
+    /// The engine generation of the server's latest value; see [`GossipEntry`].
     generation: u64,
     certificate: Base64Bytes,
     /// Values that arrived before the certificate, by key. The next field is their total size.

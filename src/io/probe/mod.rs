@@ -148,7 +148,7 @@ pub async fn run_probe(
         Ok(_) => ProbeResult::SucceededUntimed,
         Err(ProbeError::Target(_)) if probe.deadline.may_have_failed_from_stall() => ProbeResult::Interrupted,
         Err(ProbeError::Target(cause)) => ProbeResult::Failed(cause),
-        Err(ProbeError::Local(message)) => ProbeResult::LocalError(message),
+        Err(ProbeError::Local(message)) => ProbeResult::Local(message),
         Err(ProbeError::Unsent(message)) => ProbeResult::Unsent(message),
     };
     (probe_result, details)

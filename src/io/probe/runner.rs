@@ -240,9 +240,7 @@ impl ProbeRunner {
             }
             // The result of a canceled probe is ignored. Any other error here is a bug in a probe and reveals
             // nothing about the target.
-            Err(error) => {
-                (error.id(), ProbeResult::LocalError("the probe crashed: a bug of steerdns".into()))
-            }
+            Err(error) => (error.id(), ProbeResult::Local("the probe crashed: a bug of steerdns".into())),
         };
         if let Some(probe) = self.probe_by_task.remove(&task) {
             self.in_flight.remove(&probe);
@@ -320,12 +318,7 @@ impl ProbeRunner {
         }
         if self.in_flight.len() >= self.max_in_flight {
             let message = format!("{} probes are already in flight", self.max_in_flight);
-            return self.scheduler.complete_probe(
-                probe,
-                ProbeResult::LocalError(message.into()),
-                now,
-                actions,
-            );
+            return self.scheduler.complete_probe(probe, ProbeResult::Local(message.into()), now, actions);
         }
         let check_state = self.check_states.get(&spec.check.key).map(|(_, check_state)| check_state.clone());
         let new_state = || {

@@ -9,11 +9,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::audit::{open_for_append, read_last_byte};
 use super::read_bytes;
 use steerdns_core::base::private_dir;
+use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent};
 use steerdns_core::observability::history::period::ReportPeriod;
 
@@ -102,15 +103,6 @@ fn prune_segments(earlier: &[HistorySegment], size: u64, now: Duration) -> io::R
         }
     }
     Ok(())
-}
-
-/// One page of the history lines that a report needs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryPage {
-    /// Complete lines.
-    pub lines: String,
-    /// The cursor of the next page, or `None` on the last page.
-    pub next: Option<u64>,
 }
 
 /// The fields of an entry that decide whether it is selected.

@@ -47,7 +47,7 @@ pub use fleet::{
     CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, StoredFleetState, read_credentials,
     read_fleet_commands, read_fleet_state, write_credentials, write_fleet_commands, write_fleet_state,
 };
-pub use history::{HISTORY_DIR, HistoryPage, MAX_HISTORY_BYTES, append_history, read_history_page};
+pub use history::{HISTORY_DIR, MAX_HISTORY_BYTES, append_history, read_history_page};
 pub use journal::{
     JOURNAL_FILE, StoredJournal, append_to_journal, back_up_legacy_journal, random_replica_seed,
     read_head_limit, read_journal, rewrite_journal, write_head_limit,

@@ -23,6 +23,7 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::topology::cluster::{Cluster, Inventory, Node};
@@ -35,7 +36,6 @@ use steerdns_io::admin::requests::{
 };
 use steerdns_io::admin::responses::{ChangeOutcome, ChangeResponse, DrillStatus, ListedRecord};
 use steerdns_io::admin::token_auth::TokenAuthenticator;
-use steerdns_io::state::HistoryPage;
 
 /// Connects the admin routes to the server's components.
 pub(crate) struct ServerBackend {

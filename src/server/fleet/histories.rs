@@ -9,9 +9,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Fleet;
+use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::period::ReportPeriod;
 use steerdns_io::admin::error::AdminError;
-use steerdns_io::state::{self, HISTORY_DIR, HistoryPage};
+use steerdns_io::state::{self, HISTORY_DIR};
 
 /// The maximum page size. A page and its header fit in one mesh frame.
 const MAX_PAGE_BYTES: usize = 64 << 10;

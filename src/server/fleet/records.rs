@@ -1,5 +1,5 @@
 //! Replicates dynamic records across the fleet by running the protocol of [`steerdns_core::dns::dynamic::sync`] over
-//! [calls](steerdns_io::fleet::rpc). Gossip suits a few small values, but a zone can have 100,000 records.
+//! remote calls (`io/fleet/rpc`). Gossip suits a few small values, but a zone can have 100,000 records.
 //!
 //! ```text
 //! request = "sync" JSON of SyncRequest "\n" body          reply = JSON of SyncReply "\n" body

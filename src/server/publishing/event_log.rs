@@ -135,8 +135,7 @@ pub(crate) struct LocalFailureLogger {
 impl LocalFailureLogger {
     /// Logs `observation` if the probe could not run on this machine, subject to the rate limit.
     pub(crate) fn log_if_local_failure(&mut self, observation: &TargetResult, now: Instant) {
-        let (ProbeResult::LocalError(message) | ProbeResult::Unsent(message)) = &observation.timed.result
-        else {
+        let (ProbeResult::Local(message) | ProbeResult::Unsent(message)) = &observation.timed.result else {
             return;
         };
         let (key, address) = (&observation.spec.key, observation.spec.format_address());

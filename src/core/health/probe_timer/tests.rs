@@ -354,7 +354,7 @@ fn one_fast_response_while_down_does_not_shorten_the_timeout() {
 fn local_error_on_an_up_target_waits_for_the_next_interval() {
     let mut fixture = TimerFixture::with_healthy_target(make_check(1000, 2500, 5));
     let probe = fixture.tick_at(0)[0];
-    assert_eq!(fixture.complete_at(probe, ProbeResult::LocalError("too many".into()), 0), NO_PROBES);
+    assert_eq!(fixture.complete_at(probe, ProbeResult::Local("too many".into()), 0), NO_PROBES);
     assert_eq!((fixture.raw_verdict_name(), fixture.next_wakeup_ms()), ("up", 1000));
 }
 

@@ -240,7 +240,7 @@ fn no_measurement_without_enough_probes() {
     fixture.run_probes(20, &[Some(90)]);
     for _ in 0..36_000 {
         fixture.now += Duration::from_secs(1);
-        fixture.record_result(0, ProbeResult::LocalError("too many open files".into()));
+        fixture.record_result(0, ProbeResult::Local("too many open files".into()));
     }
     assert_eq!(increases_ms(&fixture.path_quality()), [None]);
     let paths = fixture.run_probes(20, &[Some(10)]);

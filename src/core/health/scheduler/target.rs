@@ -46,9 +46,9 @@ impl ScheduledTarget {
     pub(super) fn update_send_error(&mut self, timed: &TimedProbeResult) -> bool {
         let (message, is_network_error) = match &timed.result {
             ProbeResult::Unsent(message) => (message, true),
-            ProbeResult::LocalError(message) if self.is_probed_directly() => (message, false),
+            ProbeResult::Local(message) if self.is_probed_directly() => (message, false),
             ProbeResult::Failed(cause) if cause.layer == DRILL_LAYER => return false,
-            ProbeResult::LocalError(_) | ProbeResult::Late | ProbeResult::Interrupted => return false,
+            ProbeResult::Local(_) | ProbeResult::Late | ProbeResult::Interrupted => return false,
             ProbeResult::Failed(_) | ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
                 // An older probe may have been sent before connectivity was lost.
                 let cleared = self.send_error.take_if(|error| error.since < timed.started);

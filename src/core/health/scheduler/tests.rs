@@ -273,7 +273,7 @@ fn running_out_of_descriptors_means_isolation_only_if_no_probe_is_sent() {
     specs.iter().for_each(|spec| replay.feed_result(spec, SUCCESS, 0));
     let mut is_isolated = |failing_count: usize, second| {
         for spec in &specs[..failing_count] {
-            replay.feed_result(spec, ProbeResult::LocalError("too many open files".into()), second);
+            replay.feed_result(spec, ProbeResult::Local("too many open files".into()), second);
         }
         replay
             .scheduler

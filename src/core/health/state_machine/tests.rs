@@ -88,7 +88,7 @@ fn down_target_comes_up_after_rise_consecutive_successes() {
 #[test]
 fn a_local_failure_changes_only_the_cause_of_an_unknown_verdict() {
     let mut fixture = TrackerFixture::new(2, 2);
-    fixture.apply_result(ProbeResult::LocalError("out of file descriptors".into()));
+    fixture.apply_result(ProbeResult::Local("out of file descriptors".into()));
     let dated = fixture.0.dated_verdict();
     assert_eq!(
         (dated.verdict.as_str(), dated.current_cause().unwrap().to_string()),
@@ -99,7 +99,7 @@ fn a_local_failure_changes_only_the_cause_of_an_unknown_verdict() {
     {
         fixture.apply_result(result);
         let before = fixture.0.clone();
-        fixture.apply_result(ProbeResult::LocalError("out of file descriptors".into()));
+        fixture.apply_result(ProbeResult::Local("out of file descriptors".into()));
         assert_eq!(fixture.0, before);
     }
 }

@@ -17,6 +17,15 @@ pub const HISTORY_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// back than this.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// One page of the history lines that a report needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryPage {
+    /// Complete lines.
+    pub lines: String,
+    /// The cursor of the next page, or `None` on the last page.
+    pub next: Option<u64>,
+}
+
 /// One line of the history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HistoryEntry {

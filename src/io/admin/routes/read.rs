@@ -22,9 +22,9 @@ use crate::admin::explain_request::ExplainRequest;
 use crate::admin::problem::ApiError;
 use crate::admin::requests::{HistoryRequest, RecordQuery};
 use crate::admin::responses::DrillStatus;
-use crate::state::HistoryPage;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::message::parse_rfc3339;
+use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::period::{ReportPeriod, saturating_millis};
 
 /// How many audit log entries are returned by default.
