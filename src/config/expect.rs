@@ -142,7 +142,9 @@ fn take_exactly_one<'d>(
     }
 }
 
-/// Parses an address, a network, or a table with the keys of a rule's `from` except `prefix_file`.
+/// Parses the clients that an `[[expect]]` assertion applies to: an address, a network, or a table of
+/// criteria such as `country` and `asn`. The table has the keys of a policy rule's `from`, except
+/// `prefix_file`.
 fn parse_clients(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<ExpectationClients> {
     if !value.is_table() {
         return networks::parse_prefix(value, diagnostics).map(ExpectationClients::Network);

@@ -32,7 +32,8 @@ pub fn slow_path_channel(capacity: usize) -> (SlowPathSender, mpsc::Receiver<Slo
 }
 
 impl SlowPathSender {
-    /// Queues `job` without blocking. Returns `false` if the queue is full or closed.
+    /// Queues `job`, a query that cannot be answered immediately, without blocking. Returns `false` if the
+    /// queue is full or closed.
     pub(crate) fn try_enqueue(&self, job: SlowPathJob) -> bool {
         self.0.try_send(job).is_ok()
     }

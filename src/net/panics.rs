@@ -66,6 +66,7 @@ struct CapturedPanic {
 }
 
 impl CapturedPanic {
+    /// Captures a panic's source location and message, for logging later.
     fn new(info: &PanicHookInfo<'_>) -> CapturedPanic {
         let location = info.location().map(ToString::to_string).unwrap_or_default();
         let payload = info.payload();
@@ -129,8 +130,9 @@ impl SavedPacket {
         (len >= HEADER_LEN).then_some(SavedPacket { header, tail, len })
     }
 
-    /// Reconstructs the packet from `buf` and the saved parts, as hexadecimal. The response leaves the
-    /// question intact, but may have overwritten the bytes between it and the tail.
+    /// Reconstructs the original query as hexadecimal, for a panic log, from the saved header and tail and
+    /// from `buf`, in which the response was being written. The response leaves the question intact, but may
+    /// have overwritten the bytes between it and the tail.
     fn reconstruct_hex(&self, buf: &[u8]) -> String {
         let mut packet = buf[..self.len.min(buf.len())].to_vec();
         let tail = self.len.min(TAIL_LEN);

@@ -65,8 +65,8 @@ impl CertResolver {
         self.leaf_duration(cert_expiry::total_lifetime)
     }
 
-    /// Applies `extract` to the DER of the leaf certificate. Returns zero if there is no certificate or no
-    /// result.
+    /// Returns the duration, such as the remaining validity, that `extract` computes from the DER of the leaf
+    /// certificate. Returns zero if there is no certificate or no result.
     fn leaf_duration(&self, extract: impl Fn(&[u8]) -> Option<Duration>) -> Duration {
         let current = self.current.load();
         let certificate = current.as_ref().and_then(|current| current.cert.first());
@@ -103,7 +103,8 @@ impl fmt::Debug for CertResolver {
     }
 }
 
-/// Reads both files without parsing them. The error message names the file that could not be read.
+/// Reads the PEM files of a TLS certificate chain and its private key without parsing them. The error message
+/// names the file that could not be read.
 fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
     let read = |path: &PathBuf| {
         fs::read(path).map_err(|error| format!("`{}` cannot be read: {error}", path.display()))

@@ -422,9 +422,9 @@ fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
     loaded.expectations.failures.is_empty()
 }
 
-/// Creates a publisher with the verdicts, overrides, failed clusters and dynamic records from the state
-/// directory. Also returns a `WallClock` that detects system clock steps, because restored overrides expire
-/// by that clock.
+/// Creates the publisher, which builds the snapshots that queries are answered from, with the health
+/// verdicts, overrides, failed clusters and dynamic records from the state directory. Also returns a
+/// `WallClock` that detects system clock steps, because restored overrides expire by that clock.
 fn restore_publisher(
     plan: Plan,
     journal: &RecordJournal,

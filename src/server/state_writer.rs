@@ -61,6 +61,7 @@ struct PendingWrite {
 }
 
 impl WriteQueue {
+    /// Locks the queue of pending state file writes, ignoring mutex poisoning.
     fn lock(&self) -> MutexGuard<'_, WriteQueueState> {
         lock_ignore_poison(&self.state)
     }

@@ -156,7 +156,8 @@ fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     old.into_iter().map(|old| warning(old.summary.to_string()).with_hint(hint)).collect()
 }
 
-/// Formats counts of what was loaded, the sizes of the compiled maps, and the load time.
+/// Formats the summary that `steerdns check` prints: counts of the zones, services, clusters and so on that
+/// were loaded, the sizes of the compiled client-to-cluster maps, and the load time.
 fn format_summary(loaded: &LoadedConfig) -> String {
     let plan = &loaded.plan;
     // Clusters that write to dynamic zones have only placeholder nodes here.

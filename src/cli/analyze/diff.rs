@@ -135,7 +135,8 @@ impl DiffArgs {
         self.tree.as_deref()
     }
 
-    /// Loads the version that `name` refers to: a directory, a steerdns.toml, or a git revision.
+    /// Loads one of the two configuration versions to compare. `name` is a directory, a steerdns.toml, or a
+    /// git revision.
     fn load_version(&self, name: &str) -> Result<ConfigVersion, String> {
         let path = Path::new(name);
         let config = &self.config.path();

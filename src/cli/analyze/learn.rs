@@ -68,7 +68,8 @@ impl LearnArgs {
         }
     }
 
-    /// Returns the RTT table as text, and a summary for the operator.
+    /// Builds the table of round-trip times from client networks to clusters out of the access logs. Returns
+    /// its text and a summary for the operator.
     fn build_table(&self) -> Result<(String, String), String> {
         let located =
             ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }

@@ -90,7 +90,8 @@ impl<'i> AccessLogReader<'i> {
         }
     }
 
-    /// Reads one log, given as `FILE` or `CLUSTER=FILE`.
+    /// Reads the round-trip time samples from one access log, given as `FILE` or `CLUSTER=FILE`. `CLUSTER`
+    /// applies to the samples that name no cluster.
     pub(crate) fn read_log(&mut self, log: &Path) -> Result<(), String> {
         let named = log.to_str().and_then(|log| log.split_once('='));
         let with_cluster = named.and_then(|(key, path)| Some((*self.clusters.get(key)?, Path::new(path))));
@@ -169,7 +170,8 @@ impl<'i> AccessLogReader<'i> {
         Ok(())
     }
 
-    /// Adds a sample, or counts why it is skipped. `default_cluster` applies if the sample names no cluster.
+    /// Adds one round-trip time sample from an access log, or counts why it is skipped. `default_cluster`
+    /// applies if the sample names no cluster.
     fn add_sample(&mut self, sample: &RttLogSample<'_>, default_cluster: Option<ClusterId>) {
         self.lines.total += 1;
         let cluster = match sample.cluster {

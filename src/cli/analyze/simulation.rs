@@ -70,8 +70,8 @@ pub(crate) struct SimulatedFailure {
 }
 
 impl FailureSimulator<'_> {
-    /// Simulates the failure of each target on its own, in order. Skips targets whose nodes are all down
-    /// already.
+    /// Simulates the failure of each of `targets` (a node, cluster or region) on its own, in order, and
+    /// scores its impact on clients. Skips targets whose nodes are all down already.
     pub(crate) fn simulate_each(&self, targets: Vec<NodeSelector>) -> Vec<SimulatedFailure> {
         let simulate = |target: NodeSelector| {
             let kill = std::slice::from_ref(&target);
@@ -93,7 +93,8 @@ impl FailureSimulator<'_> {
         ranked.into_iter().map(|(_, failure)| failure.target).collect()
     }
 
-    /// Returns the impact of all targets in `kill` failing together, after load is rebalanced.
+    /// Returns the impact on clients if all nodes that `kill` selects fail together, after load is
+    /// rebalanced.
     pub(crate) fn compute_impact(&self, kill: &[NodeSelector]) -> ImpactReport {
         let SimulationBaseline { snapshot: before, down, now, .. } = self.baseline;
         let after = self.snapshot_after_failure(kill);
@@ -123,7 +124,7 @@ impl FailureSimulator<'_> {
         self.baseline.publisher.simulate_failure_in_clusters(health, &clusters, is_down, self.baseline.now)
     }
 
-    /// Returns the clusters in which `kill` matches nodes.
+    /// Returns the clusters that contain any of the nodes to fail, which `kill` selects.
     fn affected_clusters(&self, kill: &[NodeSelector]) -> Vec<ClusterId> {
         let inventory = &self.baseline.snapshot.plan.inventory;
         let is_affected =

@@ -54,7 +54,8 @@ impl ChangeArgs {
         }
     }
 
-    /// Prints the outcome from the server's reply.
+    /// Prints the server's JSON `reply` to a change request: all of it with `--format json`, otherwise only
+    /// its `outcome` message.
     pub(crate) fn print_outcome(&self, reply: &str) -> ExitCode {
         match self.format {
             OutputFormat::Json => print_stdout(format_args!("{}\n", reply.trim_end())),

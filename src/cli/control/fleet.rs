@@ -108,7 +108,8 @@ fn validate_server_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Writes the credentials to the state directory, first preserving an existing file that is unreadable.
+/// Writes this server's fleet credentials to the state directory, first preserving an existing file that is
+/// unreadable.
 fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Result<(), String> {
     let text = serde_json::to_string_pretty(credentials).map_err(|error| error.to_string())?;
     let path = server.state.join(state::CREDENTIALS_FILE);
@@ -137,7 +138,8 @@ fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, Strin
     ))
 }
 
-/// Issues credentials for the new member `name`, and returns the line for `steerdns fleet join`.
+/// Issues credentials for `name`, a new server in this fleet (a group of servers that share state). Returns
+/// the line to pass to `steerdns fleet join` on that server.
 fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
     validate_server_name(name)?;
     let server = read_server_config(config)?;
@@ -163,8 +165,8 @@ fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
     Ok(format!("{}\n", added.to_join_token()))
 }
 
-/// Installs the credentials in `line`, or from standard input if it is `-`, and returns the text to print.
-/// `replace` allows leaving another fleet.
+/// Joins a fleet (a group of servers that share state) by installing the credentials in `line`, or from
+/// standard input if it is `-`. Returns the text to print. `replace` allows leaving another fleet.
 fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
     if line == "-" {
@@ -187,8 +189,9 @@ fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<St
     Ok(output + &fleet_config_hint(&server, &new.name, false, new.peer.as_deref(), config))
 }
 
-/// Returns instructions for adding or correcting `[fleet]` in steerdns.toml, or an empty string if it is
-/// already correct.
+/// Returns instructions for adding or correcting `[fleet]` in steerdns.toml so that this server is called
+/// `name`, or an empty string if it is already correct. `peer` is the address of another server in the fleet;
+/// the first server (`is_first`) needs none.
 fn fleet_config_hint(
     server: &ServerConfig,
     name: &str,

@@ -99,7 +99,8 @@ pub(crate) struct ClearOverrideArgs {
 }
 
 impl ClearOverrideArgs {
-    /// Asks the running server to clear the target's override, and prints the outcome.
+    /// Asks the running server to clear the health override (a forced `drain`, `down` or `up`) of the
+    /// selected nodes, and prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         let who = self.change.operator_name();
         let request = ClearOverrideRequest { target: self.target, here: self.here, who, why: self.why };
@@ -140,7 +141,8 @@ impl ListOverridesArgs {
     }
 }
 
-/// Formats one override from `/overrides` as a line.
+/// Formats one health override from the server's `/overrides` reply as a line: the nodes, the state forced on
+/// them, for how long, who set it and why.
 pub(crate) fn format_override(entry: &Value) -> String {
     let text = |key: &str| entry[key].as_str().unwrap_or_default();
     let end = match (scheduled_start(entry), entry["ends_in_s"].as_u64()) {

@@ -59,7 +59,8 @@ impl RecordsArgs {
         result.map_or_else(report_failure, print_stdout)
     }
 
-    /// Returns the request parameters that select the records.
+    /// Converts the command-line filters, such as name, type and data, into the `/records` request parameters
+    /// that select dynamic DNS records.
     fn record_query(&self) -> RecordQuery {
         RecordQuery {
             name: self.name.clone(),
@@ -70,7 +71,8 @@ impl RecordsArgs {
         }
     }
 
-    /// Deletes the selected records on the running server, and returns the text to print.
+    /// Deletes the dynamic DNS records that the command line selects on the running server, and returns the
+    /// text to print.
     fn delete_records(&self) -> Result<String, String> {
         let who = self.who.clone().unwrap_or_else(login_name);
         let audit_params = [("who", &*who), ("why", self.why.as_deref().unwrap_or_default())];
@@ -84,8 +86,8 @@ impl RecordsArgs {
         } + "\n")
     }
 
-    /// Fetches the selected records from the running server, or reads its state directory if no server is
-    /// running.
+    /// Fetches the dynamic DNS records that the command line selects from the running server, or reads them
+    /// from its state directory if no server is running.
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
         match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
             Ok(reply) => parse_reply(&reply),

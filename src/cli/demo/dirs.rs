@@ -142,6 +142,7 @@ fn has_crashed(dir: &Path) -> bool {
     connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
+/// Returns the path of steerdns.toml in the demo directory `dir`.
 fn demo_config_path(dir: &Path) -> PathBuf {
     dir.join(EXAMPLE_FILES[0].0)
 }

@@ -291,7 +291,8 @@ impl DrillArgs {
     }
 }
 
-/// Converts the impacts to JSON: either the one for --kill, or the worst of each kind.
+/// Converts the results of a simulated failover drill to JSON: either the impact of the failure given with
+/// `--kill`, or that of the worst single failure of each kind (node, cluster, region).
 fn impacts_to_json(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> serde_json::Value {
     match impacts {
         [(None, impact)] => json!(impact),
@@ -304,7 +305,9 @@ fn impacts_to_json(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> serde_j
     }
 }
 
-/// Builds the section about the impacts for the --report file.
+/// Builds the `--report` file's section for a simulated failover drill: one row for each failure, with its
+/// impact on clients. A failure domain marks the worst single failure of that kind, and `None` the one given
+/// with `--kill`.
 fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportSection {
     let row = |(kind, impact): &(Option<FailureDomain>, ImpactReport)| ReportRow {
         cells: vec![
@@ -318,8 +321,8 @@ fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportS
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }
 }
 
-/// Returns a message if the share `moved` exceeds `limit`. `subject` names what moves, such as clients or
-/// queries.
+/// Returns an error message if `moved`, the fraction of clients or queries that would go to a different
+/// cluster, exceeds `limit`. `subject` names what moves in the message.
 pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -> Option<String> {
     let limit = limit.filter(|limit| moved > *limit + ROUNDING_TOLERANCE)?;
     Some(format!("{:.1} % of {subject} change the cluster, more than {:.1} %", moved * 100.0, limit * 100.0))

@@ -177,7 +177,8 @@ impl StopSignals {
     }
 }
 
-/// Describes the dry run `preview` on the terminal, and asks whether to start the drill.
+/// Describes on the terminal which nodes a live failover drill would fail, according to its dry run
+/// `preview`, and asks whether to start it. `length` is the formatted duration of the drill.
 fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() {
         return Err("standard input is no terminal, so nobody can confirm the drill: use --yes".into());

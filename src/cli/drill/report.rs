@@ -106,7 +106,8 @@ impl LiveDrillReport {
         self.faults = faults;
     }
 
-    /// Returns the formatted measurements, each with its label.
+    /// Returns a live failover drill's measurements as pairs of label and formatted value, such as the times
+    /// until the failed nodes were marked down, left the DNS answers and came back.
     fn labeled_measurements(&self) -> [(&'static str, String); 8] {
         let seconds = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2} s"));
         let ttl = self.ttl_s.map_or("-".into(), |ttl| format!("{ttl} s"));
@@ -125,7 +126,8 @@ impl LiveDrillReport {
         ]
     }
 
-    /// Builds the section about the measurements for the --report file.
+    /// Builds the `--report` file's section for a live failover drill: a table of its measured failover and
+    /// recovery times and its query counts.
     pub(crate) fn to_section(&self) -> ReportSection {
         let row = |(label, value): (&str, String)| ReportRow {
             cells: vec![label.into(), value],

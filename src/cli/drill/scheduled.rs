@@ -145,7 +145,9 @@ fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, Stri
     test_results.collect()
 }
 
-/// Writes the report to the file `path`, or as Markdown and HTML if `path` is a directory.
+/// Writes an incident report for `report_period`, headed by the results of the failover drill and the test
+/// alerts. The extension of `path` selects HTML, JSON or Markdown. If `path` is a directory, writes both
+/// Markdown and HTML there.
 fn write_report(
     path: &Path,
     server: &ControlClient,

@@ -54,7 +54,8 @@ impl AlertArgs {
 }
 
 impl AlertTestArgs {
-    /// Tests the receivers, and returns whether all of them accepted the test alert and its resolution.
+    /// Sends a test alert to each configured alert receiver, or only to the selected one, and prints the
+    /// results. Returns whether all of them accepted the alert and its resolution.
     fn run(self) -> Result<bool, String> {
         let config = &self.config.path();
         let read = load::read_alert_config(config)
@@ -101,7 +102,8 @@ pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'s
     None
 }
 
-/// Formats the test result for one receiver as a line.
+/// Formats one line that says whether an alert receiver accepted the test alert. `failure` holds which
+/// message failed and why.
 fn format_test_result(
     notifier: &NotifyDestination,
     failure: Option<(&str, String)>,

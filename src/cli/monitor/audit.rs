@@ -45,7 +45,8 @@ impl AuditArgs {
         })
     }
 
-    /// Fetches the entries from the running server, or reads the audit log directly if no server is running.
+    /// Fetches the latest audit log entries from the running server, or reads the audit log directly if no
+    /// server is running.
     fn fetch_entries(&self) -> Result<Vec<Value>, String> {
         match self.server.get(&format!("/audit?last={}", self.last)) {
             Ok(reply) => serde_json::from_str(&reply).map_err(|_| "the server's answer is no JSON".into()),
@@ -61,7 +62,8 @@ impl AuditArgs {
     }
 }
 
-/// Returns the table cells for an entry: time, actor, action, parameters, and the first line of the outcome.
+/// Returns the table cells for an audit log entry: time, actor, action, parameters, and the first line of the
+/// outcome.
 fn audit_row(entry: &Value) -> Vec<String> {
     let field = |key: &str| json_str(entry, key).to_owned();
     let actor = format!("{} from {}", field("who"), field("from"));

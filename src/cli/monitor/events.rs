@@ -90,7 +90,8 @@ impl EventsArgs {
         Ok(())
     }
 
-    /// Returns whether to print all events, including those for nodes that were only briefly suspect.
+    /// Returns whether to print all events, even those for nodes that only briefly failed a health check.
+    /// This is the case with `--all`, for JSON, and if standard output is not a terminal.
     fn shows_all_events(&self) -> bool {
         self.all || self.format == OutputFormat::Json || !io::stdout().is_terminal()
     }

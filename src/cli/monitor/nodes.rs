@@ -60,7 +60,8 @@ impl NodesArgs {
     }
 }
 
-/// Formats `rows` as a table under the column headers.
+/// Formats `rows` as the table that `steerdns nodes` prints, under the headers node, address, check, verdict,
+/// for and why.
 fn format_node_table(rows: Vec<Vec<String>>) -> String {
     let rows: Vec<_> = std::iter::once(TABLE_HEADER.map(str::to_owned).to_vec()).chain(rows).collect();
     format_table(&rows, is_color_enabled()).join("\n") + "\n"

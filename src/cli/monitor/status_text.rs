@@ -62,7 +62,8 @@ pub(crate) fn format_server_line(status: &ServerStatus) -> String {
     line
 }
 
-/// Describes the problems of a probe target. Returns an empty string if there are none.
+/// Describes what is wrong with a probe target (one health check of one node address), such as the cause of
+/// its failure, an override or an expiring certificate. Returns an empty string if nothing is.
 fn describe_problems(target: &TargetStatus) -> String {
     let hold_down = |remaining_secs: u64| {
         format!("held down for {} more, since it keeps failing", format_age(remaining_secs))
@@ -81,12 +82,14 @@ fn describe_problems(target: &TargetStatus) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-/// Returns whether a probe target is not up or has any other problem.
+/// Returns whether a probe target (one health check of one node address) is not up, or has another problem
+/// such as an override, a warning or an expiring certificate.
 pub(crate) fn has_problem(target: &TargetStatus) -> bool {
     target.verdict != DisplayState::Up || !describe_problems(target).is_empty()
 }
 
-/// Returns rows for the nodes that have a problem.
+/// Returns status table rows for the nodes that are not up, or have another problem such as an override or an
+/// expiring certificate. Truncates a long list.
 pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let clusters = status.clusters.iter();
     let targets =
@@ -94,8 +97,8 @@ pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(rows_by_node(targets.filter(|(_, target)| has_problem(target))), "steerdns nodes")
 }
 
-/// Returns rows for probe targets, each given with its cluster key. Targets of one node that have the same
-/// problem share a row.
+/// Returns status table rows for probe targets (one health check of one node address), each given with its
+/// cluster's name. Targets of one node that have the same problem share a row.
 pub(crate) fn rows_by_node<'v>(
     targets: impl Iterator<Item = (&'v Arc<str>, &'v TargetStatus)>,
 ) -> Vec<Vec<String>> {
@@ -122,7 +125,8 @@ pub(crate) fn rows_by_node<'v>(
     rows
 }
 
-/// Returns the row for a probe target: node, address, check, verdict, age of the verdict, problems.
+/// Returns the status table row for one health check of one node address: node, address, check, verdict (such
+/// as `up` or `down`), age of the verdict, problems.
 pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let TargetStatus { node, address, check, verdict, age_s: age_secs, .. } = target;
     let node = format!("{cluster}/{node}");

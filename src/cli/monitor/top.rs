@@ -133,7 +133,8 @@ impl QuitListener {
     }
 }
 
-/// Returns the lines to display: the state in `last`, and the rates since `first`.
+/// Returns the lines of one `steerdns top` screen: the server's state in `last`, and its query and answer
+/// rates since `first`.
 fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> Vec<String> {
     let seconds =
         last.time.saturating_duration_since(first.time).as_secs_f64().max(POLL_INTERVAL.as_secs_f64());

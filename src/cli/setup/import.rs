@@ -136,6 +136,7 @@ impl ImportArgs {
         }
     }
 
+    /// Renders the import's diagnostics in the format selected on the command line.
     fn format_diagnostics(&self, diagnostics: &[Diagnostic]) -> String {
         render::render_diagnostics(diagnostics, self.format.to_render_format(std::io::stdout().is_terminal()))
     }

@@ -24,8 +24,8 @@ pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p 
     }
 }
 
-/// Loads `files` as `check --strict` would if they were in `dir`, together with any zones already there.
-/// Returns the notes.
+/// Validates the generated configuration `files` as `check --strict` would if they were in `dir`, together
+/// with any zones already there. Fails on errors or warnings, and otherwise returns the remaining notes.
 pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<Vec<Diagnostic>, String> {
     let files: Vec<(PathBuf, &String)> =
         files.iter().map(|(path, text)| (join_path(dir, path), text)).collect();

@@ -107,6 +107,7 @@ fn prompt_until_valid<T>(
     }
 }
 
+/// Returns the `answer` to a prompt, or `default` if it is empty.
 fn non_empty_or<'t>(answer: &'t str, default: &'t str) -> &'t str {
     if answer.is_empty() { default } else { answer }
 }

@@ -162,6 +162,8 @@ pub(crate) enum ControlError {
 }
 
 impl ControlError {
+    /// Converts the error of a failed request to the control socket at `socket`: either an I/O error or the
+    /// server's rejection.
     fn from_call(socket: &Path, error: CallError) -> ControlError {
         match error {
             CallError::Io(error) => connect_error(socket, &error),

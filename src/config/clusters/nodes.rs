@@ -194,7 +194,8 @@ fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
     validate_unicast(target.0, value, diagnostics).then_some(target)
 }
 
-/// Parses the `override` table of a cluster or node.
+/// Parses the `override` table of a cluster or node, which forces its state to `drain`, `down` or `up` and
+/// gives the reason.
 pub(super) fn parse_override(
     value: &ConfigValue<'_>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -209,7 +210,8 @@ pub(super) fn parse_override(
     Some(StaticOverride { kind: kind?, reason: reason?.into() })
 }
 
-/// Parses the host name in `target`, which is absolute even without a trailing dot.
+/// Parses a cluster's `target`: the external host name, such as a CDN's, that it has instead of nodes. The
+/// name is absolute even without a trailing dot.
 pub(super) fn parse_target_host(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Name> {
     let text = value.parse_non_empty_string(diagnostics)?;
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);

@@ -251,7 +251,8 @@ fn parse_cluster_order(
     (value.with_span(reject_duplicates(keys, diagnostics)), distance_groups)
 }
 
-/// Parses a rule's `from` table into `rule`.
+/// Parses a policy rule's `from` table, which selects the clients that the rule applies to, into `rule`.
+/// Warns if it is empty.
 fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &mut Vec<Diagnostic>) {
     let Some(mut table) = value.parse_table("`from`", diagnostics) else { return };
     (rule.from, rule.prefixes) = parse_client_match(&mut table, diagnostics);
@@ -265,7 +266,8 @@ fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &m
     table.finish(diagnostics);
 }
 
-/// Takes the keys that match clients from `table`. Returns the match, and its prefixes with their spans.
+/// Takes the keys that select clients (`continent`, `country`, `subdivision`, `asn` and `prefix`) from
+/// `table`. Returns the match, and its prefixes with their spans.
 pub(crate) fn parse_client_match(
     table: &mut TableReader<'_>,
     diagnostics: &mut Vec<Diagnostic>,

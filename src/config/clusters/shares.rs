@@ -20,7 +20,8 @@ pub struct RawShare {
     pub groups: Vec<(SpannedValue<Arc<str>>, Range<u16>)>,
 }
 
-/// Parses a table such as `share = { own = 90, cdn-a = 10 }`. The percentages must add up to 100.
+/// Parses a table that splits the clients by percentage, such as `share = { own = 90, cdn-a = 10 }`. The
+/// percentages must add up to 100.
 pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawShare> {
     let start_index = diagnostics.len();
     let mut groups = Vec::new();

@@ -189,8 +189,9 @@ impl<'t> TomlSecretScanner<'t> {
 }
 
 impl OpenSecret {
-    /// Determines how a secret continues if its first line ends with `value`. Returns `None` if the secret
-    /// ends on that line.
+    /// Returns the kind of multi-line TOML secret that `value`, the rest of the line after a secret's key,
+    /// leaves open, so that the following lines can be masked too. Returns `None` if the secret ends on that
+    /// line.
     fn from_first_line(value: &str) -> Option<OpenSecret> {
         match MULTILINE_QUOTES.into_iter().find(|quotes| value.starts_with(quotes)) {
             Some(quotes) => {

@@ -120,6 +120,7 @@ impl<'i> SpanLocator<'i> {
         self.secrets.entry(Arc::as_ptr(source)).or_insert_with(|| SecretSpans::scan(source))
     }
 
+    /// Returns the line and column at which `span` starts.
     fn start_position(&mut self, span: &'i SourceSpan) -> LineColumn {
         self.line_index(&span.source).position(span.range.start)
     }
@@ -130,6 +131,7 @@ impl<'i> SpanLocator<'i> {
     }
 }
 
+/// Returns the word that labels a diagnostic in output: `error`, `warning` or `note`.
 fn severity_label(severity: Severity) -> &'static str {
     match severity {
         Severity::Error => "error",

@@ -259,7 +259,8 @@ impl<'d> TableReader<'d> {
         entries.iter().filter_map(|value| parse(value, diagnostics)).collect()
     }
 
-    /// Returns the span of the first remaining key that belongs to the schema `other`.
+    /// Returns the span of the first key that has not been taken yet and that the schema `other` defines.
+    /// This detects, for example, policy settings written inline in a service's table.
     pub(crate) fn find_key_in_schema(&self, other: &schema::TableSchema) -> Option<SourceSpan> {
         let (key, _) = self
             .remaining
@@ -340,8 +341,8 @@ impl<'d> TableReader<'d> {
     }
 }
 
-/// Lists the files that have the top-level key `name`, for use in a message. Returns `None` if there are
-/// none.
+/// Lists the kinds of configuration file whose schema allows the top-level key `name`, for use in a message.
+/// Returns `None` if there are none.
 fn list_files_with_root_key(name: &str) -> Option<String> {
     let files = schema::FILES.iter().filter(|file| file.root.all_keys().any(|key| key.name == name));
     let files: Vec<&str> = files.map(|file| file.name).collect();

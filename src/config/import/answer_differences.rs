@@ -98,7 +98,8 @@ fn join_with_and(parts: &[String]) -> String {
     }
 }
 
-/// Describes a site for a message by its first address, its target or its name.
+/// Describes an imported site (address group) for a message by its first address, or else its host name
+/// target, or else its name.
 fn describe_site(site: &ImportedSite) -> String {
     let first = site.nodes.iter().flat_map(|node| &node.addresses).next().map(ToString::to_string);
     let first = first.or_else(|| site.target().map(ToString::to_string));

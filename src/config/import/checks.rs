@@ -122,10 +122,10 @@ impl OutputChecks {
         self.probes.iter().map(|(_, check)| check).chain(&self.combined).any(|check| check.key == key)
     }
 
-    /// Converts an imported probe into a check with a unique key.
+    /// Converts another nameserver's health check into a steerdns check with a unique name.
     ///
-    /// Keeps the interval, timeout and thresholds if both the source and steerdns detect an unresponsive node
-    /// within `ttl` with them. Otherwise uses faster timing.
+    /// Keeps the interval, timeout and thresholds if both the old nameserver and steerdns detect an
+    /// unresponsive node within `ttl` with them. Otherwise uses faster timing.
     fn convert_probe(
         &self,
         probe: &ImportedProbe,
@@ -187,7 +187,8 @@ impl OutputChecks {
         combined.map_or_else(|| keys.swap_remove(0), |check| check.key.clone())
     }
 
-    /// Returns all checks: first those that probe, then those that combine others.
+    /// Returns all generated health checks: first those that probe nodes, then those that combine the results
+    /// of other checks.
     pub(super) fn into_list(self) -> Vec<OutputCheck> {
         self.probes.into_iter().map(|(_, check)| check).chain(self.combined).collect()
     }

@@ -32,8 +32,9 @@ enum FlattenError {
     NoAddresses(&'static str),
 }
 
-/// Replaces host name targets with their addresses from `zones`. Skips names that have no addresses anywhere,
-/// with a warning.
+/// Replaces the host names that imported services point to with their addresses from `zones` (CNAME
+/// flattening). Keeps external names where a CNAME can point to them. Skips names that have no addresses
+/// anywhere, with a warning.
 pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let uses_hostnames = |service: &ImportedService| service.sites.iter().any(has_hostname_node);
     if !zones.iter().flat_map(|zone| &zone.services).any(uses_hostnames) {
@@ -56,7 +57,8 @@ fn has_hostname_node(site: &ImportedSite) -> bool {
     site.target().is_some()
 }
 
-/// Returns whether `name` is valid as a cluster's `target`.
+/// Returns whether `name` is valid as a cluster's `target` host name: it has at least two labels, made of
+/// letters, digits, `-` and `_`.
 fn is_valid_target(name: &Name) -> bool {
     let is_host_char = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
     name.label_count() > 1 && name.labels().flatten().all(is_host_char)
@@ -112,8 +114,8 @@ impl FlatteningIndex {
         if is_ours { FlattenError::NoAddresses(reason) } else { FlattenError::External }
     }
 
-    /// Resolves `name` to nodes with its addresses, and their TTL in seconds. `depth` counts the CNAMEs
-    /// followed so far.
+    /// Resolves `name` within the imported zones, and returns its addresses as nodes, with their TTL in
+    /// seconds. `depth` counts the CNAMEs followed so far.
     fn resolve_nodes(&self, name: &Name, depth: usize) -> Result<(Vec<ImportedNode>, u32), FlattenError> {
         if let Some(nodes) = self.steered.get(name) {
             return nodes.clone().map(|nodes| (nodes, u32::MAX)).ok_or(FlattenError::External);
@@ -145,8 +147,9 @@ impl FlatteningIndex {
         self.names.get(&encloser.prepend_label(b"*")?)
     }
 
-    /// Replaces the host names in a service's nodes with addresses. Skips names that a CNAME cannot point to,
-    /// with a warning.
+    /// Replaces the host names in a service's nodes with their addresses from the imported zones. Keeps an
+    /// external name if the service can answer with a CNAME to it, and drops other unresolved names with a
+    /// warning.
     fn flatten_service(
         &self,
         service: &mut ImportedService,

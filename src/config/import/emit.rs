@@ -229,7 +229,8 @@ fn render_node(node: &ImportedNode) -> String {
     format!("{} = {{ addresses = {addresses}{weight}{} }}\n", node.name, override_state.unwrap_or_default())
 }
 
-/// Renders a node's override as an inline table, if it has one.
+/// Renders the state that the imported configuration forces on a node, such as `down`, and its reason as an
+/// inline TOML table. Returns `None` if there is no such override.
 fn render_override(node: &ImportedNode) -> Option<String> {
     let (verdict, reason) = node.override_state.as_ref()?;
     Some(format!("{{ verdict = {}, why = {} }}", render_string(verdict), render_string(reason)))
@@ -288,7 +289,8 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
     out + "\n"
 }
 
-/// Renders the value of a rule's `from` as an inline TOML table, omitting empty lists.
+/// Renders the value of a policy rule's `from`, which selects clients by location, ASN or prefix, as an
+/// inline TOML table. Omits empty lists.
 fn render_client_match(clients: &ClientMatch) -> String {
     let texts =
         |texts: Vec<String>| -> Vec<String> { texts.iter().map(|text| render_string(text)).collect() };

@@ -17,15 +17,16 @@ pub(super) struct LocationGuess {
     pub(super) is_guessed: bool,
 }
 
-/// Determines the location of the site at `site_index` from the first of these that is known:
+/// Determines the geographic location of `service.sites[site_index]`, an imported address group, from the
+/// first of these that is known:
 ///
-/// 1. The coordinates in the source.
+/// 1. The coordinates in the imported configuration.
 /// 2. The city in the site's name.
 /// 3. The first country or subdivision whose rule prefers the site.
 /// 4. The country where its addresses are registered.
 /// 5. The center of the first continent whose rule prefers the site.
 ///
-/// For an external target, only the coordinates in the source are used.
+/// For an external host name, such as a CDN's, only the imported coordinates are used.
 pub(super) fn guess_site_location(
     service: &ImportedService,
     site_index: usize,

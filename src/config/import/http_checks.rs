@@ -24,10 +24,11 @@ pub(super) fn has_credentials(url: &str) -> bool {
     Url::parse(url).is_ok_and(|url| !url.username().is_empty() || url.password().is_some())
 }
 
-/// Builds an HTTP or HTTPS check for `path`. `status` is the expected range, and `body` the expected text.
+/// Builds an HTTP or HTTPS health check for `path`. `status` is the expected range, and `body` the expected
+/// text.
 ///
-/// The check does not verify certificates, because no source does: a node whose certificate is for another
-/// name must stay up.
+/// The check does not verify certificates, because none of the systems that can be imported does: a node
+/// whose certificate is for another name must stay up.
 pub(super) fn build_http_check(
     use_tls: bool,
     host: Option<&str>,
@@ -57,7 +58,8 @@ pub(super) fn build_http_check(
     )
 }
 
-/// Returns the name for a URL's check, which is its host.
+/// Returns the name for a health check that requests `url`: the URL's host, or an empty string if it has
+/// none.
 pub(super) fn check_name_from_url(url: &str) -> String {
     Url::parse(url).ok().and_then(|url| url.host_str().map(String::from)).unwrap_or_default()
 }

@@ -267,8 +267,8 @@ fn add_geoip_services(
     }
 }
 
-/// Moves the name's static records from `zone` into `service`. They serve clients that match no mod-geoip
-/// entry, or whose entry lacks an address family.
+/// Moves the static address and CNAME records of the service's name from `zone` into `service`. They serve
+/// clients that match no Knot mod-geoip entry, or whose entry lacks an address family.
 fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
     let mut static_nodes = zonefile::take_address_records(zone, &service.owner, CommentReason::Steered);
     // A CNAME applies to all record types.
@@ -347,8 +347,9 @@ fn parse_answer_nodes(
     nodes
 }
 
-/// Returns the specificity of a mod-geoip entry (its prefix length or number of keys) and the clients it
-/// matches. `keys` is the `geodb-key` setting.
+/// Returns the specificity of `answer`, an entry in a Knot mod-geoip file, and the clients it matches. The
+/// specificity is its prefix length or its number of non-wildcard geo fields. `keys` is the `geodb-key`
+/// setting, which names those fields.
 fn parse_client_match(
     answer: &SourceValue,
     keys: &[&str],

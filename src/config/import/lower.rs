@@ -61,7 +61,7 @@ impl OutputCluster {
         &self.site.name
     }
 
-    /// Returns the cluster's external target, if it has one instead of nodes.
+    /// Returns the external host name, such as a CDN's, that the cluster has instead of nodes, if any.
     pub(super) fn target(&self) -> Option<&Name> {
         self.site.target()
     }
@@ -339,7 +339,7 @@ fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
     is_similar && has_first_address() && nodes(site) == nodes(other)
 }
 
-/// Returns copies of `nodes` whose names are valid, unique keys.
+/// Returns copies of `nodes`, renamed so that each name is unique and valid as a node key in clusters.toml.
 fn assign_node_keys(nodes: &[ImportedNode]) -> Vec<ImportedNode> {
     let mut taken = BTreeSet::new();
     let nodes = nodes.iter().map(|node| {

@@ -16,7 +16,7 @@ pub(super) struct SiteRouting {
 }
 
 impl SiteRouting {
-    /// Routes every client to the first of `sites` that is up.
+    /// Creates a routing that sends every client to the first of `sites` (address groups) that is up.
     pub(super) fn from_failover_order(sites: Vec<ImportedSite>) -> SiteRouting {
         let rules = if sites.is_empty() {
             Vec::new()
@@ -66,7 +66,8 @@ impl SiteRouting {
         self.rules = rules;
     }
 
-    /// Appends the rules of `other`, for clients that match none of the existing rules.
+    /// Appends the client routing rules of `other`, and the sites (address groups) they use. They apply to
+    /// clients that match none of the existing rules.
     pub(super) fn append_rules(&mut self, other: SiteRouting) {
         let other = self.absorb_sites(other);
         self.rules.extend(other);
@@ -88,7 +89,8 @@ impl SiteRouting {
         Some(SiteRouting { rules, ..self })
     }
 
-    /// Restricts all rules to `clients`.
+    /// Narrows each routing rule so that it matches only those of its clients that also match `clients`.
+    /// Drops the rules that then match no one.
     pub(super) fn restrict_to(mut self, clients: &ClientMatch) -> SiteRouting {
         self.rules.retain_mut(|rule| {
             let common = intersect_clients(&rule.clients, clients);

@@ -259,8 +259,8 @@ fn reject_duplicate_zones(zones: &[ImportedZone], diagnostics: &mut Vec<Diagnost
     }
 }
 
-/// Removes the static addresses and CNAMEs of steered names, with a warning. A name cannot be both static and
-/// steered.
+/// Removes the ordinary address and CNAME records of each name that is also a service (a name whose answer
+/// depends on the client), with a warning. A name cannot be both.
 fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagnostic>) {
     let owners: Vec<_> =
         zone.services.iter().map(|service| (service.owner.clone(), service.span.clone())).collect();

@@ -136,7 +136,8 @@ pub(super) struct ImportedProbe {
 }
 
 impl ImportedZone {
-    /// Keeps the services that `keep` accepts, and marks the zone file lines of the others as skipped.
+    /// Keeps the services (names whose answers depend on the client) that `keep` accepts. For the others,
+    /// marks their commented-out lines in the imported zone file as skipped.
     pub(super) fn retain_services(&mut self, mut keep: impl FnMut(&mut ImportedService) -> bool) {
         self.services.retain_mut(|service| {
             let is_retained = keep(service);
@@ -161,7 +162,7 @@ impl ImportedSite {
         self.address_count(family) > 0
     }
 
-    /// Returns the first host name target among the site's nodes.
+    /// Returns the first host name that a node of this site (address group) has instead of addresses, if any.
     pub(super) fn target(&self) -> Option<&Name> {
         self.nodes.iter().find_map(ImportedNode::target)
     }
@@ -197,7 +198,8 @@ impl ImportedNode {
 }
 
 impl ImportedRule {
-    /// Creates a rule that sends `clients` to the first of `sites` that is up.
+    /// Creates a rule that sends `clients` to the first of `sites` that is up. `sites` are indexes of the
+    /// service's address groups.
     pub(super) fn from_failover_order(
         clients: ClientMatch,
         sites: impl IntoIterator<Item = usize>,
@@ -209,7 +211,8 @@ impl ImportedRule {
         }
     }
 
-    /// Creates a rule that sends `clients` to the nearest of `sites`.
+    /// Creates a rule that sends `clients` to the nearest of `sites`, which are indexes of the service's
+    /// address groups.
     pub(super) fn from_nearest(clients: ClientMatch, sites: impl IntoIterator<Item = usize>) -> ImportedRule {
         ImportedRule { clients, tiers: vec![sites.into_iter().collect()], ..ImportedRule::default() }
     }
@@ -219,7 +222,8 @@ impl ImportedRule {
         self.tiers.iter().flatten().copied()
     }
 
-    /// Adds `site` as the last fallback, unless the rule already has it.
+    /// Adds the address group with index `site` to the end of the rule's failover order, unless the rule
+    /// already has it.
     pub(super) fn add_fallback(&mut self, site: usize) {
         if self.site_indexes().all(|existing| existing != site) {
             self.tiers.push(vec![site]);
@@ -227,7 +231,8 @@ impl ImportedRule {
     }
 }
 
-/// Merges `nodes` into one node with the given `weight`. Drops nodes with weight 0, unless all have weight 0.
+/// Merges the addresses of `nodes` into one node with the given `name` and `weight`. Leaves out nodes with
+/// weight 0, unless all have weight 0.
 pub(super) fn merge_nodes(name: &str, nodes: Vec<ImportedNode>, weight: u32) -> ImportedNode {
     let all_zero = nodes.iter().all(|node| node.weight == 0);
     let nodes = nodes.into_iter().filter(|node| all_zero || node.weight > 0);
@@ -296,8 +301,8 @@ impl ImportedService {
         }
     }
 
-    /// Merges `other`, the service for the same name and the other address family. Returns `false` and drops
-    /// `other` if the result would have too many rules.
+    /// Merges `other`, the imported service for the same DNS name and the other address family (A or AAAA).
+    /// Returns `false` and drops `other` if the result would have too many client routing rules.
     fn merge_other_family(&mut self, other: ImportedService) -> bool {
         self.ttl_secs = self.ttl_secs.min(other.ttl_secs);
         let has_same_clients = self.rules.len() == other.rules.len()

@@ -89,7 +89,7 @@ impl ImportedZoneBuilder {
         add_service(&mut self.services, service, diagnostics);
     }
 
-    /// Returns the services and discards the records.
+    /// Consumes the builder and returns the zone's services (steered names), discarding its static records.
     pub(super) fn into_services(self) -> Vec<ImportedService> {
         self.services
     }

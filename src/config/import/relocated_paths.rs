@@ -52,8 +52,8 @@ impl PathRelocator {
         self.config_dir = Some((directory.to_owned(), absolute));
     }
 
-    /// Returns whether the configuration is where a package installs it, and therefore belongs to this
-    /// machine.
+    /// Returns whether the configuration being imported is in a directory where a package installs it, and
+    /// therefore belongs to this machine instead of being a copy from another.
     fn is_installed(&self) -> bool {
         let is_config_dir =
             |path: PathBuf| self.config_dir.as_ref().is_some_and(|(_, absolute)| *absolute == path);
@@ -95,8 +95,9 @@ impl PathRelocator {
         found.unwrap_or_else(|| path.to_owned())
     }
 
-    /// Like `resolve_path`, but for a directory. One such as `/etc/knot` maps to the directory of the copied
-    /// configuration, whatever its name is now.
+    /// Returns the local path of the directory that an imported configuration calls `path`. If the
+    /// configuration was copied from another machine, a directory such as `/etc/knot` maps to the one that
+    /// holds the copy, whatever its name is now.
     pub(super) fn resolve_directory(&self, path: &Path, exists: impl Fn(&Path) -> bool) -> PathBuf {
         let found = self.resolve_path(path, exists);
         let is_etc = path.parent().is_some_and(|parent| ETC_DIRS.iter().any(|etc| parent == Path::new(etc)));
@@ -116,13 +117,15 @@ impl PathRelocator {
         }
     }
 
-    /// Stops relocating paths inside `directory`, because a file found there may refer to its siblings.
+    /// Marks `directory` as being on this machine, so that paths inside it are no longer redirected to copies
+    /// of another machine's files. A file found there may refer to its siblings.
     pub(super) fn mark_local(&mut self, directory: &Path) {
         self.local_dirs.extend(directory.parent().map(|_| directory.to_owned()));
     }
 
-    /// Returns a warning for each directory whose files were read from elsewhere, or from this machine
-    /// although the configuration may be a copy.
+    /// Returns a warning for each directory named in the imported configuration whose files were read from a
+    /// different path, or were read from this machine although the configuration may have been copied from
+    /// another.
     pub(super) fn diagnostics(&self) -> impl Iterator<Item = Diagnostic> {
         self.files_read.iter().map(|((configured, actual), names)| {
             let (names, is_moved) = (format_truncated_list(names.iter()), configured != actual);

@@ -8,10 +8,11 @@ use super::lower::{OutputConfig, OutputPolicy, sanitize_key};
 /// A policy with fewer rules is not shared, because that would not shorten the file.
 const MIN_SHARED_RULES: usize = 2;
 
-/// Replaces imported steering policies that differ only in their services' addresses with the first of them.
+/// Deduplicates imported steering policies: services whose policies differ only in their addresses all get
+/// the first of those policies.
 ///
-/// The rules of the shared policy name regions (the imported configuration's names for the clusters), and
-/// each service lists its own clusters.
+/// The shared policy's rules then refer to clusters by region, which is the name that the cluster had in the
+/// imported configuration, and each service lists its own clusters.
 pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
     let regions: Vec<String> =
         config.clusters.iter().map(|cluster| sanitize_key(cluster.site_name(), "")).collect();

@@ -63,8 +63,9 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
     service.rules = merge_rules(std::mem::take(&mut service.rules));
 }
 
-/// Merges rules with the same sites, within each run of rules that match on the same single dimension, such
-/// as countries. Such rules do not overlap, so their order does not matter.
+/// Merges imported steering rules that send clients to the same address groups, within each run of
+/// consecutive rules that match on the same single criterion, such as country. Such rules do not overlap, so
+/// their order does not matter.
 fn merge_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
     let mut merged: Vec<ImportedRule> = Vec::new();
     let mut run_start = 0;

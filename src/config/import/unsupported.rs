@@ -11,8 +11,9 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::health::check::CheckKind;
 
-/// Removes duplicate and unreachable services, invalid addresses, and invalid parts of HTTP checks from all
-/// zones.
+/// Removes from imported zones, with warnings, what steerdns cannot serve: services (steered names) that are
+/// duplicates or that no query to their zone can reach, invalid node addresses, and invalid parts of HTTP
+/// health checks.
 pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let origins: HashSet<Name> = zones.iter().map(|zone| zone.origin.clone()).collect();
     for zone in zones {
@@ -94,7 +95,8 @@ fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<D
     }
 }
 
-/// Removes the parts of an HTTP check that are invalid in HTTP or in clusters.toml.
+/// Removes the host name, expected body and headers of an imported HTTP health check, with a warning, where
+/// they contain characters that are invalid in HTTP or in clusters.toml.
 fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagnostic>) {
     let (CheckKind::Http(http) | CheckKind::Https(http, _)) = &mut probe.check.kind else { return };
     let mut warn = |message: String| {

@@ -46,8 +46,8 @@ pub(super) fn parse_with_includes(
     parse_document(source, Some(loader), 0)
 }
 
-/// Parses the first document. `loader` enables `!include`, and `depth` counts the includes that led to this
-/// file.
+/// Parses the first YAML document in `source`. `loader` enables `!include`, and `depth` counts the includes
+/// that led to this file.
 fn parse_document(
     source: &Arc<SourceFile>,
     loader: Option<&ImportFileLoader<'_>>,

@@ -146,7 +146,7 @@ pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, 
     split_list(text).map(parse_entry).collect()
 }
 
-/// Returns the check kind for a well-known port.
+/// Returns the kind of health check, such as `http`, that a well-known port implies.
 pub(super) fn kind_for_port(port: u16) -> Option<&'static str> {
     WELL_KNOWN_PORTS.into_iter().find(|(known, _)| *known == port).map(|(_, kind)| kind)
 }

@@ -13,7 +13,8 @@ pub fn parent_directory(file: &Path) -> &Path {
     file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Returns whether a file name has one of the extensions that are read from the zone directory.
+/// Returns whether a file name ends in `.zone` or `.toml`, the extensions that are read from the zone
+/// directory.
 pub fn has_config_extension(name: &str) -> bool {
     name.ends_with(".zone") || name.ends_with(".toml")
 }

@@ -197,9 +197,9 @@ impl IgnoredFileScanner<'_> {
         })
     }
 
-    /// Returns whether an ignored zone file gets a warning, as in release 0.1: it is named after a domain, is
-    /// not a backup copy, and has no `.zone` counterpart. Others get a note, which does not fail
-    /// `check --strict`.
+    /// Returns whether a zone file that is not loaded because of its `name` deserves a warning, as in release
+    /// 0.1. It does if it is named after a domain, is not a backup copy, and has no `.zone` counterpart.
+    /// Other such files get only a note, which does not fail `check --strict`.
     fn warrants_warning(&self, name: &str) -> bool {
         let stem =
             [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
@@ -258,7 +258,8 @@ fn format_path(directory: &SpannedValue<PathBuf>, name: &str) -> String {
     )
 }
 
-/// Returns whether a line looks like an actual SOA record, as opposed to prose that mentions one.
+/// Returns whether a line near the start of the file contents `bytes` looks like an actual SOA record, as
+/// opposed to prose that mentions one.
 fn has_soa_record(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SCAN_BYTES_MAX)]);
     text.lines()

@@ -81,7 +81,7 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
     Ok(TsigKeyFile { secret: decode_tsig_secret(secret.unwrap_or(&text))?, ..selected })
 }
 
-/// Splits named.conf or YAML text into words and quoted strings, skipping comments.
+/// Splits a TSIG key file, in named.conf or YAML syntax, into words and quoted strings, skipping comments.
 fn tokenize_key_file(mut text: &str) -> impl Iterator<Item = &str> {
     let is_separator = |c: char| c.is_whitespace() || "{};".contains(c);
     std::iter::from_fn(move || {
@@ -129,7 +129,7 @@ pub(crate) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRE
     }
 }
 
-/// Parses a token file, which contains one line of visible ASCII.
+/// Parses the contents of an admin API token file: one line of visible ASCII, within the length limits.
 pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?.trim();
     match text.len() {
@@ -145,8 +145,8 @@ pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Parses the key file of a health check, which contains one word of visible ASCII. The media server
-/// determines its length.
+/// Parses the `key_file` of a health check, which holds the secret that replaces `${KEY}` in its requests:
+/// one word of visible ASCII. There is no minimum length, because the media server determines it.
 pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
     match parse_single_line(bytes)? {
         "" => Err("holds no key".into()),

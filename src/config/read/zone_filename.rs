@@ -46,7 +46,8 @@ impl ZoneGuess {
         ZoneGuess::from_file_name(name).filter(|guess| !is_reverse || guess.stem.ends_with(".arpa"))
     }
 
-    /// Guesses the zone from a file name.
+    /// Guesses which zone a file holds from a name such as `db.example.com`. A file named after an IP network
+    /// gives that network's reverse zone.
     pub(super) fn from_file_name(name: &str) -> Option<ZoneGuess> {
         let name = name.trim().to_ascii_lowercase();
         let mut stem = name.rfind(".zone.").map_or(&*name, |end| &name[..end]).trim_end_matches('.');

@@ -11,7 +11,7 @@ use super::key::{KeyPresence, KeySchema, TableSchema, ValueType};
 /// The regular expression for a duration.
 const DURATION_PATTERN: &str = "^([0-9]+([.][0-9]+)?(d|h|ms|m|s))+$";
 
-/// Returns the JSON Schema for one kind of file.
+/// Returns the JSON Schema for one kind of configuration file, such as steerdns.toml.
 pub fn file_json_schema(file: &FileSchema) -> Value {
     let mut schema = table_json_schema(file.root);
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
@@ -20,7 +20,7 @@ pub fn file_json_schema(file: &FileSchema) -> Value {
     schema
 }
 
-/// Returns the JSON Schemas for all kinds of files, keyed by file name.
+/// Returns the JSON Schemas for all kinds of TOML configuration files, keyed by file name.
 pub fn all_json_schemas() -> Value {
     FILES.iter().map(|file| (file.name.to_owned(), file_json_schema(file))).collect::<Map<_, _>>().into()
 }
@@ -70,7 +70,8 @@ fn table_json_schema(table: &TableSchema) -> Value {
     schema
 }
 
-/// Returns the JSON Schema for a key. `entries` holds all its definitions, which differ by `kind`.
+/// Returns the JSON Schema for one configuration key. `entries` holds all its definitions, of which there are
+/// several if its meaning depends on the `kind` setting of its TOML table.
 fn property_json_schema(entries: &[&KeySchema]) -> Value {
     let mut schema = match entries {
         [only] => value_json_schema(&only.value_type),

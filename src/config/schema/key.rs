@@ -12,7 +12,7 @@ pub struct TableSchema {
 }
 
 impl TableSchema {
-    /// Creates a schema with only these keys.
+    /// Creates the schema of a TOML table that allows only `keys` and inherits none from another table.
     pub(super) const fn new(keys: &'static [KeySchema]) -> TableSchema {
         TableSchema { keys, extends: None }
     }
@@ -237,7 +237,8 @@ pub(super) const fn required_key_unless(
 }
 
 impl KeySchema {
-    /// Restricts the key to these values of `kind`.
+    /// Allows this key only in TOML tables whose `kind` setting is one of `kinds`, such as `http` for a
+    /// health check.
     pub(super) const fn for_kinds(self, kinds: &'static [&'static str]) -> KeySchema {
         KeySchema { kinds, ..self }
     }

@@ -36,17 +36,18 @@ struct ReferenceSection {
     table: &'static TableSchema,
 }
 
-/// Renders the complete key reference as Markdown.
+/// Renders the reference documentation for all keys of all configuration files as Markdown.
 pub fn render_reference() -> String {
     INTRODUCTION.to_owned() + &render_files(&FILES)
 }
 
-/// Renders the part of the key reference for one kind of file.
+/// Renders the Markdown reference documentation for the keys of one kind of configuration file.
 pub fn render_file_reference(file: &FileSchema) -> String {
     render_files(std::slice::from_ref(file)).trim_start().to_owned()
 }
 
-/// Renders a heading and the key tables for each of `files`.
+/// Renders the Markdown reference for the configuration `files`: a heading for each, and tables that describe
+/// its keys.
 fn render_files(files: &[FileSchema]) -> String {
     let files = files.iter().map(|file| {
         let mut sections = Vec::new();
@@ -71,7 +72,8 @@ fn render_files(files: &[FileSchema]) -> String {
     markdown
 }
 
-/// Returns the section that documents `table`, comparing tables by address.
+/// Returns the section of the configuration reference that documents the TOML table `table`, comparing
+/// schemas by pointer.
 fn find_section<'s>(
     sections: &[&'s ReferenceSection],
     table: &'static TableSchema,
@@ -84,14 +86,16 @@ fn append_line(markdown: &mut String, args: std::fmt::Arguments<'_>) {
     writeln!(markdown, "{args}").expect("a String takes all");
 }
 
-/// Collects one section per table nested under `table`, in key order. `path` is the dotted path of `table`.
+/// Appends to `sections` one section of the configuration reference for each TOML table nested under `table`,
+/// in key order. `path` is the dotted path of `table`.
 fn collect_table_sections(table: &'static TableSchema, path: &str, sections: &mut Vec<ReferenceSection>) {
     for key in table.keys {
         collect_value_sections(&key.value_type, &join_key_path(path, key.name), false, sections);
     }
 }
 
-/// Collects the sections for the tables within a value at `path`. Tables in a list get a `[[path]]` heading.
+/// Appends to `sections` one section of the configuration reference for each TOML table within the value at
+/// the dotted `path`. Tables in a list get a `[[path]]` heading.
 fn collect_value_sections(
     value_type: &'static ValueType,
     path: &str,
@@ -123,7 +127,8 @@ fn join_key_path(path: &str, key: &str) -> String {
     if path.is_empty() { key } else { format!("{path}.{key}") }
 }
 
-/// Appends the Markdown table of the keys of `table`, with links to `sections`.
+/// Appends a Markdown table that documents the keys of the TOML table `table`. Keys that hold nested tables
+/// link to their entries in `sections`.
 fn render_key_table(markdown: &mut String, table: &'static TableSchema, sections: &[&ReferenceSection]) {
     if let Some(extended) = table.extends.and_then(|extended| find_section(sections, extended)) {
         let (heading, anchor) = (&extended.heading, heading_anchor(&extended.heading));
@@ -163,7 +168,8 @@ fn format_kinds(table: &TableSchema, key: &KeySchema) -> String {
     }
 }
 
-/// Formats the "default" column: the key's default, or whether it is required.
+/// Formats a key's cell in the "default" column of the configuration reference: its default value, or whether
+/// it is required.
 fn format_default(key: &KeySchema) -> String {
     match key.presence {
         KeyPresence::Required => "**required**".into(),
@@ -173,7 +179,8 @@ fn format_default(key: &KeySchema) -> String {
     }
 }
 
-/// Describes the allowed values, with a link to the section of a nested table.
+/// Describes a key's allowed values in Markdown for the configuration reference. If they include a TOML
+/// table, links to the one of `sections` that documents it.
 fn format_type_with_link(value_type: &'static ValueType, sections: &[&ReferenceSection]) -> String {
     match find_nested_table(value_type).and_then(|table| find_section(sections, table)) {
         Some(section) => {

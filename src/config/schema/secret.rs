@@ -4,14 +4,15 @@
 use super::file::FILES;
 use super::key::{TableSchema, ValueType};
 
-/// Returns whether a key called `name` may contain a secret in any table, or `None` if there is no such key.
+/// Returns whether a configuration key called `name` may contain a secret in any TOML table of any file, or
+/// `None` if there is no such key.
 pub(crate) fn is_secret_key(name: &str) -> Option<bool> {
     let mut flags = Vec::new();
     FILES.iter().for_each(|file| collect_secret_flags(file.root, name, &mut flags));
     flags.into_iter().reduce(|a, b| a || b)
 }
 
-/// Returns whether any file has a top-level key called `name`.
+/// Returns whether the schema of any configuration file has a top-level key called `name`.
 pub(crate) fn is_root_key(name: &str) -> bool {
     FILES.iter().any(|file| file.root.all_keys().any(|key| key.name == name))
 }

@@ -75,7 +75,8 @@ pub(super) fn parse_fleet(
     SpannedValue { value: FleetConfig { name, region, listen, peers }, span }
 }
 
-/// Parses `host:port`, where the host is a name or an IP address.
+/// Parses the address of another steerdns nameserver in `[fleet]`: `host:port`, where the host is a name or
+/// an IP address.
 fn parse_peer(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
     let text = value.parse_non_empty_string(diagnostics)?;
     let is_name = |host: &str| {

@@ -145,7 +145,8 @@ impl<'t> CsvLine<'t> {
     }
 }
 
-/// Returns the offset just past the closing quote, searching from `offset`, or `None` if there is none.
+/// Returns the offset just past the quote that closes a quoted CSV field, searching from `offset` and
+/// skipping doubled quotes. Returns `None` if there is none.
 fn find_closing_quote(bytes: &[u8], mut offset: usize) -> Option<usize> {
     loop {
         offset += bytes.get(offset..)?.iter().position(|byte| *byte == b'"')? + 1;

@@ -71,7 +71,8 @@ pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
     (Geofeed { name: source.path.to_string(), entries, skipped_lines }, diagnostics)
 }
 
-/// Returns whether a line before the first entry is a title or a header: it cannot start with an address.
+/// Returns whether a geofeed line before the first entry is a title or a column header: its first field
+/// cannot be an IP address, and its second is not a country code.
 fn is_header(fields: &[CsvField<'_>]) -> bool {
     let first = &fields[0].text;
     fields.len() > 1

@@ -205,7 +205,8 @@ struct ColumnLayout {
 }
 
 impl ColumnLayout {
-    /// Parses `line` as a header, trying each separator. Returns `None` if a required column is missing.
+    /// Finds the separator and column positions of a CSV table of round-trip times from its header `line`,
+    /// trying each separator. Returns `None` if a required column (`from`, `cluster` or `ms`) is missing.
     fn parse(line: &CsvLine<'_>) -> Option<ColumnLayout> {
         let mut fields = Vec::new();
         SEPARATORS.into_iter().find_map(|separator| {
@@ -242,7 +243,8 @@ impl RttRowParser<'_> {
         self.diagnostics.count_skipped_line();
     }
 
-    /// Parses one line, using `fields` as a scratch buffer. Returns `None` if the line is skipped.
+    /// Parses one line of a CSV table of round-trip times, using `fields` as a scratch buffer. Returns
+    /// `None`, with a warning, if the line is invalid and skipped.
     fn parse_row<'t>(&mut self, line: &CsvLine<'t>, fields: &mut Vec<CsvField<'t>>) -> Option<RttRow> {
         if line.split_fields(self.header.separator, fields).is_err() {
             self.skip_line(line, None, || ("a quotation has no end on this line".into(), None));

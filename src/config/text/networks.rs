@@ -9,7 +9,8 @@ use crate::text::wording::{format_and_more, format_value};
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 
-/// Parses a prefix file. Invalid lines are reported and skipped.
+/// Parses a file that lists one IP prefix per line, with `#` starting a comment. Invalid lines are reported
+/// and skipped.
 pub(crate) fn parse_prefix_file(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -74,8 +75,8 @@ pub(crate) fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics:
     diagnostics.extend(long.next().map(|first| long_prefix_warning(first, long.count())));
 }
 
-/// Returns whether a prefix is longer than a client subnet (/24 or /56). All clients in such a subnet get the
-/// cluster preference order of the majority of its addresses, so a longer prefix is matched exactly only
+/// Returns whether a prefix is longer than a client subnet (/24 for IPv4, /56 for IPv6). All clients in such
+/// a subnet are steered like the majority of its addresses, so a longer prefix is matched exactly only
 /// against a resolver's own address.
 pub(crate) fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
     prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()

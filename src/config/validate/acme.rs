@@ -87,8 +87,9 @@ fn collect_existing_names(zone: &RawZone) -> HashSet<Name> {
     names
 }
 
-/// Returns an error if the challenge is for a name that only a wildcard answers. The challenge would make
-/// that name an empty non-terminal, which the wildcard no longer matches (RFC 4592 §2.2.2).
+/// Returns an error if the ACME challenge `raw` is for a name that only a wildcard answers, given the zone's
+/// `existing` names. The challenge record would make that name an empty non-terminal, which the wildcard no
+/// longer matches (RFC 4592 §2.2.2).
 fn check_wildcard_shadowing(raw: &RawChallenge, existing: &HashSet<Name>) -> Option<Diagnostic> {
     let domain = raw.owner.value.parent()?;
     let ancestors = std::iter::successors(Some(domain.clone()), Name::parent);

@@ -47,7 +47,8 @@ pub(super) fn resolve_check_secrets(
     resolved
 }
 
-/// Parses a client certificate and its private key. Unreadable files have already been reported.
+/// Parses the TLS client certificate and private key of a health check, and reports them if they are invalid
+/// or do not match. Unreadable files have already been reported.
 fn parse_client_identity(
     ClientIdentityFiles { certificate, key }: &ClientIdentityFiles,
     config: &ParsedConfig,

@@ -119,7 +119,8 @@ fn check_detection_bound(
     )))
 }
 
-/// Formats the components of the worst-case detection time, in chronological order.
+/// Formats the worst-case time that `check` takes to detect a failed node as a sum of its components, in
+/// chronological order. `gossip_delay` is the time for the result to reach the other nameservers.
 fn format_breakdown(worst_case: &DetectionBound, check: &HealthCheck, gossip_delay: Duration) -> String {
     let gossip = if gossip_delay.is_zero() {
         String::new()

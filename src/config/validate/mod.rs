@@ -273,8 +273,8 @@ fn build_server_settings(
     }
 }
 
-/// Returns the load balancing settings, or `None` if balancing is off or a cluster with its own nodes has no
-/// capacity.
+/// Returns the `[balance]` settings for balancing load across clusters. Returns `None` if balancing is off,
+/// or if a cluster with its own nodes (unlike a CDN) sets no `capacity`.
 fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) -> Option<BalanceConfig> {
     let with_nodes = file
         .clusters
@@ -308,7 +308,8 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
     None
 }
 
-/// Warns about checks whose load reports expire before the next probe.
+/// Warns about each HTTP health check that reads a node's load less often than `[balance] expiry`, so that
+/// the reading expires before the next probe.
 fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) {
     let expiry = file.balance.settings.report_expiry;
     for RawCheck { key, check, .. } in &file.checks {

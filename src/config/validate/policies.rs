@@ -183,8 +183,8 @@ impl<'w> PolicyTable<'w> {
         index
     }
 
-    /// Deduplicates the policies whose indices are in `used`, and assigns their IDs. Reports an error and
-    /// returns `None` if there are too many.
+    /// Merges identical steering policies among those whose indices in this table are in `used`, and assigns
+    /// an ID to each distinct one. Reports an error and returns `None` if there are too many.
     pub(super) fn deduplicate(
         &self,
         used: &BTreeSet<usize>,
@@ -233,7 +233,8 @@ fn restrict_policy(base: &Policy, clusters: &[ClusterId]) -> Policy {
     }
 }
 
-/// Returns a copy of `rule` that uses only `clusters`.
+/// Returns a copy of a steering `rule` whose `prefer` or `only` list keeps only the entries that are in
+/// `clusters`.
 fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
     let (RuleOrder::Prefer(order) | RuleOrder::Only(order)) = &rule.order;
     let is_retained = |index: &usize| clusters.contains(&order[*index]);
@@ -396,8 +397,9 @@ fn resolve_rule_order(
     (order, nearest)
 }
 
-/// Returns the clients that a rule matches, including the prefixes in its prefix file. If `ecs` is set, warns
-/// about prefixes that are longer than a client subnet.
+/// Returns the criteria by which a steering rule matches clients, adding the IP prefixes from its prefix
+/// file. If the policy uses ECS (`ecs`), warns about prefixes that are longer than a client subnet (/24 or
+/// /56).
 fn resolve_client_match(
     rule: &RawRule,
     ecs: bool,
@@ -415,7 +417,8 @@ fn resolve_client_match(
     from
 }
 
-/// Reports clusters in a rule that are not in its policy's `clusters`.
+/// Reports each cluster that a steering `rule` names but that is not among `clusters`, those listed by its
+/// policy `raw`.
 fn check_rule_clusters(
     raw: &RawPolicy,
     rule: &RawRule,

@@ -56,9 +56,11 @@ impl ResolvedService<'_> {
         })
     }
 
-    /// Returns the service's HTTPS, SVCB and SRV records as owner, type, record parameters, and the number of
-    /// clusters that each lists after the client's first choice. Unless `next` sets that number, it is one if
-    /// the zone has per-cluster names (`expose`), and zero otherwise.
+    /// Returns the service's HTTPS, SVCB and SRV records as (owner, type, record parameters, extra clusters).
+    ///
+    /// The last is how many clusters an answer lists after the client's first choice. It comes from the
+    /// `next` setting, and defaults to one if the zone has per-cluster names (`expose`) and to zero
+    /// otherwise.
     pub(super) fn bindings(&self, config: &ParsedConfig) -> Vec<(Name, u16, BindingRecords, u8)> {
         let exposed = config.zones[self.zone_index].steering.expose.is_some();
         let resolved = self.raw.bindings.iter().map(|binding| {
@@ -68,7 +70,8 @@ impl ResolvedService<'_> {
         resolved.collect()
     }
 
-    /// Returns the fallback cluster that `all_down` names, if any.
+    /// Returns the cluster that answers when all of the service's own clusters are down, if its `all_down`
+    /// setting names one.
     pub(super) fn fallback(&self) -> Option<ClusterId> {
         self.all_down?.fallback_cluster()
     }

@@ -237,8 +237,9 @@ impl RawNamePattern {
     }
 }
 
-/// Returns the `policy` and `clusters` fields for a service limited to `clusters`. It uses the `named` policy
-/// if given, and otherwise ranks by distance.
+/// Returns the `policy` and `clusters` fields for the service `owner`, which may use only `clusters`. With a
+/// `named` policy, both are returned as given. Otherwise, returns an inline policy that orders `clusters` by
+/// distance to the client, and no separate list.
 fn policy_for_clusters(
     named: Option<ServicePolicy>,
     clusters: ClusterList,

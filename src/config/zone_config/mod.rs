@@ -298,8 +298,8 @@ fn reject_nested_tables(
     }
 }
 
-/// Parses `all_down`: `"serve-all"`, `"servfail"` or `{ fallback = "cluster" }`. Reports any other value and
-/// returns `None`.
+/// Parses a service's `all_down` setting, which says how to answer when all its clusters are down:
+/// `"serve-all"`, `"servfail"` or `{ fallback = "cluster" }`. Reports any other value and returns `None`.
 fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<RawAllDown> {
     if value.is_table() {
         let mut table = value.parse_table("`all_down`", diagnostics)?;

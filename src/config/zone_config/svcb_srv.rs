@@ -36,8 +36,8 @@ impl RawServiceBinding {
     }
 }
 
-/// Takes `https`, `svcb` and `srv` from a service's table and parses them. Returns nothing if the service has
-/// no valid `owner`.
+/// Takes the `https`, `svcb` and `srv` settings from a service's TOML table, and returns the HTTPS, SVCB and
+/// SRV records that they request. Returns none if the service has no valid name (`owner`).
 pub(crate) fn parse_service_bindings(
     table: &mut TableReader<'_>,
     owner: Option<&Name>,
@@ -56,7 +56,8 @@ pub(crate) fn parse_service_bindings(
     bindings
 }
 
-/// Parses `https` or `svcb`: a boolean, or a table of parameters.
+/// Parses a service's `https` or `svcb` setting, which requests a record of type `rtype` for `owner`: a
+/// boolean, or a table of parameters. Returns `None` if it is `false` or invalid.
 fn parse_svcb_binding(
     rtype: u16,
     value: &ConfigValue<'_>,
@@ -98,7 +99,8 @@ fn parse_svcb_binding(
     Some(RawServiceBinding { owner: record_owner?, rtype, form, extra_clusters })
 }
 
-/// Parses `srv`: one name, a list of names, or a table.
+/// Parses a service's `srv` setting, which requests SRV records below `owner`: one name such as `_rtmp._tcp`,
+/// a list of names, or a table with `names` and options.
 fn parse_srv_bindings(
     value: &ConfigValue<'_>,
     owner: &Name,

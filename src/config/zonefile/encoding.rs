@@ -44,8 +44,8 @@ pub fn decode_zone_file(
 /// The length of an escape such as `\252`.
 const ESCAPE_LEN: usize = 4;
 
-/// Converts a file that is not valid UTF-8 to text. Also returns the offset of the first escape that it
-/// inserts.
+/// Converts a zone file that is not valid UTF-8 to text. Each invalid byte becomes a `\DDD` escape, or a
+/// Latin-1 character in a comment. Also returns the offset of the first escape that it inserts.
 fn escape_invalid_utf8(bytes: &[u8]) -> (String, Option<usize>) {
     let (mut text, mut first, mut state) = (String::with_capacity(bytes.len()), None, LexicalState::Unquoted);
     for chunk in bytes.utf8_chunks() {
@@ -81,7 +81,8 @@ enum LexicalState {
 }
 
 impl LexicalState {
-    /// Returns the state after consuming `byte`.
+    /// Returns the state after consuming `byte` of a zone file: in unquoted text, in a quoted string, in a
+    /// comment, or after a backslash.
     fn advance(self, byte: u8) -> LexicalState {
         match (self, byte) {
             (LexicalState::Escaped { quoted: true }, _) => LexicalState::Quoted,

@@ -72,12 +72,12 @@ impl GenerateDirective {
         })
     }
 
-    /// Returns the indices for which records are generated.
+    /// Returns the values in the `$GENERATE` range, from first to last by its step. Each yields one record.
     pub(super) fn indices(&self) -> impl Iterator<Item = u64> + use<> {
         (self.first..=self.last).step_by(self.step)
     }
 
-    /// Returns the text of the record for `index`.
+    /// Returns the zone file line that this `$GENERATE` directive produces when `$` stands for `index`.
     pub(super) fn expand(&self, index: u64) -> Result<String, String> {
         let mut text = String::new();
         expand_parts(&self.owner, index, &mut text)?;
@@ -95,7 +95,7 @@ fn usage_error(range: Range<usize>, message: &str) -> ZoneSyntaxError {
         .with_hint("it is written `$GENERATE 1-100[/step] owner [ttl] [class] type data`")
 }
 
-/// Parses `first-last` or `first-last/step` into `(first, last, step)`.
+/// Parses a `$GENERATE` range, `first-last` or `first-last/step`, into `(first, last, step)`.
 fn parse_range(text: &str) -> Option<(u64, u64, usize)> {
     let (range, step) = text.split_once('/').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-')?;
@@ -104,7 +104,8 @@ fn parse_range(text: &str) -> Option<(u64, u64, usize)> {
     fits.then_some((first, last, usize::try_from(step).ok()?))
 }
 
-/// Splits a template at `$` and `${offset,width,base}`. `\$` and `$$` are literal dollar signs.
+/// Splits the owner or RDATA template of a `$GENERATE` directive into literal text and the placeholders `$`
+/// and `${offset,width,base}`. `\$` and `$$` are literal dollar signs.
 fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
     let mut parts = Vec::new();
     let mut literal = String::new();
@@ -141,7 +142,7 @@ fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
     Ok(parts)
 }
 
-/// Parses the `offset[,width[,base]]` inside `${…}`.
+/// Parses the `offset[,width[,base]]` inside a `${…}` placeholder of a `$GENERATE` directive.
 fn parse_modifiers(modifiers: &str) -> Option<TemplatePart> {
     let mut fields = modifiers.split(',');
     let offset = fields.next()?;
@@ -166,7 +167,8 @@ fn parse_modifiers(modifiers: &str) -> Option<TemplatePart> {
     fields.next().is_none().then_some(TemplatePart::Number { offset, width, base })
 }
 
-/// Appends `parts` to `text`, substituting `index`. Fails if an offset takes the index out of range.
+/// Appends the `parts` of a `$GENERATE` template to `text`, substituting `index` for each `$` placeholder.
+/// Fails if a placeholder's offset takes the index out of range.
 fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result<(), String> {
     for part in parts {
         let (offset, width, base) = match part {

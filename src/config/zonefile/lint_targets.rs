@@ -30,8 +30,8 @@ fn strip_zone_suffix(target: &Name, zone: &Name) -> String {
     target.labels().take(label_count).map(String::from_utf8_lossy).collect::<Vec<_>>().join(".")
 }
 
-/// Yields the prefixes of `name` that end at a label boundary, longest first. Under an `$ORIGIN`, one of them
-/// is the name as written.
+/// Yields the prefixes of `name` that end at a label boundary, longest first: `a.b.c`, `a.b`, `a`. If the
+/// zone file had a relative name, one of them is that name before `$ORIGIN` was appended.
 fn label_prefixes(name: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(name), |name| Some(name.rsplit_once('.')?.0))
 }

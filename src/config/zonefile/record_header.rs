@@ -23,8 +23,8 @@ pub(super) struct RawRecordHeader {
 }
 
 impl RawRecordHeader {
-    /// Parses the header from `tokens`, starting at index `next`, which follows the owner if there is one.
-    /// `tokens` must not be empty.
+    /// Parses the TTL, class and type of a zone file record from `tokens`, starting at index `next`, which
+    /// follows the owner if there is one. `tokens` must not be empty.
     pub(super) fn parse(
         text: &str,
         tokens: &[ZoneToken],

@@ -179,7 +179,9 @@ impl Reranker {
         self.plan = Arc::clone(plan);
     }
 
-    /// Distributes clients across clusters by capacity. Returns `None` if load balancing is disabled.
+    /// Advances the load balancer, which distributes clients across clusters by capacity, using the nodes'
+    /// reported `loads`. `penalized` holds each service group's cluster preference lists, reordered for path
+    /// quality. Returns `None` if load balancing is disabled.
     fn balance_load(
         &mut self,
         snapshot: &Snapshot,
@@ -414,7 +416,8 @@ fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
     &plan.maps[usize::from(group.map)].policy_map.lists
 }
 
-/// Returns whether two plans have the same service groups, ranked lists and clusters.
+/// Returns whether two plans have the same clusters, service groups and cluster preference lists, so that
+/// load and path quality adjustments for one also apply to the other.
 pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
     let (clusters, others) = (&a.inventory.clusters, &b.inventory.clusters);
     let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {

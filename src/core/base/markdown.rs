@@ -5,8 +5,8 @@
 /// a backslash does not.
 const AT_WITHOUT_MENTION: &str = "@&#8203;";
 
-/// Escapes all markup and replaces control characters with spaces, so the result is also safe to print on a
-/// terminal.
+/// Escapes all Markdown markup in `text` and replaces control characters with spaces, so the result is also
+/// safe to print on a terminal.
 pub(crate) fn escape_markup(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {

@@ -92,6 +92,7 @@ macro_rules! counters {
         impl<T> std::ops::Index<$Counts> for [T; $Counts::LEN] {
             type Output = T;
 
+            /// Returns the array element that belongs to `counter`.
             #[inline]
             fn index(&self, counter: $Counts) -> &T {
                 &self[counter as usize]

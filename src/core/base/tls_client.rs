@@ -35,13 +35,15 @@ pub enum ServerTrust<'r> {
 }
 
 impl<'r> ServerTrust<'r> {
-    /// Trusts the content of a `roots` file, or the built-in roots without one.
+    /// Selects the root certificates for verifying a TLS server: those in `pem`, the content of the
+    /// configured `roots` file, or the built-in ones if it is `None`.
     pub fn from_roots(pem: Option<&'r [u8]>) -> ServerTrust<'r> {
         pem.map_or(ServerTrust::BuiltInRoots, ServerTrust::Roots)
     }
 }
 
-/// Builds a client configuration for TLS 1.2 and 1.3.
+/// Builds a client configuration for TLS 1.2 and 1.3. `trust` says which server certificates to accept, and
+/// `identity` is the client certificate to present, if any.
 ///
 /// # Errors
 /// Returns a message for the operator if the roots are invalid.

@@ -34,7 +34,7 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Discards all durations, since a target that was down may come back slower.
+    /// Discards all recorded probe durations, since a probed address that was down may come back slower.
     pub(crate) fn reset(&mut self) {
         *self = AdaptiveTimeout::default();
     }

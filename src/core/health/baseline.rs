@@ -63,7 +63,8 @@ impl PathBaseline {
         self.buckets.back().map(|last| (self.buckets.len(), last.start_secs))
     }
 
-    /// Records the latency of a successful probe.
+    /// Records the latency of a successful probe as a sample of the network path's normal latency. Keeps at
+    /// most one sample every 3 s.
     pub(super) fn record_latency(&mut self, latency_ms: f32, now_secs: i32) {
         self.rotate_bucket(now_secs);
         if self.latencies_ms.is_empty() || now_secs - self.last_sample_secs >= SAMPLE_INTERVAL_SECS {
@@ -76,7 +77,7 @@ impl PathBaseline {
         }
     }
 
-    /// Records a probe, and whether it lost a packet.
+    /// Counts a probe toward the network path's normal loss rate. `was_lost` is whether it lost a packet.
     pub(super) fn record_probe(&mut self, was_lost: bool, now_secs: i32) {
         self.rotate_bucket(now_secs);
         self.probes += 1;
@@ -86,7 +87,8 @@ impl PathBaseline {
         }
     }
 
-    /// Retracts one recorded loss, because the response was only late.
+    /// Subtracts one from the lost probes of the current measurement period, because a probe counted as lost
+    /// was only answered late.
     pub(super) fn retract_loss(&mut self) {
         self.lost = self.lost.saturating_sub(1);
     }

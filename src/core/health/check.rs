@@ -86,8 +86,8 @@ impl HealthCheck {
         }
     }
 
-    /// Returns the maximum number of probes in flight for one target. It is at least `fall`, so that the
-    /// limit never delays a verdict.
+    /// Returns the maximum number of concurrent probes of one address. It is at least `fall`, the number of
+    /// consecutive failures that mark the address down, so that the limit never delays that verdict.
     pub(crate) fn max_in_flight(&self) -> usize {
         let limit = if self.kind.is_session_based() { MAX_SESSIONS_IN_FLIGHT } else { MAX_IN_FLIGHT };
         self.fall.max(limit) as usize
@@ -109,7 +109,8 @@ pub struct HoldDown {
 }
 
 impl HoldDown {
-    /// Returns the hold-down after `flaps` consecutive flaps, counted from 1.
+    /// Returns the hold-down (how long a node stays out of rotation) after `flaps` consecutive flaps
+    /// (failures soon after a recovery), counted from 1. It doubles with each flap, up to the maximum.
     pub(crate) fn duration_after_flaps(&self, flaps: u32) -> Duration {
         let multiplier = 1u32.checked_shl(flaps.saturating_sub(1)).filter(|factor| *factor != 0);
         multiplier.and_then(|factor| self.initial.checked_mul(factor)).unwrap_or(self.max).min(self.max)

@@ -62,8 +62,8 @@ impl ClockSkewDetector {
         self.was_set = true;
     }
 
-    /// Returns how far this machine's clock, which shows `unix_time`, is behind the files of previous runs.
-    /// Returns zero if they do not indicate that it is wrong.
+    /// Returns how far this machine's clock, which shows `unix_time`, is behind the timestamps of the files
+    /// that previous runs wrote. Returns zero if they do not indicate that the clock is wrong.
     pub fn lag_behind_files(&mut self, now: Instant, unix_time: Duration) -> Duration {
         let min_time = self.min_start_time + now.saturating_duration_since(self.started_at);
         let behind = min_time.saturating_sub(unix_time);
@@ -85,20 +85,21 @@ impl ClockSkewDetector {
             && !is_confirmed
     }
 
-    /// Records that the clock of a target's node is `ahead_secs` ahead of this machine's.
+    /// Records that the clock of the probed node that `key` identifies is `ahead_secs` ahead of this
+    /// machine's.
     pub fn record_node_offset(&mut self, key: &TargetKey, ahead_secs: i64, now: Instant) {
         self.node_offsets.insert((Arc::clone(&key.cluster), Arc::clone(&key.node)), (ahead_secs, now));
     }
 
-    /// Returns how many seconds most node clocks are ahead of this machine's (negative: behind), or `None` if
-    /// no skew is detected.
+    /// Returns how many seconds the clocks of most probed nodes are ahead of this machine's (negative:
+    /// behind), or `None` unless they agree on a skew of more than 25 minutes.
     pub fn skew_secs(&mut self, now: Instant) -> Option<i64> {
         self.median_offset_secs(now).filter(|ahead_secs| ahead_secs.abs() > SKEW_THRESHOLD_SECS)
     }
 
-    /// Returns the median of how many seconds node clocks are ahead of this machine's. Returns `None` if the
-    /// two middle nodes disagree on the direction, or if only one node is known, since it may be wrong
-    /// itself.
+    /// Returns the median of how many seconds the clocks of probed nodes are ahead of this machine's. Returns
+    /// `None` if the two middle values disagree on the direction, or if only one node is known, since it may
+    /// be wrong itself.
     fn median_offset_secs(&mut self, now: Instant) -> Option<i64> {
         self.node_offsets
             .retain(|_, (_, reported_at)| now.saturating_duration_since(*reported_at) < OFFSET_LIFETIME);

@@ -24,8 +24,8 @@ pub struct DrilledNodes {
 }
 
 impl DrilledNodes {
-    /// Creates a drill in which `nodes` fail until `until`. `description` names the drill and its operator in
-    /// failure causes.
+    /// Creates a drill (a simulated outage) in which probes of `nodes`, given as cluster and node keys, fail
+    /// until `until`. `description` names the drill and its operator in failure causes.
     pub fn new(nodes: BTreeSet<(Arc<str>, Arc<str>)>, until: Instant, description: &str) -> DrilledNodes {
         DrilledNodes { nodes, until, cause: FailureCause::new(DRILL_LAYER, description) }
     }
@@ -35,7 +35,8 @@ impl DrilledNodes {
         DrilledNodes { until, ..self.clone() }
     }
 
-    /// Returns whether the drill makes a target's probes fail at `now`.
+    /// Returns whether this drill (a simulated outage) is still running at `now` and includes the node that
+    /// `key` identifies, so that its probes must fail.
     pub fn affects_target(&self, key: &TargetKey, now: Instant) -> bool {
         now < self.until && self.nodes.contains(&(Arc::clone(&key.cluster), Arc::clone(&key.node)))
     }

@@ -123,12 +123,14 @@ impl FailbackTracker {
         self.pools.get(pool)?.failed_at
     }
 
-    /// Returns when a pool was last returned to rotation. Its slow start begins at that time.
+    /// Returns when a failed pool (a cluster's nodes in one address family under one check) was last returned
+    /// to rotation. Its slow start (gradual increase in traffic) begins at that time.
     pub(crate) fn cleared_at(&self, pool: &PoolName) -> Option<Instant> {
         self.pools.get(pool)?.cleared_at
     }
 
-    /// Returns the clusters with a pool that has failed and has not been returned to rotation.
+    /// Returns the keys of the clusters that ran short of healthy nodes, in any address family or check, and
+    /// that no operator has returned to rotation since.
     pub(crate) fn failed_clusters(&self) -> BTreeSet<&Arc<str>> {
         self.pools
             .iter()
@@ -226,8 +228,9 @@ impl FailbackTracker {
         changed
     }
 
-    /// Drops all pools except `pools`, since the configuration no longer sets `failback = "manual"` for the
-    /// others. Returns whether any were dropped.
+    /// Drops the failure records of all pools (a cluster's nodes in one address family under one check)
+    /// except `pools`, since the configuration no longer sets `failback = "manual"` for the others. Returns
+    /// whether any were dropped.
     pub(crate) fn retain_pools(&mut self, pools: &BTreeSet<PoolName>) -> bool {
         let before = self.pools.len();
         self.pools.retain(|pool, _| pools.contains(pool));
@@ -238,7 +241,8 @@ impl FailbackTracker {
         dropped_any
     }
 
-    /// Returns the state to persist in the state file.
+    /// Returns, for the state file, which clusters with manual failback have failed or were returned to
+    /// rotation by an operator, and how long before `now`.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredFailback> {
         let age = |time: Instant| now.saturating_duration_since(time);
         let with_history =
@@ -252,7 +256,8 @@ impl FailbackTracker {
         stored.collect()
     }
 
-    /// Restores the state from the state file.
+    /// Restores from the state file which clusters with manual failback have failed or were returned to
+    /// rotation by an operator, and when.
     pub(crate) fn restore(&mut self, stored: Vec<StoredFailback>, now: Instant) {
         // An `Instant` cannot be earlier than the machine's boot.
         let to_instant = |age: Duration| now.checked_sub(age).unwrap_or(now);
@@ -269,9 +274,10 @@ impl FailbackTracker {
     }
 }
 
-/// Returns whether most nameservers have recorded a failure; a tie means no failure. Unsynced records (not
-/// compared with a peer's since startup) count only if all are unsynced. In that case one recorded failure is
-/// enough, since the others may have missed it.
+/// Returns whether most nameservers, given one record from each, consider a cluster with manual failback to
+/// have failed; a tie means no failure. Unsynced records (not compared with a peer's since startup) count
+/// only if all are unsynced. In that case one recorded failure is enough, since the others may have missed
+/// it.
 fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
     let (mut failed, mut healthy, mut unsynced_failure) = (0, 0, false);
     for record in records {

@@ -48,7 +48,8 @@ impl PrometheusSeries {
         Some((series, number.parse().ok()?))
     }
 
-    /// Returns whether this selector matches the series `other`.
+    /// Returns whether `other` has this series' metric name and all of its labels. It may have additional
+    /// labels.
     pub fn matches(&self, other: &PrometheusSeries) -> bool {
         self.name == other.name && self.labels.iter().all(|label| other.labels.contains(label))
     }

@@ -134,8 +134,8 @@ impl OverrideStore {
         self.current.iter().filter(|entry| !entry.has_started()).map(|entry| &entry.runtime)
     }
 
-    /// Returns the overrides that expired within [`EXPIRED_RETENTION`] and whose target has no newer
-    /// override.
+    /// Returns the operator overrides that expired within [`EXPIRED_RETENTION`] and whose node selector has
+    /// no newer override.
     pub(crate) fn recently_expired(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.expired.iter()
     }

@@ -159,7 +159,8 @@ impl PathStats {
         self.baseline.record_latency(ms, now_secs);
     }
 
-    /// Records a loss if it is the first since the last success. Returns whether it was recorded.
+    /// Counts a lost probe toward the path's loss rate, but only if it is the first since the last successful
+    /// probe. Returns whether it was counted.
     fn record_loss(&mut self, now_secs: i32) -> bool {
         let is_first = !std::mem::replace(&mut self.lost_since_success, true);
         if is_first {
@@ -185,7 +186,7 @@ impl PathStats {
         self.baseline.record_probe(was_lost, now_secs);
     }
 
-    /// Retracts the last recorded loss, because the path is only slow.
+    /// Removes the last lost probe from the path's loss statistics, because it turned out to be only slow.
     fn retract_loss(&mut self) {
         if let Some(bucket) = self.loss_buckets.iter_mut().rfind(|bucket| bucket.lost > 0) {
             bucket.lost -= 1;

@@ -27,7 +27,9 @@ impl ProbeLag {
         ProbeLag { last_report: now, recent_delays: VecDeque::new() }
     }
 
-    /// Records a report that the prober sent at `sent_at`. `delay` is the worst probe delay in that report.
+    /// Records how far health probing is running behind, from a report that the prober sent at `sent_at` and
+    /// that arrived at `now`. The lag is the greater of the report's transit time and `delay`, the worst
+    /// probe delay in it.
     pub fn record_report(&mut self, sent_at: Instant, delay: Duration, now: Instant) {
         self.last_report = now;
         self.recent_delays

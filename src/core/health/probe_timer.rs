@@ -319,7 +319,9 @@ impl ProbeTimer {
         }
     }
 
-    /// Applies a probe result to the verdict. This is the only place where results reach the tracker.
+    /// Applies a probe result to the address's health verdict, appends a report of it to `actions`, and stops
+    /// re-probing once the address is declared up or down. This is the only place where results reach the
+    /// verdict tracker.
     pub(crate) fn apply_result(
         &mut self,
         timed: TimedProbeResult,
@@ -356,8 +358,9 @@ impl ProbeTimer {
         self.budget_retry_at = None;
     }
 
-    /// Reserves as many re-probes as can start before the suspect verdict is resolved. If the budget grants
-    /// none, retries after one re-probe interval.
+    /// Reserves from `budget` as many re-probes (extra probes that confirm a failure) as can start before the
+    /// failing address is declared up or down. If the budget grants none, retries after one re-probe
+    /// interval.
     fn reserve_reprobes(&mut self, now: Instant, budget: &mut ReprobeBudget) {
         let failures_left = self.tracker.failures_until_down(&self.check);
         let max_duration = self.reprobe_interval() * failures_left.saturating_sub(1) + self.probe_timeout();

@@ -104,7 +104,8 @@ impl QualityMonitor {
         self.pushed_loads.insert((cluster, node), (used, now));
     }
 
-    /// Keeps the data of these targets, even if they were renamed, and drops all other data.
+    /// Keeps the path statistics and reported loads of the addresses that `specs` probe, even if a reload
+    /// renamed them, and drops all others.
     pub fn retain_targets<'t>(&mut self, specs: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone) {
         let old = std::mem::take(&mut self.targets)
             .into_values()
@@ -148,7 +149,8 @@ impl QualityMonitor {
         self.targets.values_mut().for_each(|measurements| measurements.path.clear_recent());
     }
 
-    /// Returns the unexpired loads that probes read.
+    /// Returns the node loads that health probes have read, as opposed to those that nodes pushed. Omits
+    /// loads older than `MAX_LOAD_AGE`.
     pub fn probed_loads(&self, now: Instant) -> Vec<ReportedLoad> {
         let loads = self.targets.iter().filter_map(|(key, measurements)| {
             let (used, reported_at) = measurements.load?;
@@ -218,7 +220,8 @@ impl QualityMonitor {
         }
     }
 
-    /// Returns a target's measurements, starting new ones if it is unknown or is now probed differently.
+    /// Returns the path statistics and reported load of the address that `spec` probes. Starts with empty
+    /// ones if the address is new or is now probed differently.
     fn measurements_mut(&mut self, spec: &Arc<ProbeSpec>) -> &mut TargetMeasurements {
         let measurements =
             self.targets.entry(spec.key.clone()).or_insert_with(|| TargetMeasurements::new(spec));

@@ -133,7 +133,8 @@ pub struct ClusterVotes {
 const MAX_VOTES: usize = 1 << 16;
 
 impl ClusterVotes {
-    /// Encodes the votes as text: the fingerprint, followed by the run-length encoded votes (`u598d2`).
+    /// Encodes a nameserver's health votes on one cluster as text: the fingerprint of the probed addresses in
+    /// hex, followed by one letter per vote, run-length encoded (`u598d2` is 598 up, then 2 down).
     pub fn encode(&self) -> String {
         let mut text = format!("{:x} ", self.targets_fingerprint);
         for run in self.votes.chunk_by(|a, b| a == b) {
@@ -243,8 +244,9 @@ impl Quorum {
         }
     }
 
-    /// Returns, by nameserver, the vote on target `target_index` of a cluster with `target_count` targets.
-    /// `local_vote` is this nameserver's. The result is empty if there are no peers.
+    /// Returns each nameserver's health vote (`up`, `down` or `held down`) on the probed address at
+    /// `target_index`, one of `target_count` in `cluster`. `local_vote` is this nameserver's. The result is
+    /// empty if there are no peers.
     pub(crate) fn votes_by_nameserver(
         &self,
         cluster: &str,

@@ -35,7 +35,8 @@ impl ReprobeBudget {
         granted
     }
 
-    /// Returns unused re-probes to the budget.
+    /// Returns `unused` tokens to the rate limiter for re-probes (extra health probes that confirm a
+    /// suspected failure), up to its burst limit.
     pub(crate) fn refund(&mut self, unused: u32) {
         self.tokens = self.tokens.saturating_add(unused).min(MAX_REPROBE_BURST);
     }

@@ -85,8 +85,8 @@ impl VerdictTracker {
         VerdictTracker::from_verdict(Verdict::Unknown, now, None)
     }
 
-    /// Creates a tracker with a known verdict. A suspect verdict becomes up, since its probes no longer
-    /// exist.
+    /// Creates a tracker for an address that has had the health `verdict` from `since` on. A suspect verdict
+    /// (an unconfirmed failure) becomes up, because the probes that would have decided it no longer exist.
     pub fn from_verdict(verdict: Verdict, since: Instant, cause: Option<FailureCause>) -> VerdictTracker {
         let verdict = match verdict {
             Verdict::Suspect { .. } => Verdict::Up,
@@ -112,7 +112,8 @@ impl VerdictTracker {
         }
     }
 
-    /// Resets a suspect verdict to up, since its probes no longer exist.
+    /// Resets a suspect verdict (an unconfirmed failure) to up, for use when the probes that would have
+    /// decided it no longer exist.
     pub(crate) fn without_suspicion(mut self) -> VerdictTracker {
         if let Verdict::Suspect { .. } = self.raw.verdict {
             self.raw.verdict = Verdict::Up;
@@ -129,7 +130,8 @@ impl VerdictTracker {
         VerdictTracker { flaps, hold, ..self }
     }
 
-    /// Sets since when the target has been partially failing.
+    /// Sets since when the probed address has been partially failing (failing too many probes while passing
+    /// others). `None` means that it is not.
     pub(crate) fn with_partial_failure(self, since: Option<Instant>) -> VerdictTracker {
         VerdictTracker { partial_failures: PartialFailureTracker::from_stored(since), ..self }
     }
@@ -149,12 +151,14 @@ impl VerdictTracker {
         VerdictTracker { is_unconfirmed: true, last_result_at: Some(last_result_at), last_latency, ..self }
     }
 
-    /// Returns the verdict from probes only, ignoring hold-down and partial failure.
+    /// Returns the health verdict that the latest probes alone give. Unlike `verdict`, it does not keep an
+    /// address down for flapping or intermittent failures.
     pub fn raw_verdict(&self) -> &DatedVerdict {
         &self.raw
     }
 
-    /// Returns the verdict with its cause and start time. It is down during hold-down and partial failure.
+    /// Returns the address's health verdict with its cause and start time. Even if its latest probes succeed,
+    /// the address counts as down while it is held down for flapping or fails too many probes intermittently.
     pub fn dated_verdict(&self) -> DatedVerdict {
         let (since, cause) = match (self.partially_failing_since(), self.hold.filter(|_| self.is_passing())) {
             (Some(since), _) => (since, Some(self.partial_failures.failure_cause())),
@@ -164,7 +168,8 @@ impl VerdictTracker {
         DatedVerdict { verdict: Verdict::Down, since, cause }
     }
 
-    /// Returns the verdict. It is down during hold-down and partial failure.
+    /// Returns the address's health verdict. Even if its latest probes succeed, the address counts as down
+    /// while it is held down for flapping or fails too many probes intermittently.
     pub fn verdict(&self) -> Verdict {
         let is_held = self.hold.is_some() || self.partial_failures.failing_since().is_some();
         if is_held && self.is_passing() { Verdict::Down } else { self.raw.verdict }
@@ -318,7 +323,8 @@ impl VerdictTracker {
         })
     }
 
-    /// Records the timestamps of a probe result.
+    /// Updates the times of the last result, the last success and the first failure since then from a probe
+    /// result. A success also records its latency and confirms a verdict restored after a restart.
     fn record_times(&mut self, timed: &TimedProbeResult) {
         match timed.result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {

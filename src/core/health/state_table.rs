@@ -190,7 +190,7 @@ impl HealthTable {
         &self.entry(id).target
     }
 
-    /// Returns the status of a target.
+    /// Returns a probed address's health status: this server's own probe state and the verdict in effect.
     pub fn status(&self, id: TargetId) -> &TargetVerdict {
         &self.entry(id).status
     }
@@ -205,7 +205,7 @@ impl HealthTable {
         self.entry(id).certificate
     }
 
-    /// Returns what a target last reported about itself.
+    /// Returns the load, drain request and warning that a probed node address last reported about itself.
     pub(crate) fn self_report(&self, id: TargetId) -> &SelfReport {
         &self.entry(id).self_report
     }
@@ -276,8 +276,8 @@ impl HealthTable {
         (0..members).map(combine_member).collect()
     }
 
-    /// Stores the status that a target's state machine reported. Returns `None` if neither responses nor
-    /// displayed details change.
+    /// Stores the latest health status of a probed address. Returns whether the change affects DNS responses
+    /// or only displayed details, or `None` if it affects neither.
     pub fn update_status(&mut self, target: TargetId, status: &TargetVerdict) -> Option<ChangeEffect> {
         let entry = &mut self.entries[target.0 as usize];
         entry.handoff_expiry = None;
@@ -329,15 +329,18 @@ impl HealthTable {
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
     }
 
-    /// Returns the verdict that responses use for a single target.
+    /// Returns the health verdict that DNS responses use for one address under one check: the fleet's if
+    /// there is one, otherwise this nameserver's own.
     pub(crate) fn target_verdict(&self, target: TargetId) -> MemberVerdict {
         self.entry(target).member_verdict()
     }
 
-    /// Stores the fleet's verdict on a target. If `quorum` is `None`, this nameserver's own verdict applies.
+    /// Stores the verdict that the fleet's nameservers reached by vote on a probed address. If `quorum` is
+    /// `None`, this nameserver's own verdict applies. `is_draining` says whether the node has asked for no
+    /// new clients.
     ///
-    /// Returns when to call this again: disagreement between vantage points makes a target suspect only
-    /// temporarily, and this nameserver's last verdict on a target that others probe expires.
+    /// Returns when to call this again: disagreement between nameservers makes an address suspect only
+    /// temporarily, and this nameserver's last verdict on an address that others probe expires.
     pub(crate) fn apply_quorum_result(
         &mut self,
         target: TargetId,

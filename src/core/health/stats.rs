@@ -107,8 +107,8 @@ impl HealthStats {
         metrics.probes[index].increment();
     }
 
-    /// Counts a verdict change, and records the removal time if `failure` is set. `now` is when responses
-    /// changed.
+    /// Counts in the metrics that a probed address's health verdict changed to `to`. If `failure` is set,
+    /// also records how long the failed address stayed in DNS responses, which changed at `now`.
     pub fn record_verdict_change(
         &self,
         spec: &ProbeSpec,

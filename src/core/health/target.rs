@@ -138,9 +138,10 @@ impl ProbeTarget {
     }
 }
 
-/// Returns, for each `new` target, the state of the `old` target that it continues. That is the target with
-/// the same key if it is probed the same way ([`ProbeSpec::has_same_probe`]), or else any other that is,
-/// since a reload may have renamed it. Each old state is used at most once.
+/// Carries the state of each probe target (an address under one health check) over a reload, and returns the
+/// state that each `new` target inherits, if any. It comes from the `old` target with the same key if that is
+/// probed the same way ([`ProbeSpec::has_same_probe`]), or else from any other that is, since the reload may
+/// have renamed it. Each old state is used at most once.
 pub(crate) fn carry_over_state<'t, T>(
     old: impl Iterator<Item = (Arc<ProbeSpec>, T)>,
     new: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone,
@@ -164,8 +165,9 @@ pub(crate) fn carry_over_state<'t, T>(
     states
 }
 
-/// Builds the targets for these (cluster, check) pairs, without duplicates: every address of the cluster
-/// under that check, or under its component checks. `checks` is the Plan's list, which a [`CheckId`] indexes.
+/// Builds the probe targets (each an address to probe under one health check) for these (cluster, check)
+/// pairs, without duplicates: every address of the cluster under that check, or under its component checks.
+/// `checks` is the plan's list, which a [`CheckId`] indexes.
 pub(crate) fn build_targets(
     inventory: &Inventory,
     checks: &[Arc<HealthCheck>],
@@ -183,7 +185,8 @@ pub(crate) fn build_targets(
         .collect()
 }
 
-/// Builds a target for every address of a cluster under one check.
+/// Builds a probe target (an address to probe under one health check) for every node address of `cluster`
+/// under `check`, which indexes `checks`.
 fn build_cluster_targets(
     inventory: &Inventory,
     checks: &[Arc<HealthCheck>],

@@ -62,14 +62,15 @@ impl TargetVerdict {
         TargetVerdict::from_tracker(VerdictTracker::unknown(now))
     }
 
-    /// Creates a status whose effective verdict is the tracker's.
+    /// Creates a health status in which DNS responses use the verdict of `tracker`, this server's own probe
+    /// state, unchanged.
     pub fn from_tracker(tracker: VerdictTracker) -> TargetVerdict {
         let effective = tracker.verdict();
         TargetVerdict { tracker, effective }
     }
 
-    /// Returns whether this status still matches a state machine closely enough that responses, displays and
-    /// the state file would not differ.
+    /// Returns whether this copy of an address's health status still matches its live `tracker` and
+    /// `effective` verdict closely enough that DNS responses, displays and the state file would not differ.
     pub(crate) fn is_up_to_date(&self, tracker: &VerdictTracker, effective: Verdict) -> bool {
         let old = &self.tracker;
         let result_time = |tracker: &VerdictTracker| tracker.last_result_at();
@@ -87,8 +88,8 @@ impl TargetVerdict {
             && old.is_unconfirmed() == tracker.is_unconfirmed()
     }
 
-    /// Returns whether the first probe result is still pending. It is not for a target that this server
-    /// cannot probe.
+    /// Returns whether the address is still waiting for its first probe result. Returns `false` if this
+    /// server cannot probe it.
     pub(crate) fn is_awaiting_first_result(&self) -> bool {
         self.tracker.verdict() == Verdict::Unknown && self.tracker.raw_verdict().cause.is_none()
     }
@@ -102,8 +103,8 @@ impl TargetVerdict {
         }
     }
 
-    /// Converts the status for the state file. Returns `None` for a target that was never probed. A suspect
-    /// target is stored as up.
+    /// Converts the health status of the address that `spec` probes to its form in the state file. Returns
+    /// `None` if it was never probed. A suspect address (one with an unconfirmed failure) is stored as up.
     pub(crate) fn to_stored(&self, spec: &ProbeSpec, now: Instant) -> Option<StoredVerdict> {
         let tracker = &self.tracker;
         // While this server is isolated, a tracked failure does not prove that the target is down.

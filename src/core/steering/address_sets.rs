@@ -65,7 +65,8 @@ impl<'s> AddressSet<'s> {
     }
 }
 
-/// Caps `ttl_secs` at the time until `verdict_due`, in whole seconds and at least 1.
+/// Caps `ttl_secs` at the time until `verdict_due`, when a failing address in the answer will be declared up
+/// or down. The cap is in whole seconds and at least 1; `None` means no cap.
 #[inline]
 fn cap_ttl(verdict_due: Option<Instant>, ttl_secs: u32, now: Instant) -> u32 {
     match verdict_due {

@@ -78,7 +78,8 @@ pub(crate) fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
     }
 }
 
-/// Returns the last key of the network of length `prefix_len` that contains `key`.
+/// Returns the last address of the network of length `prefix_len` that contains the address `key`. Both
+/// addresses are given as their leading 64 bits, left-aligned.
 pub(crate) fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
     key | u64::MAX.checked_shr(prefix_len.into()).unwrap_or(0)
 }
@@ -94,7 +95,8 @@ pub(crate) fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec
     if located.is_empty() { public } else { located }
 }
 
-/// Returns the first key and the location index of each range in the location table, in ascending order.
+/// Returns the first address and the location index of each of `family`'s ranges in the location table, in
+/// ascending order. Addresses are given as their leading 64 bits, left-aligned.
 pub(crate) fn location_starts(
     family: IpFamily,
     locations: &LocationTable,
@@ -107,7 +109,7 @@ pub(crate) fn location_starts(
     v4.chain(v6.iter().map(|range| (range.start, range.location_id)))
 }
 
-/// Intersects two lists of inclusive key ranges. Each list must be sorted and free of overlaps.
+/// Intersects two lists of inclusive `(first, last)` ranges. Each list must be sorted and free of overlaps.
 pub(crate) fn intersect_ranges(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
     let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());
     let mut intersection = Vec::new();
@@ -135,8 +137,8 @@ pub(crate) fn prefix_key_range(address: IpAddr, prefix_len: u8) -> (u64, u64) {
     (key, last_key_in_prefix(key, prefix_len))
 }
 
-/// Merges adjacent ranges that have any location into inclusive key ranges. `starts` yields each range's
-/// first key and whether it has a location, in ascending order.
+/// Merges adjacent address ranges that have any location into inclusive ranges. `starts` yields each range's
+/// first address (its leading 64 bits) and whether it has a location, in ascending order.
 fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, u64)> {
     let (mut ranges, mut open_start) = (Vec::new(), None);
     for (start, is_located) in starts {

@@ -96,7 +96,8 @@ pub struct LocatedNetworks {
 }
 
 impl LocatedNetworks {
-    /// Collects those `networks` that overlap a special-purpose block.
+    /// Creates the set of private and other special-purpose networks that the operator has given a location.
+    /// Keeps only those `networks` that overlap a special-purpose block (RFC 6890).
     pub(crate) fn new(networks: impl IntoIterator<Item = Prefix>) -> LocatedNetworks {
         let mut located = LocatedNetworks::default();
         for network in networks.into_iter().filter(overlaps_unroutable) {
@@ -111,7 +112,8 @@ impl LocatedNetworks {
         located
     }
 
-    /// Returns the ranges of the family of `address`.
+    /// Returns the stored networks in the address family of `address`, each as (first address, last address,
+    /// prefix length).
     fn family_ranges_mut(&mut self, address: IpAddr) -> &mut Vec<(u128, u128, u8)> {
         if address.is_ipv4() { &mut self.v4 } else { &mut self.v6 }
     }
@@ -203,7 +205,8 @@ pub fn unroutable_prefix_len(address: IpAddr) -> Option<u8> {
     }
 }
 
-/// Returns whether a network overlaps a special-purpose block.
+/// Returns whether a network overlaps a special-purpose address block that is not globally reachable, such as
+/// a private or multicast range.
 pub fn overlaps_unroutable(network: &Prefix) -> bool {
     unroutable_prefix_len(network.address()).is_some()
         || network.prefix_len() < BLOCK_PREFIX_LEN_MAX
@@ -213,7 +216,8 @@ pub fn overlaps_unroutable(network: &Prefix) -> bool {
 /// The prefix length of the longest special-purpose block. Only shorter networks can contain a block.
 const BLOCK_PREFIX_LEN_MAX: u8 = 32;
 
-/// Returns all special-purpose blocks; some are nested in others.
+/// Returns all special-purpose address blocks that are not globally reachable, such as private and multicast
+/// ranges. Some are nested in others.
 pub(crate) fn unroutable_blocks() -> impl Iterator<Item = Prefix> {
     let v4 = UNROUTABLE_V4.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V4(*net), *len));
     v4.chain(UNROUTABLE_V6.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V6(*net), *len)))

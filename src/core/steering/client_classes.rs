@@ -350,7 +350,8 @@ impl ListCostSum {
         }
     }
 
-    /// Finishes the list, with the mean cost of each cluster.
+    /// Converts the accumulated sums into a cluster preference list, in which each cluster's cost in ms is
+    /// the mean over the address ranges that share the list.
     fn into_ranked_list(self, ranker: &ClusterRanker<'_>) -> RankedList {
         RankedList {
             clusters: self.order.into_iter().map(|position| ranker.cluster_at(position)).collect(),

@@ -15,7 +15,8 @@ use crate::topology::geo::location::Prefix;
 use crate::topology::geo::prefix_map::PrefixMap;
 
 impl PolicyMap {
-    /// Encodes the map for [`PolicyMap::decode`].
+    /// Serializes this map from client address to cluster preference list to the binary format that
+    /// [`PolicyMap::decode`] reads.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = BinaryWriter::default();
         out.0.reserve(self.memory_bytes() + self.memory_bytes() / 8);
@@ -58,7 +59,8 @@ impl PolicyMap {
         out.0
     }
 
-    /// Decodes a map. Returns `None` if the input is truncated or has trailing bytes.
+    /// Deserializes a map from client address to cluster preference list that `encode` wrote. Returns `None`
+    /// if the input is truncated or has trailing bytes.
     pub fn decode(bytes: &[u8]) -> Option<PolicyMap> {
         let reader = &mut BinaryReader(bytes);
         let count = reader.read_u32()?;

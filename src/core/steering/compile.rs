@@ -258,7 +258,7 @@ fn collect_long_prefixes(policy: &Policy, map: &PolicyMap) -> Vec<LongPrefix> {
     described.collect()
 }
 
-/// Returns the maximum scope for the prefix's family: 24 or 56.
+/// Returns the maximum ECS scope prefix length for the prefix's address family: 24 or 56.
 fn max_scope_len(prefix: Prefix) -> u8 {
     if prefix.address().is_ipv4() { SCOPE_MAX_V4 } else { SCOPE_MAX_V6 }
 }

@@ -23,17 +23,21 @@ pub struct ExactLists {
 pub(super) struct ExactRuns(Vec<(u128, u32)>);
 
 impl ExactLists {
+    /// Combines the IPv4 and IPv6 tables that give the cluster preference list of each address in subnets
+    /// that contain a policy prefix longer than /24 or /56.
     pub(super) fn new(v4: ExactRuns, v6: ExactRuns) -> ExactLists {
         ExactLists { v4, v6 }
     }
 
-    /// Encodes the lists for [`ExactLists::decode`].
+    /// Serializes, for [`ExactLists::decode`], the IPv4 and IPv6 tables that give the cluster preference list
+    /// of each address in subnets that contain a policy prefix longer than /24 or /56.
     pub(crate) fn encode(&self, out: &mut BinaryWriter) {
         self.v4.encode(out);
         self.v6.encode(out);
     }
 
-    /// Decodes the lists. Returns `None` if the input is truncated.
+    /// Deserializes the IPv4 and IPv6 tables that give the cluster preference list of each address in subnets
+    /// that contain a policy prefix longer than /24 or /56. Returns `None` if the input is truncated.
     pub(crate) fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactLists> {
         Some(ExactLists { v4: ExactRuns::decode(reader)?, v6: ExactRuns::decode(reader)? })
     }
@@ -61,7 +65,8 @@ impl ExactLists {
 }
 
 impl ExactRuns {
-    /// Writes the number of runs, then each run's start address and list index.
+    /// Serializes the address ranges: their number, then each one's start address and the index of its
+    /// cluster preference list.
     fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.0.len() as u32);
         for &(start, list) in &self.0 {
@@ -70,7 +75,8 @@ impl ExactRuns {
         }
     }
 
-    /// Reads the runs written by `encode`. Returns `None` if the input is truncated.
+    /// Reads the address ranges and their cluster preference list indices, as written by `encode`. Returns
+    /// `None` if the input is truncated.
     fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactRuns> {
         let count = reader.read_u32()?;
         (0..count)

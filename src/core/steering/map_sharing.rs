@@ -28,8 +28,8 @@ pub struct PolicyMapInput<'a> {
 }
 
 impl PolicyMapInput<'_> {
-    /// Returns whether all clients get the same answer: there is one candidate and ECS is off. True for a
-    /// cluster's own name.
+    /// Returns whether the policy gives all clients the same answer, because it has only one candidate
+    /// cluster and ECS is off. This is true for a name that always points to one cluster.
     pub(crate) fn is_single_cluster(&self) -> bool {
         self.candidates.len() == 1 && !self.policy.ecs
     }
@@ -88,8 +88,9 @@ impl PolicyMapInput<'_> {
         hasher.finish128().as_u128()
     }
 
-    /// Compiles the policy into a map that has indices into the candidates in place of cluster IDs, so that
-    /// equivalent policies can share it: see [`to_shareable`].
+    /// Compiles the policy into a map from client address to cluster preference list. The map names each
+    /// cluster by its index among the candidate clusters instead of its ID, so that equivalent policies can
+    /// share it: see [`to_shareable`].
     pub fn compile_shareable(&self, locations: &LocationTable) -> PolicyMap {
         to_shareable(
             &compile_policy(self.policy, self.candidates, self.inventory, locations),
@@ -106,9 +107,9 @@ impl PolicyMapInput<'_> {
     }
 }
 
-/// Replaces each cluster in a map with its index in `candidates`, so that other policies can use the map
-/// through [`PolicyMapInput::instantiate`]. Removes any split by shares. The lists are copied; the prefix
-/// maps are shared with the original.
+/// Returns a copy of a client-to-cluster map with each cluster ID replaced by its index in `candidates`, so
+/// that equivalent policies can reuse it through [`PolicyMapInput::instantiate`]. Removes any percentage
+/// traffic split. The cluster preference lists are copied; the prefix maps are shared with the original.
 pub fn to_shareable(map: &PolicyMap, candidates: &[ClusterId]) -> PolicyMap {
     let id_count = candidates.iter().map(|id| usize::from(id.0) + 1).max().unwrap_or(0);
     let mut positions: Vec<Option<ClusterId>> = vec![None; id_count];

@@ -53,7 +53,8 @@ impl SlotTable {
     }
 }
 
-/// Returns the indices of the members in a mask, in ascending order.
+/// Returns the indices of the set bits in `mask`, in ascending order. Bit n stands for a cluster's nth
+/// address in one family.
 pub(crate) fn member_indices(mask: u128) -> impl Iterator<Item = u8> {
     let rest = std::iter::successors(Some(mask), |rest| Some(rest & rest.wrapping_sub(1)));
     rest.take_while(|rest| *rest != 0).map(|rest| rest.trailing_zeros() as u8)
@@ -173,7 +174,8 @@ fn collect_members(cluster: &Cluster, family: IpFamily) -> Vec<PoolMember<'_>> {
     .collect()
 }
 
-/// Hashes everything that an assignment depends on.
+/// Hashes the node name, weight and address of each of `members`, which is everything that the assignment of
+/// clients to these addresses depends on.
 fn fingerprint_members(members: &[PoolMember<'_>]) -> u128 {
     let mut hash = SipHasher13::new();
     members.iter().for_each(|member| (member.node, member.weight, member.address).hash(&mut hash));
@@ -205,9 +207,10 @@ fn assign_quotas(members: &mut [PoolMember<'_>]) {
     }
 }
 
-/// Returns a member's score for a slot: a deterministic draw from an exponential distribution whose rate is
-/// the member's weight. The lowest score wins, so each member wins in proportion to its weight (weighted
-/// rendezvous hashing). Uses only integers, so every machine gets the same result.
+/// Returns the score of the node address `member` for `slot` (one of 64 equal shares of the clients): a
+/// deterministic draw from an exponential distribution whose rate is the address's weight. The lowest score
+/// wins, so each address wins in proportion to its weight (weighted rendezvous hashing). Uses only integers,
+/// so every machine gets the same result.
 fn rendezvous_score(slot: u8, member: &PoolMember<'_>) -> u128 {
     let identity = match member.address {
         IpAddr::V4(v4) => splitmix64((u64::from(u32::from(v4)) << 32) ^ 4),

@@ -46,9 +46,10 @@ impl<'a> PathCosts<'a> {
         runs[runs.partition_point(|(start, _)| *start <= address) - 1].1
     }
 
-    /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. `match_id`
-    /// identifies the policy prefixes that contain the client. Returns `None` if clusters are ranked in
-    /// configuration order instead, or if the cluster has no location.
+    /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. `match_id`,
+    /// from `prefix_match_id`, identifies the policy prefixes that contain the client. Returns `None` if
+    /// clusters are ranked in configuration order instead, or if the cluster has neither a location nor a
+    /// measurement.
     pub(crate) fn rtt_ms(
         &mut self,
         location: &GeoLocation,

@@ -81,7 +81,8 @@ impl PoolState {
 }
 
 impl PoolHealth {
-    /// Creates a pool of `count` single-address nodes that all pass their checks.
+    /// Creates the health state of a cluster with `count` single-address nodes that all pass their checks.
+    /// `overrides` marks the addresses that an operator has drained or forced up or down.
     pub(crate) fn all_up(count: usize, overrides: OverrideMasks) -> PoolHealth {
         let results = MemberMasks { up: u128::MAX, ..MemberMasks::default() };
         PoolHealth {

@@ -73,9 +73,10 @@ impl PrefixMatch {
         prefix_match
     }
 
-    /// Returns the rules and RTT rows that apply inside a longer, nested prefix: these, plus the `owners`
-    /// that list that prefix. Its rows replace those of the outer prefix. If two of its rows are for the same
-    /// cluster, the first one wins.
+    /// Returns the policy rules and RTT table rows that apply inside a longer prefix nested in this one:
+    /// those of `self`, plus `owners`, the rules and rows that list the longer prefix. Its rows replace the
+    /// outer prefix's rows for the same cluster. If two of its rows are for the same cluster, the first one
+    /// wins.
     fn with_nested_prefix(
         &self,
         owners: impl DoubleEndedIterator<Item = PrefixOwner>,
@@ -176,8 +177,9 @@ impl MatchInterner {
     }
 }
 
-/// Starts a run at `start`. Replaces a run with the same start, and merges with a preceding run that has the
-/// same match.
+/// Records that the addresses from `start` on match the set of policy rules and RTT rows with index
+/// `match_id`. Replaces an entry of `runs` with the same start, and merges with a preceding one that has the
+/// same set.
 fn push_run(runs: &mut Vec<(u128, u32)>, start: u128, match_id: u32) {
     runs.pop_if(|run| run.0 == start);
     if runs.last().is_none_or(|run| run.1 != match_id) {

@@ -160,14 +160,16 @@ pub(super) struct ClientCosts {
 }
 
 impl ClientCosts {
-    /// Returns the cost of the candidate at `position`.
+    /// Returns the client's measured or estimated RTT, in ms, to the cluster at index `position` among those
+    /// being ranked.
     pub(super) fn cost_ms(&self, position: usize) -> f64 {
         self.cost_ms[position]
     }
 }
 
 impl ClientCosts {
-    /// Compares two candidates by cost, cheaper first. Ties go to the measured one, then to the nearer one.
+    /// Compares the clusters at indexes `a` and `b` by the client's RTT to them, lower first. Ties go to a
+    /// measured RTT over an estimated one, then to the nearer cluster.
     fn compare_candidates(&self, a: usize, b: usize) -> Ordering {
         let is_measured =
             |position: usize| self.basis == CostBasis::Measured && self.rtt_rows[position].is_some();
@@ -217,8 +219,8 @@ pub(super) struct ClusterRanker<'a> {
 }
 
 impl<'a> ClusterRanker<'a> {
-    /// Prepares to rank `candidates`: indexes the policy's rules and RTT rows, and sorts each candidate's
-    /// neighbors by distance.
+    /// Prepares to order the clusters in `candidates` by preference for any client: indexes the policy's
+    /// rules and RTT table rows, and sorts each cluster's neighbors by distance.
     pub(super) fn new(
         policy: &'a Policy,
         candidates: &'a [ClusterId],
@@ -256,7 +258,7 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Returns the cluster at `position` among the candidates.
+    /// Returns the ID of the cluster at index `position` among those being ranked.
     pub(super) fn cluster_at(&self, position: usize) -> ClusterId {
         self.candidates[position]
     }
@@ -385,8 +387,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Sorts the candidates by cost, unless already done. This pays off when several client profiles share
-    /// the same costs.
+    /// Stores in `client_costs` the order of the clusters by the client's RTT to them, unless already done.
+    /// Sorting once pays off when several sets of clients are ranked with the same RTTs.
     pub(super) fn sort_by_cost(&self, client_costs: &mut ClientCosts) {
         if client_costs.sorted_by_cost.is_empty() {
             let mut cheapest: Vec<usize> = (0..client_costs.cost_ms.len()).collect();
@@ -513,8 +515,9 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Returns whether a candidate's cost is valid. It is not if the candidate has no location and no
-    /// measurement, unless file order applies.
+    /// Returns whether the client's cost (measured or estimated RTT) for the cluster at index `position` is
+    /// meaningful. It is not if the cluster has no location and no measurement, unless clusters are ranked in
+    /// configuration order.
     pub(super) fn has_known_cost(&self, position: usize, client_costs: &ClientCosts) -> bool {
         let is_measured =
             client_costs.basis == CostBasis::Measured && client_costs.rtt_rows[position].is_some();
@@ -522,8 +525,9 @@ impl<'a> ClusterRanker<'a> {
     }
 }
 
-/// Returns the clusters that the clients of the rule at `index` may use. The keys of `positions` are the
-/// candidates.
+/// Returns the clusters that the clients of `rule` may use: all of the policy's for a `prefer` rule, or those
+/// that an `only` rule lists. `index` is the rule's index in the policy, and the keys of `positions` are the
+/// clusters being ranked.
 fn allowed_clusters(rule: &PolicyRule, index: u32, positions: &HashMap<ClusterId, usize>) -> AllowedClusters {
     match &rule.order {
         RuleOrder::Prefer(_) => AllowedClusters::Policy,
@@ -534,8 +538,8 @@ fn allowed_clusters(rule: &PolicyRule, index: u32, positions: &HashMap<ClusterId
     }
 }
 
-/// Returns the candidates that a rule lists, each once, in groups: single clusters, or several to be sorted
-/// by distance. `positions` gives each candidate's index.
+/// Returns the clusters that `rule` lists, each once, in groups: single clusters, or several to be sorted by
+/// distance. Each is given by its index in `positions`, and clusters missing from `positions` are skipped.
 fn listed_groups(rule: &PolicyRule, positions: &HashMap<ClusterId, usize>) -> Vec<Vec<usize>> {
     let (RuleOrder::Prefer(listed) | RuleOrder::Only(listed)) = &rule.order;
     let mut groups: Vec<(Option<usize>, Vec<usize>)> = Vec::with_capacity(listed.len());

@@ -83,7 +83,8 @@ impl PathPenalty {
         (self.pending_increase, self.pending_decrease) = (None, None);
     }
 
-    /// Raises the penalty to `ms`, and counts a flap if it fell recently.
+    /// Raises to `ms` the penalty that demotes a cluster with a degraded network path. If the penalty fell
+    /// recently, counts a flap, which makes it slower to fall again.
     fn increase_to(&mut self, ms: f32, now: Instant) {
         let is_recent = |fell_at: Instant| now.saturating_duration_since(fell_at) < PENALTY_RELEASE_MAX;
         match self.last_decrease.take() {
@@ -94,7 +95,8 @@ impl PathPenalty {
         (self.ms, self.pending_increase) = (ms, None);
     }
 
-    /// Returns how long the path must be better before the penalty falls.
+    /// Returns how long a degraded network path to a cluster must be better before the cluster's ranking
+    /// penalty falls. The delay doubles, up to a limit, each time the penalty rises again soon after falling.
     fn release_delay(&self) -> Duration {
         PENALTY_RELEASE.saturating_mul(1 << self.flaps.min(8)).min(PENALTY_RELEASE_MAX)
     }
@@ -142,24 +144,25 @@ pub struct RankAdjustments {
 }
 
 impl RankAdjustments {
-    /// Returns cluster preference list `list` of the service group `group`, as adjusted for degraded paths
-    /// and load, or `None` if it is unchanged.
+    /// Returns the cluster preference list with index `list`, as adjusted for degraded network paths and
+    /// load, or `None` if it is unchanged. `group` is the index of the service group (services that are
+    /// steered alike) that uses the list.
     #[inline]
     pub(crate) fn reranked_list(&self, group: u16, list: u32) -> Option<&RerankedList> {
         self.groups.get(usize::from(group))?.lists.get(list as usize)?.as_ref()
     }
 
-    /// Returns the ms added to a cluster's cost for the service group `group` because the path to it is
-    /// degraded. `vantage` is the region nearest to the clients from which the fleet measures paths, if they
-    /// have one.
+    /// Returns the ms added to a cluster's RTT in ranking because the network path to it is degraded. `group`
+    /// is the index of a service group (services that are steered alike). `vantage` is the region nearest to
+    /// the clients from which the fleet measures paths, if they have one.
     pub fn penalty_for(&self, vantage: Option<u8>, group: u16, cluster: ClusterId) -> f32 {
         let group_penalties = self.penalties_for(vantage).get(usize::from(group));
         group_penalties.and_then(|penalties| penalties.get(usize::from(cluster.0))).copied().unwrap_or(0.0)
     }
 
-    /// Returns the ms added to cluster costs because of degraded paths, indexed by service group and cluster.
-    /// `vantage` is the region nearest to the clients from which the fleet measures paths; `None` selects the
-    /// general penalties.
+    /// Returns the ms added to each cluster's RTT in ranking because of degraded network paths, indexed by
+    /// service group (services that are steered alike) and cluster. `vantage` is the region nearest to the
+    /// clients from which the fleet measures paths; `None` selects the general penalties.
     pub(crate) fn penalties_for(&self, vantage: Option<u8>) -> &[Vec<f32>] {
         vantage
             .and_then(|vantage| self.vantage_penalties.get(usize::from(vantage)))
@@ -167,8 +170,8 @@ impl RankAdjustments {
     }
 }
 
-/// Adds penalties to a list's costs and sorts it again. Returns the new order (`None` if unchanged) and the
-/// costs in that order.
+/// Adds each cluster's penalty to its cost (RTT in ms) in the cluster preference list `list`, and sorts by
+/// the sums. Returns the new order (`None` if unchanged) and the sums in that order.
 pub(crate) fn rerank(
     list: &RankedList,
     penalty_ms: impl Fn(ClusterId) -> f32,

@@ -71,9 +71,9 @@ impl RttIndex {
         index
     }
 
-    /// Fills `rows` with the RTT row that applies to a client for each candidate, and returns whether any was
-    /// found. The order of precedence is longest prefix, the carrier's nearest point, ASN, subdivision,
-    /// country, nearest point.
+    /// Fills `rows` with the index of the RTT table row that applies to a client for each cluster being
+    /// ranked, and returns whether any was found. In order of precedence, a row matches by longest prefix,
+    /// nearest measured point within the client's ASN, ASN, subdivision, country, or nearest measured point.
     pub(super) fn find_rows(
         &self,
         location: &GeoLocation,
@@ -129,7 +129,8 @@ impl MeasuredPoints {
         MeasuredPoints(by_point.map(|rows| (rows[0].0, rows.iter().map(|row| row.1).collect())).collect())
     }
 
-    /// Returns the rows of the points within range of a client, farthest point first.
+    /// Returns the RTT table rows that were measured within `POINT_RADIUS_KM` of `client`, grouped by their
+    /// coordinates, farthest first.
     fn nearby_rows(&self, client: GeoPoint) -> impl Iterator<Item = &Vec<RttRowRef>> {
         let MeasuredPoints(points) = self;
         let start =

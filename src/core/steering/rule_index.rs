@@ -91,7 +91,8 @@ fn index_rule<T: Copy + Eq + Hash>(rules: &mut RulesByValue<T>, values: &[T], ru
     }
 }
 
-/// Returns the first rule before index `end` that lists the client's `value` and passes `others_match`.
+/// Returns the index of the first policy rule before index `end` that lists `value`, a client attribute such
+/// as its country or ASN. `others_match` checks a rule's remaining conditions.
 fn find_rule_for_value<T: Eq + Hash>(
     rules: &RulesByValue<T>,
     value: Option<T>,

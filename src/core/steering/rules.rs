@@ -88,7 +88,8 @@ pub struct PolicyRule {
 }
 
 impl Policy {
-    /// Returns the traffic split for clients that match `rule`: the rule's own, or else the policy's, if any.
+    /// Returns the percentage traffic split between clusters for clients that match the rule with index
+    /// `rule`: the rule's own, or else the policy's, if any.
     pub(crate) fn share_for_rule(&self, rule: Option<usize>) -> Option<ShareId> {
         rule.and_then(|rule| self.rules[rule].share).or(self.default_share)
     }
@@ -119,17 +120,19 @@ impl ClientMatch {
             && matches_any(&self.asns, location.asn)
     }
 
-    /// Returns whether both the continent and the country match.
+    /// Returns whether `location` meets this rule's continent and country conditions. A condition that lists
+    /// nothing is always met.
     pub(super) fn matches_country(&self, location: &GeoLocation) -> bool {
         self.matches_continent(location) && matches_any(&self.countries, location.country)
     }
 
-    /// Returns whether the continent matches.
+    /// Returns whether `location` is on one of the continents that this rule lists, or the rule lists none.
     pub(super) fn matches_continent(&self, location: &GeoLocation) -> bool {
         matches_any(&self.continents, location.continent)
     }
 
-    /// Returns whether the subdivision matches.
+    /// Returns whether `location` is in one of the subdivisions (states or provinces) that this rule lists,
+    /// or the rule lists none.
     pub(super) fn matches_subdivision(&self, location: &GeoLocation) -> bool {
         matches_any(&self.subdivisions, location.subdivision)
     }

@@ -137,9 +137,10 @@ pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {
     f64::from(buckets.end - buckets.start) / f64::from(SHARE_BUCKETS)
 }
 
-/// Returns the list with `clusters` moved to the front; both parts keep their order. A cluster that precedes
-/// a cheaper one gets the cheaper cost, as for clusters that a rule prefers. Otherwise any penalty would sort
-/// the list again and undo the split.
+/// Returns the cluster preference list `list` with `clusters` moved to the front for a percentage traffic
+/// split; both parts keep their order. A cluster that now precedes one with a lower cost (RTT) gets that
+/// cost, as clusters that a rule prefers do. Otherwise any latency penalty would sort the list again and undo
+/// the split.
 fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     let ranked = || list.clusters.iter().copied().zip(list.costs_ms.iter().copied());
     let (first, rest): (Vec<_>, Vec<_>) = ranked().partition(|(id, _)| clusters.contains(id));

@@ -56,7 +56,8 @@ pub(crate) fn share_bucket_for_resolver(address: IpAddr) -> u16 {
     share_bucket(address, if address.is_ipv4() { RESOLVER_PREFIX_LEN_V4 } else { RESOLVER_PREFIX_LEN_V6 })
 }
 
-/// Returns the slot for a key: the top six bits of its hash.
+/// Maps `key`, which identifies a client's network, to a slot (one of 64 equal shares of the clients): the
+/// top six bits of its hash.
 #[inline]
 fn hash_to_slot(key: u64) -> u8 {
     (splitmix64(key) >> 58) as u8

@@ -35,7 +35,8 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
     /// The family that `SHIFT` selects.
     pub(super) const FAMILY: IpFamily = if SHIFT == SUBNET_SHIFT_V4 { IpFamily::V4 } else { IpFamily::V6 };
 
-    /// Creates an empty builder, and records the subnets that a longer prefix of `policy` splits.
+    /// Creates an empty builder that assigns a cluster preference list to each /24 or /56. Notes which of
+    /// these subnets contain a longer prefix of `policy`, and so may need more than one list.
     pub(super) fn new(policy: &Policy) -> SubnetListBuilder<SHIFT> {
         let prefix_len = match Self::FAMILY {
             IpFamily::V4 => SCOPE_MAX_V4,

@@ -32,7 +32,9 @@ pub enum UnusedRuleReason {
 }
 
 impl UnusedRules {
-    /// Collects the rules whose entry in `is_rule_used` is false, and determines why they are unused.
+    /// Collects the policy rules that apply to no client (false in `is_rule_used`), and determines why, such
+    /// as an earlier rule that shadows them. `profiles` holds the combinations of location and matching
+    /// policy prefixes that clients can have.
     pub(super) fn new(
         ranker: &ClusterRanker<'_>,
         profiles: &ClientProfiles<'_>,
@@ -71,7 +73,8 @@ impl UnusedRules {
         }
     }
 
-    /// Writes each explained rule with its reason, then the number of unexplained rules.
+    /// Serializes the policy rules that apply to no client: the index and reason of each rule whose reason
+    /// was determined, then the number of the others.
     pub(super) fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.explained.len() as u32);
         for &(rule, reason) in &self.explained {

@@ -180,7 +180,8 @@ impl NodeAddress {
         }
     }
 
-    /// Returns the socket address that the check with key `check` probes. `port` is the check's own port.
+    /// Returns the socket address at which the health check named `check` probes this node address. `port` is
+    /// the check's own port, which applies unless the node overrides it.
     pub(crate) fn probe_endpoint(&self, check: &str, port: u16) -> SocketAddr {
         let endpoint = self.check_endpoints.iter().find(|(key, ..)| **key == *check);
         let (ip, port_override) =
@@ -268,7 +269,8 @@ impl OverrideMasks {
 }
 
 impl Node {
-    /// Creates the single node of an external target with hostname `target`.
+    /// Creates the single node of an external target: a cluster that clients reach through a CNAME to the
+    /// hostname `target`. The node gets a placeholder IP address.
     pub fn from_external_target(target: &Name) -> Node {
         let addresses = vec![NodeAddress::new(placeholder_address(target))];
         Node { key: EXTERNAL_NODE_KEY.into(), addresses, weight: 1, static_override: None }

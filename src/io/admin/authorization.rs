@@ -73,6 +73,7 @@ pub(crate) struct ReadAccess(pub AdminPeer);
 impl FromRequestParts<SharedBackend> for ReadAccess {
     type Rejection = ApiError;
 
+    /// Rejects the request unless its sender may read the server's state.
     async fn from_request_parts(parts: &mut Parts, backend: &SharedBackend) -> Result<ReadAccess, ApiError> {
         authorize(parts, backend, AdminRole::Read).await.map(|(peer, _)| ReadAccess(peer))
     }
@@ -89,6 +90,7 @@ pub(crate) struct OperatorAccess {
 impl FromRequestParts<SharedBackend> for OperatorAccess {
     type Rejection = ApiError;
 
+    /// Rejects the request unless its sender may change the server's state.
     async fn from_request_parts(
         parts: &mut Parts,
         backend: &SharedBackend,

@@ -48,10 +48,11 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the overrides that operators set at run time, as in `/status`.
     fn overrides(&self) -> Vec<OverrideStatus>;
 
-    /// Returns all nodes, or those that match the selector `target`, as in `/status`.
+    /// Returns the health of each node address under each health check, as in `/status`. If the node selector
+    /// `target` is given, only the nodes that match it are included.
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError>;
 
-    /// Returns the compiled configuration.
+    /// Returns the active configuration in its compiled form (the plan), as JSON for `GET /plan`.
     fn plan(&self) -> Value;
 
     /// Explains a DNS answer. May be slow, and reads the disk.
@@ -70,8 +71,8 @@ pub trait AdminBackend: Send + Sync {
     /// Returns a page of the history of this server or of another fleet member.
     async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError>;
 
-    /// Returns the status of the drill with this ID, or of the latest drill. A drill ends early unless it is
-    /// polled by ID.
+    /// Returns the status of the drill (a failover test that makes chosen nodes fail) with this ID, or of the
+    /// latest drill. A drill ends early unless it is polled by ID.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError>;
 
     /// Applies a change and records it, with its outcome, in the audit log. Completes even if the future is

@@ -46,7 +46,7 @@ impl LimitedListener {
         }
     }
 
-    /// Closes the oldest connection that is not streaming events, if no slot is free.
+    /// Closes the oldest connection that is not streaming events, if the connection limit has been reached.
     fn evict_oldest_if_full(&mut self) {
         self.connections.retain(|handle| !handle.evict.is_closed());
         let oldest = self.connections.iter().position(|handle| !handle.streaming.is_set());

@@ -209,7 +209,7 @@ impl EventLog {
     }
 }
 
-/// Converts a Unix time to an event ID.
+/// Returns the lowest ID for an event at `unix_time`: that time in milliseconds.
 fn id_from_time(unix_time: Duration) -> u64 {
     u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX / 2)
 }

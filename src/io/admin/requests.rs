@@ -283,6 +283,7 @@ fn query_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64
     Ok(String::deserialize(deserializer)?.parse().ok())
 }
 
+/// Returns the serde default for an ACME challenge request: publish the challenge rather than remove it.
 fn default_publish() -> bool {
     true
 }

@@ -221,7 +221,8 @@ async fn supervise_engine(
     }
 }
 
-/// Completes once the values of all servers exceed the memory limit.
+/// Completes once the gossip keys and values that `engine` holds for all servers exceed `MAX_STATE_BYTES`.
+/// Checks periodically.
 async fn wait_for_size_limit(engine: &ChitchatHandle) {
     loop {
         tokio::time::sleep(SIZE_CHECK_INTERVAL).await;
@@ -357,6 +358,7 @@ impl TransportState {
         address
     }
 
+    /// Returns the names of the servers that have been registered as gossip peers.
     fn known_peers(&self) -> Vec<Arc<str>> {
         lock_ignore_poison(&self.names).values().cloned().collect()
     }

@@ -54,7 +54,8 @@ pub fn notifier_id(name: &str) -> u32 {
     stable_digest([name.as_bytes()]) as u32
 }
 
-/// Returns the fleet-wide IDs of the alerts listed in `notification`.
+/// Returns the IDs of the alerts listed in `notification`. Each is a hash of the alert's identity, so it is
+/// the same on all fleet servers.
 pub fn listed_alert_ids(notification: &Notification) -> Vec<u64> {
     notification.alerts.iter().map(|alert| stable_digest([alert.identity.digest_text().as_bytes()])).collect()
 }
@@ -91,7 +92,8 @@ pub struct PeerNotificationIndex {
 }
 
 impl PeerNotificationIndex {
-    /// Indexes the records in `logs` by alert. Skips records from a server's earlier runs.
+    /// Indexes by alert the notifications that other fleet servers have logged, so that this server can avoid
+    /// sending duplicates. Skips records from before a server's last restart.
     pub fn new(logs: Vec<PeerNotificationLog>) -> PeerNotificationIndex {
         let mut by_alert = HashMap::<_, Vec<_>>::new();
         for (server, PeerNotificationLog { progress, records, .. }) in logs.iter().enumerate() {
@@ -107,8 +109,9 @@ impl PeerNotificationIndex {
         PeerNotificationIndex { logs, by_alert }
     }
 
-    /// Determines whether another server has delivered, or is delivering, an equivalent of `notification`
-    /// through the notifier with ID `notifier`. `alert_ids` are the IDs of the notification's listed alerts.
+    /// Determines whether another fleet server has delivered, or is delivering, an equivalent of
+    /// `notification` to the alert destination with ID `notifier`. `alert_ids` are the IDs of the
+    /// notification's listed alerts.
     pub fn delivery_status(
         &self,
         notifier: u32,
@@ -154,8 +157,9 @@ impl PeerNotificationIndex {
     }
 }
 
-/// Returns whether a receiver that got `last` no longer needs `event`. A reminder also covers the initial
-/// firing, because a server that has just joined may see an alert fire after the others have repeated it.
+/// Returns whether an alert destination that was notified of `last` no longer needs a notification of `event`
+/// for the same alert. A reminder also covers the initial firing, because a server that has just joined may
+/// see an alert fire after the others have repeated it.
 fn covers_event(last: AlertEvent, event: AlertEvent) -> bool {
     last == event || (last, event) == (AlertEvent::Repeated, AlertEvent::Fired)
 }

@@ -69,8 +69,9 @@ impl OversizedSkipper {
     }
 }
 
-/// Extracts the newest ID of `server` and its latest version from the digest that it sent: `count (u16) { id
-/// heartbeat last_gc_version max_version }`.
+/// Finds the entry of `server` in the serialized chitchat digest that it sent, and returns the ID of its
+/// newest generation and the highest version of its gossip values. The format is `count (u16) { id heartbeat
+/// last_gc_version max_version }`.
 fn parse_sender_version(server: &str, digest: &[u8]) -> Option<(ChitchatId, Version)> {
     let mut rest = digest;
     let mut newest = None::<(ChitchatId, Version)>;
@@ -85,8 +86,8 @@ fn parse_sender_version(server: &str, digest: &[u8]) -> Option<(ChitchatId, Vers
     newest
 }
 
-/// Marks the next version of server `id`'s values as already received. Returns `false` if the engine does not
-/// know the server.
+/// Marks the next version of server `id`'s gossip values as already received, so that a value too long to
+/// transmit no longer blocks later ones. Returns `false` if the engine does not know the server.
 fn skip_version(engine: &mut Chitchat, id: &ChitchatId) -> bool {
     let Some(state) = engine.node_state(id) else { return false };
     let (max_version, gc_version) = (state.max_version(), state.last_gc_version());

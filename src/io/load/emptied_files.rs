@@ -57,7 +57,8 @@ impl FileEmptiness {
         self.0.get(path).is_some_and(|has_content| *has_content)
     }
 
-    /// Returns an error for each file that is now empty and for which `had_content` returns `true`.
+    /// Returns an error for each configuration file that is now empty although `had_content` says that it was
+    /// not before, as may happen after a failed copy.
     pub(super) fn report_emptied_files(&self, had_content: impl Fn(&Path) -> bool) -> Vec<Diagnostic> {
         let emptied = self.0.iter().filter(|(path, has_content)| !**has_content && had_content(path));
         let emptied = emptied.map(|(path, _)| {

@@ -94,13 +94,13 @@ impl FileStamps {
         stamps
     }
 
-    /// Returns the first path that differs from `earlier`, if any. Ignores changes of a working tree's
-    /// commit.
+    /// Returns the first recorded file or directory whose size, timestamps or listing differ from `earlier`,
+    /// if any. Ignores changes of a git working tree's commit.
     pub fn first_changed_path(&self, earlier: &FileStamps) -> Option<&Path> {
         self.changed_paths(earlier).next()
     }
 
-    /// Returns all paths that differ from `earlier`.
+    /// Returns all recorded files and directories whose size, timestamps or listing differ from `earlier`.
     pub fn changed_paths(&self, earlier: &FileStamps) -> impl Iterator<Item = &Path> {
         let files = self.files.iter().filter(|(path, stamp)| earlier.files.get(*path) != Some(stamp));
         let directories =
@@ -108,7 +108,8 @@ impl FileStamps {
         files.map(|(path, _)| &**path).chain(directories.map(|(path, _)| &**path))
     }
 
-    /// Returns whether git is currently modifying one of the enclosing working trees.
+    /// Returns whether git is currently modifying a working tree that contains the recorded configuration
+    /// files, judging by a recent lock file.
     pub fn is_git_busy(&self, now: SystemTime) -> bool {
         self.git_directories().iter().any(|git_dir| {
             let lock_mtime =
@@ -117,7 +118,7 @@ impl FileStamps {
         })
     }
 
-    /// Returns the git directories of the enclosing working trees.
+    /// Returns the git directories of the working trees that contain the recorded configuration files.
     fn git_directories(&self) -> BTreeSet<PathBuf> {
         let parents = self.files.keys().filter_map(|path| path.parent());
         let directories: BTreeSet<&Path> =

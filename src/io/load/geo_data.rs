@@ -226,7 +226,8 @@ impl ActiveGeoSources {
         }))
     }
 
-    /// Builds the location table for all addresses. Reads the databases in full.
+    /// Builds the table that maps every IP address to a location, from the GeoIP databases and geofeeds in
+    /// use. Reads the databases in full.
     ///
     /// # Errors
     /// Same as [`ActiveGeoSources::lookup_vicinity`].
@@ -237,8 +238,8 @@ impl ActiveGeoSources {
         Ok(LocationTable::from_sources(&databases, &geofeeds))
     }
 
-    /// Returns the location table if that is possible without loading a large database into memory: from the
-    /// cache in `state_dir`, or else by merging small sources.
+    /// Returns the address-to-location table if that is possible without loading a large GeoIP database into
+    /// memory: from the cache in `state_dir`, or else by merging small databases and the geofeeds.
     pub fn location_table_if_cheap(&self, state_dir: &Path) -> Option<LocationTable> {
         let checksums: Vec<u64> = self.databases.iter().map(|file| file.checksum).collect();
         let is_small =

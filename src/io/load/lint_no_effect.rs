@@ -88,7 +88,8 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
     }
 }
 
-/// Returns whether a rule lists subdivisions and all of them are missing from the built-in region table.
+/// Returns whether a policy rule matches clients by country subdivision (such as a state or province), and
+/// all subdivisions that it lists are missing from the built-in region table.
 fn has_only_unknown_subdivisions(client_match: &ClientMatch) -> bool {
     !client_match.subdivisions.is_empty()
         && client_match.subdivisions.iter().all(|code| subdivision_point(*code).is_none())
@@ -158,8 +159,8 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
     }
 }
 
-/// Returns the minimum weight at which the node at index `node` appears in some answer, or `None` if no
-/// weight is enough.
+/// Returns the minimum weight at which the cluster's node at index `node` appears in some DNS answer, or
+/// `None` if no weight is enough. `kind` gives the IP family and the number of addresses per answer.
 fn min_effective_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> {
     let mut trial = cluster.clone();
     let mut is_in_rotation = |weight: u32| {

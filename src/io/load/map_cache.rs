@@ -166,7 +166,8 @@ impl MapCache {
         cache.databases = Some(databases.to_vec());
     }
 
-    /// Drops the cached information for a database whose contents turned out to have changed.
+    /// Drops the cached checksum and build time of the GeoIP database at `path`, whose contents turned out to
+    /// have changed.
     fn invalidate_database(&self, path: &Path) {
         if let Some(databases) = &mut lock_ignore_poison(&self.state).databases {
             databases.retain(|info| info.read.path != path);
@@ -174,7 +175,8 @@ impl MapCache {
     }
 }
 
-/// Reads `databases.json`. Returns `None` if it is missing or invalid.
+/// Reads the cached checksums and build times of the GeoIP databases from `databases.json`. Returns `None` if
+/// the file is missing or invalid.
 fn read_database_index(state_dir: &Path) -> Option<Vec<CachedDatabaseInfo>> {
     serde_json::from_slice(&read_cache_file(&state_dir.join(CACHE_DIR).join(DATABASES_FILE)).ok()?).ok()
 }
@@ -212,7 +214,7 @@ impl CachedDatabaseInfo {
         }
     }
 
-    /// Returns whether the file still has the same contents. Reads the whole file.
+    /// Returns whether the GeoIP database file still matches its cached checksum. Reads the whole file.
     fn verify_checksum(&self) -> io::Result<bool> {
         let mut file = File::open(&self.read.path)?;
         let (mut hasher, mut len, mut chunk) = (crc32fast::Hasher::new(), 0, vec![0; CHUNK_BYTES]);
@@ -248,7 +250,8 @@ pub(super) fn geo_fingerprint_from_checksums(
     hasher.finish()
 }
 
-/// Reads the cached location table for the sources with this fingerprint.
+/// Reads the address-to-location table from the disk cache. `geo_fingerprint` is the hash of the GeoIP
+/// databases and geofeeds that it must have been built from.
 pub(super) fn read_cached_locations(state_dir: &Path, geo_fingerprint: u64) -> Option<LocationTable> {
     read_checksummed(
         &cache_file_path(state_dir, geo_fingerprint.into(), LOCATIONS_EXTENSION),

@@ -75,6 +75,8 @@ struct SynthesizedNames<'l> {
 }
 
 impl<'l> SynthesizedNames<'l> {
+    /// Collects the names that the server may answer for without a zone file record: services, generated
+    /// names such as ACME challenges, and the subtrees of their wildcards and of dynamic zones.
     fn new(validated: &'l ValidatedConfig) -> SynthesizedNames<'l> {
         let challenges = validated.parts.zones.iter().flat_map(|zone| &zone.challenges);
         let generated = challenges.map(|challenge| &challenge.owner).chain(&validated.exposed_names);

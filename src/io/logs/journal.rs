@@ -60,6 +60,7 @@ impl Write for JournalSocket {
 pub(super) struct JournalLayer(NonBlocking);
 
 impl JournalLayer {
+    /// Creates a tracing layer that sends log events to journald through `writer`.
     pub(super) fn new(writer: NonBlocking) -> JournalLayer {
         JournalLayer(writer)
     }

@@ -30,7 +30,8 @@ struct CapturedOutput {
     stderr: Vec<u8>,
 }
 
-/// Runs the program with `input` on stdin, and derives the delivery result from its exit status and output.
+/// Delivers an alert notification by running the configured program with `input` on stdin. The program's exit
+/// status and output determine the result.
 pub(super) async fn deliver_via_program(
     config: &ExecReceiverConfig,
     input: String,
@@ -119,7 +120,8 @@ async fn run_program(
     status.ok().transpose().map_err(|error| to_error("cannot be waited for", error))
 }
 
-/// Builds the command with a minimal environment, piped standard streams and its own process group.
+/// Builds the command that runs an alert receiver's `program`, with a minimal environment, piped standard
+/// streams and its own process group.
 fn build_command(program: &str, config: &ExecReceiverConfig) -> Command {
     let mut command = std::process::Command::new(program);
     command.args(config.command.iter().skip(1).map(|arg| &arg.0));

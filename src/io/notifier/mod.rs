@@ -175,6 +175,7 @@ impl DeliveryQueue {
         }
     }
 
+    /// Locks the queue of undelivered notifications, ignoring lock poisoning.
     fn lock_queue(&self) -> MutexGuard<'_, NotificationQueue> {
         lock_ignore_poison(&self.queue)
     }
@@ -258,6 +259,7 @@ struct RetryBackoff {
 }
 
 impl RetryBackoff {
+    /// Creates a backoff with no failures yet for the notification destination `name`.
     fn new(name: &Arc<str>) -> RetryBackoff {
         RetryBackoff { name: Arc::clone(name), failure_count: 0 }
     }

@@ -28,8 +28,8 @@ impl SecretRedactor {
         SecretRedactor::new(secrets)
     }
 
-    /// Collects the secrets of a program: its `env_file` values except short ones such as `1`, and arguments
-    /// that look like secrets.
+    /// Creates a redactor for the output of a program that delivers alerts. It masks the program's `env_file`
+    /// values, except short ones such as `1`, and arguments that look like secrets.
     pub(super) fn for_program(config: &ExecReceiverConfig) -> SecretRedactor {
         let values = config.environment.iter().map(|(_, value)| &*value.0).filter(|value| value.len() >= 4);
         let args = config.command.iter().skip(1).flat_map(|arg| arg.0.split(['/', '=', ' ', '"', '\'']));

@@ -83,8 +83,8 @@ pub(super) fn classify_response(
     })
 }
 
-/// Describes the first requirement in `expect` that the body does not meet. `json` is the parsed body, or
-/// null if it is not JSON.
+/// Describes the first of the operator's success criteria in `expect` that an alert receiver's response
+/// `body` does not meet, if any. `json` is the parsed body, or null if it is not JSON.
 pub(super) fn find_unmet_expectation(expect: &DeliveryCriteria, body: &str, json: &Value) -> Option<String> {
     if let Some(text) = expect.body.as_ref().filter(|text| !body.contains(*text)) {
         return Some(format!("`{text}` is missing"));

@@ -55,7 +55,8 @@ pub(super) async fn probe_agent(
     Ok(())
 }
 
-/// Reads up to the first CR or LF.
+/// Reads an HAProxy agent-check's status line, up to the first CR or LF. Fails if the line is too long or the
+/// connection closes first.
 async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, ProbeError> {
     let mut line = Vec::with_capacity(MAX_LINE_BYTES);
     loop {

@@ -23,7 +23,8 @@ pub(super) fn write_string(body: &mut Vec<u8>, text: &str) {
     write_length_prefixed(body, text);
 }
 
-/// Appends `text` with a two-byte length prefix and no type marker. Truncates text that is too long.
+/// Appends `text` as an AMF0 string with a two-byte length prefix and no type marker. Truncates text that is
+/// too long.
 pub(super) fn write_length_prefixed(body: &mut Vec<u8>, text: &str) {
     let length = u16::try_from(text.len()).unwrap_or(u16::MAX);
     body.extend(length.to_be_bytes());
@@ -42,7 +43,7 @@ pub(super) fn read_length_prefixed(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
 }
 
-/// Searches `body` for the property `name` and returns its string value.
+/// Searches the AMF0-encoded `body` of an RTMP command for the property `name`, and returns its string value.
 pub(super) fn find_string_property(body: &[u8], name: &str) -> Option<String> {
     let mut pattern = Vec::new();
     write_length_prefixed(&mut pattern, name);

@@ -49,7 +49,8 @@ impl SharedCheckState {
         }
     }
 
-    /// Generates a key for an SRT stream, wrapped with the check's passphrase.
+    /// Generates a random encryption key for an SRT test stream, wrapped (encrypted) with the health check's
+    /// passphrase.
     pub(super) fn generate_stream_key(&self, passphrase: &str) -> Result<StreamKey, ProbeError> {
         let salt = super::random_bytes()?;
         self.wrapping_key.get_or_init(|| WrappingKey::new(passphrase, salt)).generate_stream_key()
@@ -71,7 +72,7 @@ impl SharedCheckState {
         &self.icmp_sockets
     }
 
-    /// Returns the concurrency limits for the check's commands.
+    /// Returns the limits on how many commands of this `exec` health check may run concurrently.
     pub(super) fn command_slots(&self) -> &exec::CommandSlots {
         &self.command_slots
     }

@@ -62,7 +62,8 @@ impl ProbeDeadline {
         ProbeDeadline { connected_timeout: timeout, ..self }
     }
 
-    /// Records that the probe has connected, which switches to the connected timeout.
+    /// Records that the probe has connected, which switches the deadline to the longer timeout for connected
+    /// probes.
     pub(super) fn mark_connected(&self) {
         self.is_connected.store(true, Relaxed);
     }

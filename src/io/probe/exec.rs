@@ -140,8 +140,8 @@ fn local_error(message: &str) -> ProbeError {
     ProbeError::Local(super::error::sanitize_line(message.trim_end_matches([' ', ':'])))
 }
 
-/// Runs the command and returns its exit status. Dropping the future kills the whole process group; `output`
-/// retains what was captured.
+/// Runs an `exec` health check's command and returns its exit status. Dropping the future kills the whole
+/// process group; `output` retains what was captured.
 async fn run_command(
     spec: &ProbeSpec,
     check: &ExecCheck,
@@ -177,7 +177,8 @@ fn expand_variables(argument: &str, variables: &[(&str, String)]) -> String {
     variables.iter().fold(argument.into(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
 }
 
-/// Builds the check's command for a target, with a minimal environment and expanded arguments.
+/// Builds an `exec` health check's command for the probed address in `spec`, with a minimal environment and
+/// with the `${NAME}` variables in its arguments expanded.
 fn build_command(spec: &ProbeSpec, check: &ExecCheck) -> Command {
     let variables = target_variables(spec);
     let mut args = check.command.iter();
@@ -191,8 +192,9 @@ fn build_command(spec: &ProbeSpec, check: &ExecCheck) -> Command {
     Command::from(command)
 }
 
-/// Returns the names and values of [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES) for a target. A
-/// missing port is an empty string.
+/// Returns the names and values of the variables that tell an `exec` health check's command what to probe,
+/// such as `TARGET`, `PORT` and `NODE` (see
+/// [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES)). A missing port is an empty string.
 fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
     let port = spec.probe_addr.port();
     let values = [

@@ -28,6 +28,7 @@ enum FlvParseState {
 }
 
 impl FlvTagCounter {
+    /// Creates a counter of audio and video tags, positioned at the start of an FLV stream.
     pub(super) fn new() -> FlvTagCounter {
         FlvTagCounter {
             state: FlvParseState::FileHeader,

@@ -25,7 +25,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct GracefulCloser(Mutex<Option<(Instant, u32)>>);
 
 impl GracefulCloser {
-    /// Closes a connection in the background, or resets it if the rate limit is exceeded.
+    /// Closes a probe's TCP connection gracefully in the background, or resets it if the limit of graceful
+    /// closes per second is exceeded.
     pub(super) fn close(&self, mut stream: TcpStream) {
         if !self.try_acquire(Instant::now()) {
             // If the option cannot be set, the connection is closed gracefully anyway.

@@ -116,7 +116,7 @@ fn validate_grpc_status(status: usize, headers: &HeaderMap, check: &GrpcCheck) -
     Err(ProbeError::at_layer(LAYER, reason))
 }
 
-/// Encodes a HealthCheckRequest, whose field 1 is the service name.
+/// Encodes a gRPC HealthCheckRequest in protobuf. Its field 1 is the service name.
 fn encode_request(service: &str) -> Vec<u8> {
     if service.is_empty() {
         return Vec::new();

@@ -109,7 +109,7 @@ fn playlist_age(headers: &HeaderMap) -> Duration {
     modified.and_then(|(date, modified)| date.duration_since(modified).ok()).unwrap_or_default()
 }
 
-/// Parses a playlist, and reports invalid content as a target failure.
+/// Parses an HLS playlist, and reports invalid content as a failure of the probed node.
 fn parse_or_fail(text: &[u8]) -> Result<HlsPlaylist<'_>, ProbeError> {
     hls_playlist::parse_playlist(text).map_err(|reason| ProbeError::at_layer(LAYER, reason))
 }

@@ -27,7 +27,7 @@ pub(super) struct MediaPlaylist {
 }
 
 impl MediaPlaylist {
-    /// Returns the sequence number of the next segment.
+    /// Returns the media sequence number of the next segment that will be added to this HLS playlist.
     pub(super) fn next_sequence(&self) -> u64 {
         self.sequence.saturating_add(self.segments)
     }

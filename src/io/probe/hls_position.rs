@@ -34,7 +34,7 @@ struct ObservedPosition {
 }
 
 impl PositionTracker {
-    /// Returns whether no probe has observed the playlist yet.
+    /// Returns whether the live HLS playlist has not yet been seen by any probe.
     pub(super) fn is_unobserved(&self) -> bool {
         self.newest.is_none()
     }

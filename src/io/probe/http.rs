@@ -65,8 +65,8 @@ fn insert_secret_key(check: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<
     (path, check.headers.iter().map(|(name, value)| (name.clone(), secrets.substitute_key(value))).collect())
 }
 
-/// Returns how far the server's clock is ahead of ours, if that has changed or has not been reported
-/// recently.
+/// Returns how far the probed server's clock, from its `Date` header, is ahead of ours. Returns `None` for a
+/// cached response, or if about the same skew was reported recently.
 fn measure_clock_skew(headers: &HeaderMap, target_state: &TargetProbeState) -> Option<ProbeDetail> {
     if headers.contains_key(header::AGE) {
         return None; // A cached response has the `Date` of the original response.

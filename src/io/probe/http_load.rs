@@ -38,9 +38,9 @@ pub(super) fn load_from_headers(headers: &HeaderMap) -> Option<ProbeDetail> {
     load_detail(parse_orca_header(headers.get(ORCA_HEADER)?.to_str().ok()?)?)
 }
 
-/// Reads the load from the body of a successful response and adds it to `details`. The body may take as long
-/// as the probe has taken so far. If the load cannot be read, adds a warning instead; the probe still
-/// succeeds.
+/// Reads the load that a probed node reports in the body of a successful HTTP response, and adds it to
+/// `details`. The body may take as long to arrive as the probe has taken so far. If the load cannot be read,
+/// adds a warning instead; the probe still succeeds.
 pub(super) async fn collect_body_load(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
@@ -66,7 +66,8 @@ pub(super) async fn collect_body_load(
     details.extend(load.ok().flatten());
 }
 
-/// Reads the body and returns the raw value of the configured metric, or the reason why it is unavailable.
+/// Reads the body of a probe's HTTP response and returns the raw value of the load metric that `source`
+/// selects, or the reason why it is unavailable.
 async fn read_metric(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
@@ -101,7 +102,8 @@ fn update_rate(last: &mut Option<CounterSample>, current: CounterSample) -> Opti
     (current.value >= previous.value).then(|| (current.value - previous.value) / interval.as_secs_f64())
 }
 
-/// Wraps a utilization in a probe detail, unless it is negative or not finite.
+/// Converts the fraction of its capacity that a node reports as `used` into a load detail for the probe's
+/// result. Returns `None` if it is negative or not finite.
 fn load_detail(used: f64) -> Option<ProbeDetail> {
     (used.is_finite() && used >= 0.0).then_some(ProbeDetail::Load { used })
 }

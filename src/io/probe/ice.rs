@@ -32,7 +32,8 @@ pub(super) struct IceNonces {
     pub(super) tie_breaker: [u8; 8],
 }
 
-/// Sends a connectivity check to `address` and validates the response.
+/// Sends an ICE connectivity check (an authenticated STUN Binding request) to `address`, and validates the
+/// response.
 pub(super) async fn check_connectivity(
     address: SocketAddr,
     local: &IceCredentials,
@@ -48,7 +49,7 @@ pub(super) async fn check_connectivity(
     result.map_err(|reason| ProbeError::at_layer(LAYER, reason))
 }
 
-/// Builds the Binding request (RFC 8445 §7.1).
+/// Builds the STUN Binding request for an ICE connectivity check (RFC 8445 §7.1).
 fn build_request(local: &IceCredentials, remote: &IceCredentials, nonces: &IceNonces) -> Vec<u8> {
     let mut message =
         [&BINDING_REQUEST.to_be_bytes()[..], &[0, 0], &MAGIC_COOKIE, &nonces.transaction_id].concat();
@@ -74,7 +75,8 @@ fn append_attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
     set_length(message, 0);
 }
 
-/// Sets the header's length field to the size of the body plus `extra_len` bytes that will be appended.
+/// Sets the length field in a STUN message's header to the size of the body plus `extra_len` bytes that will
+/// be appended.
 fn set_length(message: &mut [u8], extra_len: usize) {
     let length = u16::try_from(message.len() - 20 + extra_len).unwrap_or(u16::MAX);
     message[2..4].copy_from_slice(&length.to_be_bytes());
@@ -90,8 +92,8 @@ fn compute_integrity(preceding: &[u8], password: &str) -> Hmac<Sha1> {
     mac
 }
 
-/// Validates a response, including its MESSAGE-INTEGRITY. Returns `None` if the datagram is not a response to
-/// our request.
+/// Validates the STUN response to an ICE connectivity check, including its MESSAGE-INTEGRITY. Returns `None`
+/// if the datagram is not a response to our request.
 fn validate_response(
     datagram: &[u8],
     remote: &IceCredentials,

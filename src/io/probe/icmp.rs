@@ -129,7 +129,8 @@ impl IcmpSocket {
         Ok(IcmpSocket { socket, pending, receive_task })
     }
 
-    /// Registers an expected reply with this token from the address `from`.
+    /// Registers that an ICMP echo reply with `token` as its payload is expected from the address `from`.
+    /// Returns a handle with which to wait for it.
     fn register_echo(&self, token: EchoToken, from: IpAddr) -> PendingReply<'_> {
         let (reply_tx, reply_rx) = oneshot::channel();
         lock_ignore_poison(&self.pending).insert(token, (from.to_canonical(), reply_tx));
@@ -156,7 +157,7 @@ impl Drop for PendingReply<'_> {
     }
 }
 
-/// Explains why the socket could not be opened, and what the operator can do about it.
+/// Explains why an ICMP socket could not be opened, and what the operator can do about it.
 fn describe_open_error(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::EACCES) => "no permission to send echoes: widen the sysctl \
@@ -206,8 +207,8 @@ fn internet_checksum(bytes: &[u8; ECHO_LEN]) -> u16 {
     !((folded & 0xFFFF) + (folded >> 16)) as u16
 }
 
-/// Returns the token if `bytes` is an echo reply. Raw IPv4 sockets also deliver the IP header, whose first
-/// nibble is 4.
+/// Returns the token that identifies our request if `bytes` is an ICMP echo reply. Raw IPv4 sockets also
+/// deliver the IP header, whose first nibble is 4.
 fn parse_reply_token(from: IpAddr, bytes: &[u8]) -> Option<EchoToken> {
     let (ip_header_len, reply_type) = match (from, bytes.first()?) {
         (IpAddr::V4(_), first) if first >> 4 == 4 => (usize::from(first & 0x0F) * 4, TYPES_V4.1),

@@ -92,7 +92,8 @@ struct ProbeContext<'p> {
 }
 
 impl ProbeContext<'_> {
-    /// Opens a TCP connection to the target.
+    /// Opens a TCP connection to the probed address, and sends the PROXY protocol header if the health check
+    /// uses one.
     async fn connect(&self) -> Result<TcpStream, ProbeError> {
         tcp::connect(self.spec.probe_addr, self.spec.check.proxy_protocol, &self.deadline).await
     }

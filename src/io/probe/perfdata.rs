@@ -39,8 +39,8 @@ fn split_first_entry(text: &str) -> Option<(String, &str, &str)> {
     Some((name, fields, rest))
 }
 
-/// Parses a quoted label whose opening quote is already removed; a doubled quote is a literal quote. Returns
-/// the label and the text after its `=`.
+/// Parses a quoted label in Nagios performance data, whose opening quote is already removed; a doubled quote
+/// is a literal quote. Returns the label and the text after its `=`.
 fn parse_quoted_label(text: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     let mut rest = text;

@@ -65,8 +65,8 @@ impl TargetResolver {
         Ok(resolver)
     }
 
-    /// Returns the target's next address in round-robin order, because clients receive all of them. Answers
-    /// are cached for their TTL.
+    /// Resolves a node's `hostname` and returns the address to probe next. Takes its addresses in round-robin
+    /// order, because clients receive all of them. DNS answers are cached for their TTL.
     pub(super) async fn next_address(
         &self,
         hostname: &NamedHost,
@@ -103,8 +103,9 @@ impl TargetResolver {
     }
 }
 
-/// Resolves the name and stores the result in `cache`. Errors are not stored, because a resolver also returns
-/// SERVFAIL when it gets no response itself.
+/// Resolves a probed node's `hostname` and stores its addresses, or the reason why it has no usable one, in
+/// `cache`. Lookup errors are returned instead of stored, because a resolver also returns SERVFAIL when it
+/// gets no response itself.
 async fn refresh_lookup(
     resolver: TokioResolver,
     hostname: NamedHost,

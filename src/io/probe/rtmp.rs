@@ -57,7 +57,8 @@ pub(super) struct RtmpSession<S> {
     secrets: CheckSecrets,
 }
 
-/// Performs the handshake, sends `connect` and waits for its result.
+/// Opens an RTMP session on `stream`: performs the handshake, sends the `connect` command and waits for its
+/// result.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     check: &RtmpCheck,
@@ -85,7 +86,7 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(session)
 }
 
-/// Completes the handshake, then closes the connection without sending a command.
+/// Completes the RTMP handshake, then closes the connection without sending a command.
 pub(super) async fn handshake_only(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<(), ProbeError> {
@@ -96,7 +97,8 @@ pub(super) async fn handshake_only(
     Ok(())
 }
 
-/// Sends C0 and C1, and reads S0, S1 and S2. Returns S1, which the caller must echo as C2.
+/// Starts the RTMP handshake: sends C0 and C1, and reads S0, S1 and S2. Returns S1, which the caller must
+/// echo as C2.
 async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<Vec<u8>, ProbeError> {
     let to_error = |error| ProbeError::from_io("handshake", &error);
     let mut c0_c1 = vec![0; 1 + HANDSHAKE_LEN];
@@ -288,8 +290,8 @@ pub(super) fn parse_status_code(message: &RtmpMessage) -> Option<String> {
         .and_then(|(.., values)| find_string_property(values, "code"))
 }
 
-/// Returns the command's result values or its rejection, or `None` if `message` is not the response to
-/// transaction `expected_id`.
+/// Parses the server's response to an RTMP command into the encoded result values, or an error if it was
+/// rejected. Returns `None` if `message` is not the response to transaction `expected_id`.
 fn parse_command_result(
     message: &RtmpMessage,
     command_name: &str,

@@ -60,7 +60,7 @@ async fn request_and_await_media<S: AsyncRead + AsyncWrite + Unpin>(
     Err(ProbeError::at_layer(LAYER, "64 KiB received, and neither audio nor video"))
 }
 
-/// Returns whether a message holds audio or video frames, based on its type and first bytes. Decoder
+/// Returns whether an RTMP message holds audio or video frames, based on its type and first bytes. Decoder
 /// configurations do not count.
 pub(super) fn is_media(kind: u8, body: &[u8]) -> bool {
     let Some((first, rest)) = body.split_first() else { return false };

@@ -113,7 +113,8 @@ async fn confirm_without_ping<S: AsyncRead + AsyncWrite + Unpin + Send + 'static
         .ok_or_else(|| stream_not_read_error(deadline))?
 }
 
-/// Returns the failure for a server that accepted the stream but did not read it by the deadline.
+/// Returns the probe failure for an RTMP server that accepted the published test stream but did not read it
+/// by the deadline.
 fn stream_not_read_error(deadline: &ProbeDeadline) -> ProbeError {
     ProbeError::at_layer(LAYER, format!("the stream started, and the server did not read it {deadline}"))
 }
@@ -131,7 +132,8 @@ async fn expect_message<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Ends the stream in a background task, so that the probe does not wait for the server to close.
+/// Ends the published RTMP test stream by sending `end_commands` in a background task, so that the probe does
+/// not wait for the server to close.
 fn finish_in_background<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut session: RtmpSession<S>,
     end_commands: Vec<u8>,
@@ -228,7 +230,7 @@ fn encode_media(stream_id: u32) -> Vec<u8> {
     [encode_message(4, DATA_AMF0, stream_id, &metadata), video.concat(), encode_ping()].concat()
 }
 
-/// Encodes a PingRequest user control message.
+/// Encodes an RTMP PingRequest user control message.
 fn encode_ping() -> Vec<u8> {
     encode_message(2, USER_CONTROL, 0, &PING_REQUEST)
 }

@@ -213,8 +213,9 @@ impl ProbeRunner {
         work
     }
 
-    /// Processes the finished task `first` and any others that are ready, up to [`MAX_RESULTS_PER_BATCH`] in
-    /// total.
+    /// Passes the results of the finished probe task `first` and of any others that are ready to the
+    /// scheduler, up to [`MAX_RESULTS_PER_BATCH`] in total. Returns the scheduler actions to execute and the
+    /// probe details to publish.
     fn collect_finished(&mut self, first: Result<(Id, FinishedProbe), JoinError>) -> PendingWork {
         let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
         self.record_finished(first, now, &mut work);

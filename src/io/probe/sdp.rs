@@ -25,8 +25,8 @@ pub(super) struct SdpAnswer {
     pub(super) candidates: Vec<SocketAddr>,
 }
 
-/// Builds an offer to send Opus audio and H.264 video, as an encoder would. `fingerprint` need not match a
-/// certificate, because the probe ends before DTLS starts.
+/// Builds a WebRTC SDP offer to send Opus audio and H.264 video, as an encoder would. `fingerprint` need not
+/// match a certificate, because the probe ends before DTLS starts.
 pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> String {
     let fingerprint: Vec<String> = fingerprint.iter().map(|byte| format!("{byte:02X}")).collect();
     let transport = format!(
@@ -55,7 +55,8 @@ pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> Str
     text
 }
 
-/// Parses the candidates and the first credentials in an answer. All media are bundled, so one set is enough.
+/// Parses the ICE candidates and the first ICE credentials in a WebRTC SDP answer. All media are bundled, so
+/// one set of credentials is enough.
 pub(super) fn parse_answer(text: &[u8]) -> Result<SdpAnswer, &'static str> {
     let text = str::from_utf8(text).map_err(|_| "the answer is not UTF-8")?;
     let (mut ufrag, mut password, mut candidates) = (None, None, Vec::new());
@@ -76,8 +77,8 @@ pub(super) fn parse_answer(text: &[u8]) -> Result<SdpAnswer, &'static str> {
     Ok(SdpAnswer { credentials: IceCredentials { ufrag, password }, candidates })
 }
 
-/// Parses `foundation component transport priority address port …` (RFC 8839 §5.1). Returns `None` if the
-/// candidate is not UDP or uses a hostname.
+/// Parses the address and port from an SDP ICE candidate: `foundation component transport priority address
+/// port …` (RFC 8839 §5.1). Returns `None` if the candidate is not UDP or uses a hostname.
 fn parse_candidate(value: &str) -> Option<SocketAddr> {
     let mut fields = value.split_ascii_whitespace();
     let transport = fields.nth(2)?;

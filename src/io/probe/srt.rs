@@ -221,8 +221,8 @@ fn parse_conclusion_reply(bytes: &[u8], socket_id: u32) -> Option<HandshakeReply
     parse_handshake(bytes, socket_id).filter(|reply| reply.kind != INDUCTION)
 }
 
-/// Maps a rejection code to a probe result. It is a success if the check accepts rejections, unless the
-/// listener's backlog is full.
+/// Maps the code with which an SRT listener rejected the handshake to a probe result. It is a success if the
+/// health check accepts rejections, unless the listener's backlog is full.
 fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
     match check.on_reject {
         SrtRejectPolicy::Pass if code != BACKLOG_FULL => Ok(()),
@@ -234,7 +234,7 @@ fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
     }
 }
 
-/// Builds a handshake packet for the listener at `peer`, followed by the encoded `extensions`.
+/// Builds an SRT handshake packet for the listener at `peer`, followed by the encoded `extensions`.
 fn build_handshake(
     [version, kind, cookie]: [u32; 3],
     extension_field: u16,
@@ -272,33 +272,35 @@ fn build_shutdown(socket_id: u32) -> Vec<u8> {
     [build_control_header(TYPE_SHUTDOWN, socket_id), vec![0; 4]].concat()
 }
 
-/// Builds the stream ID extension. `check` limits the ID to 512 bytes.
+/// Builds the SRT handshake extension that carries the stream ID. Configuration validation limits the ID to
+/// 512 bytes.
 fn build_stream_id_extension(streamid: &str) -> Vec<u8> {
     let mut text = streamid.as_bytes().to_vec();
     text.resize(text.len().next_multiple_of(4), 0);
     build_extension(SID, &swap_word_bytes(&text))
 }
 
-/// Builds a handshake extension. The length of `content` must be a multiple of four bytes.
+/// Builds an SRT handshake extension of type `kind`. The length of `content` must be a multiple of four
+/// bytes.
 fn build_extension(kind: u16, content: &[u8]) -> Vec<u8> {
     let word_count = u16::try_from(content.len() / 4).unwrap_or(u16::MAX);
     [&kind.to_be_bytes()[..], &word_count.to_be_bytes(), content].concat()
 }
 
-/// Returns whether the extensions include key material. A four-byte KMRSP is an error code from the listener
-/// instead.
+/// Returns whether the extensions of an SRT handshake reply include encryption key material (KMRSP). A
+/// four-byte KMRSP is an error code from the listener instead.
 fn has_key_material(extensions: &[u8]) -> bool {
     find_extension(extensions, KMRSP).is_some_and(|content| content.len() > 4)
 }
 
-/// Returns the listener's receive latency, from the upper half of the third word of HSRSP, or zero if it is
-/// missing.
+/// Returns the SRT listener's receive latency, from the upper half of the third word of its handshake
+/// response (HSRSP) extension, or zero if that is missing.
 fn parse_latency(extensions: &[u8]) -> Duration {
     let latency_field = find_extension(extensions, HSRSP).and_then(|content| content.get(8..)?.first_chunk());
     Duration::from_millis(latency_field.map_or(0, |ms| u16::from_be_bytes(*ms).into()))
 }
 
-/// Returns the content of the first extension of type `kind`.
+/// Returns the content of the first SRT handshake extension of type `kind`.
 fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     while let Some(([a, b, c, d], rest)) = extensions.split_first_chunk() {
         let word_count = usize::from(u16::from_be_bytes([*c, *d]));
@@ -316,7 +318,7 @@ fn swap_word_bytes(bytes: &[u8]) -> Vec<u8> {
     bytes.chunks(4).flat_map(|group| group.iter().rev().copied()).collect()
 }
 
-/// Parses a handshake packet. Returns `None` unless it is addressed to `socket_id`.
+/// Parses an SRT handshake packet. Returns `None` unless it is addressed to `socket_id`.
 fn parse_handshake(bytes: &[u8], socket_id: u32) -> Option<HandshakeReply> {
     let (bytes, extensions) = bytes.split_first_chunk::<HANDSHAKE_LEN>()?;
     let read_u32 = |offset: usize| {

@@ -33,14 +33,15 @@ pub(super) struct StreamKey {
 }
 
 impl WrappingKey {
-    /// Derives the key from a passphrase and a random salt.
+    /// Derives the key that encrypts SRT stream keys from a passphrase and a random salt, with PBKDF2.
     pub(super) fn new(passphrase: &str, salt: [u8; 8]) -> WrappingKey {
         let mut key = [0; 16];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, PBKDF2_ROUNDS, &salt, passphrase.as_bytes(), &mut key);
         WrappingKey { salt, key }
     }
 
-    /// Generates a random stream key and wraps it (RFC 3394).
+    /// Generates a random encryption key for an SRT stream, and wraps (encrypts) it with this key for sending
+    /// to the listener (RFC 3394).
     pub(super) fn generate_stream_key(&self) -> Result<StreamKey, ProbeError> {
         let (mut salt, key): ([u8; 16], [u8; 16]) = (super::random_bytes()?, super::random_bytes()?);
         salt[8..].copy_from_slice(&self.salt);
@@ -58,7 +59,8 @@ impl std::fmt::Debug for WrappingKey {
 }
 
 impl StreamKey {
-    /// Encrypts the payload of the data packet with this sequence number (§6.1.2).
+    /// Encrypts in place the payload of the SRT data packet with this sequence number (draft-sharabayko-srt
+    /// §6.1.2).
     pub(super) fn encrypt(&self, sequence: u32, payload: &mut [u8]) {
         let salt = u128::from_be_bytes(self.salt) & !0xFFFF;
         let counter = (salt ^ u128::from(sequence) << 16).to_be_bytes();

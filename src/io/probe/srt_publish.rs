@@ -147,7 +147,8 @@ impl SrtSender<'_> {
         }
     }
 
-    /// Returns the sequence number of data packet number `index`.
+    /// Returns the SRT sequence number of the stream's data packet number `index`: the initial sequence
+    /// number plus `index`, wrapping around.
     fn sequence_number(&self, index: u32) -> u32 {
         self.initial_sequence.wrapping_add(index) & SEQUENCE_MASK
     }
@@ -181,7 +182,7 @@ impl SrtSender<'_> {
     }
 }
 
-/// Returns the failure for a server that accepted the connection and then shut it down.
+/// Returns the probe failure for an SRT server that accepted the connection and then shut it down.
 fn shutdown_error() -> ProbeError {
     ProbeError::at_layer(LAYER, "accepted, then shut down: does the server let the probe publish?")
 }

@@ -44,15 +44,16 @@ fn secret_candidates(argument: &str) -> Vec<&str> {
     parts
 }
 
-/// Returns whether `text` is long enough to be a secret, not counting its variables. Absolute paths are
-/// exempt, because errors about missing files need them.
+/// Returns whether `text`, from the arguments of a health check's command, is long enough to be a secret, not
+/// counting its `${NAME}` variables. Absolute paths are exempt, because errors about missing files need them.
 fn may_be_secret(text: &str) -> bool {
     let literal =
         EXEC_VARIABLES.iter().fold(text.to_owned(), |text, name| text.replace(&format!("${{{name}}}"), ""));
     literal.len() >= MIN_SECRET_LEN && !text.starts_with('/')
 }
 
-/// Masks the username and password if `token` contains a URL.
+/// Returns `token`, a word of a command's error output, with the username and password masked if it contains
+/// a URL.
 fn redact_userinfo(token: &str) -> String {
     let Some((scheme, rest)) = token.split_once("://") else { return token.into() };
     let authority = rest.split('/').next().unwrap_or(rest);

@@ -20,7 +20,8 @@ const XOR_MAPPED_ADDRESS: u16 = 0x0020;
 /// The transaction ID shared by a request and its response.
 type StunTransactionId = [u8; 12];
 
-/// Requests our address as the server sees it. Any valid address is a success.
+/// Probes the STUN server at `address` by requesting our own address as the server sees it. Any valid address
+/// is a success.
 pub(super) async fn probe_stun(address: SocketAddr, deadline: &ProbeDeadline) -> Result<(), ProbeError> {
     let transaction_id: StunTransactionId = super::random_bytes()?;
     let [high, low] = BINDING_REQUEST.to_be_bytes();
@@ -53,7 +54,7 @@ fn validate_response(bytes: &[u8], transaction_id: &StunTransactionId) -> Option
     })
 }
 
-/// Returns the value of the first attribute of type `kind` (§14).
+/// Returns the value of the first STUN attribute of type `kind` (RFC 8489 §14).
 fn find_attribute(mut bytes: &[u8], kind: u16) -> Option<&[u8]> {
     loop {
         let (head, rest) = bytes.split_first_chunk::<4>()?;
@@ -66,12 +67,13 @@ fn find_attribute(mut bytes: &[u8], kind: u16) -> Option<&[u8]> {
     }
 }
 
-/// Returns whether an attribute value is an IPv4 or IPv6 address with a port (§14.2).
+/// Returns whether the value of a STUN attribute is an IPv4 or IPv6 address with a port (RFC 8489 §14.2).
 fn is_valid_address(value: &[u8]) -> bool {
     matches!((value.get(1), value.len()), (Some(1), 8) | (Some(2), 20))
 }
 
-/// Formats the code and reason of an ERROR-CODE attribute (§14.8).
+/// Formats the code and reason of a STUN ERROR-CODE attribute (RFC 8489 §14.8). `value` is `None` if the
+/// error response has no such attribute.
 fn format_error_code(value: Option<&[u8]>) -> String {
     match value {
         Some([_, _, class, number, reason @ ..]) => {

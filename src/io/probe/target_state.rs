@@ -55,10 +55,11 @@ pub(super) struct InFlightEcho<'m> {
 }
 
 impl TargetProbeState {
-    /// Creates the state that is carried between probes of one address. `exec` commands count as hung, and
-    /// get a separate concurrency limit, after `fall` consecutive timeouts. So that they do not hold up those
-    /// of healthy addresses, they count as hung from the start if `tracker` says that the address is down,
-    /// and after one timeout if its health is unknown.
+    /// Creates the state that is carried between health probes of one address.
+    ///
+    /// After `fall` consecutive timeouts, the address's `exec` commands count as hung and get a separate
+    /// concurrency limit, so that they do not hold up those of healthy addresses. They count as hung from the
+    /// start if `tracker` says that the address is down, and after one timeout if its health is unknown.
     pub(super) fn new(
         tracker: Option<&VerdictTracker>,
         fall: u32,
@@ -108,13 +109,14 @@ impl TargetProbeState {
         (results.len() >= window).then(|| lost as f64 / results.len() as f64)
     }
 
+    /// Locks the record of which recent ICMP echo requests got a reply, ignoring lock poisoning.
     fn lock_echo_results(&self) -> MutexGuard<'_, VecDeque<bool>> {
         lock_ignore_poison(&self.echo_results)
     }
 }
 
 impl InFlightEcho<'_> {
-    /// Records that the reply arrived.
+    /// Records that the reply to this ICMP echo request arrived, so that it does not count as lost.
     pub(super) fn mark_replied(&mut self) {
         self.has_reply = true;
     }

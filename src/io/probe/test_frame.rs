@@ -66,22 +66,23 @@ pub(super) fn build_transport_stream() -> Vec<u8> {
     [table(0, PAT), table(PMT_PID, PMT), key_frame, repeat_frame].concat()
 }
 
-/// Returns a null packet (§2.4.3.3), which demultiplexers discard.
+/// Returns an MPEG-TS null packet (ISO/IEC 13818-1 §2.4.3.3), which demultiplexers discard.
 pub(super) fn build_null_packet() -> Vec<u8> {
     let mut packet = vec![0x47, 0x1F, 0xFF, 0x10];
     packet.resize(TS_PACKET_LEN, 0xFF);
     packet
 }
 
-/// Returns the header of a packet that starts a payload. `control_byte` holds the adaptation field control
-/// and the continuity counter.
+/// Returns the header of an MPEG-TS packet that starts a payload. `control_byte` holds the adaptation field
+/// control and the continuity counter.
 fn build_ts_header(pid: u16, control_byte: u8) -> [u8; 4] {
     let [high, low] = pid.to_be_bytes();
     [0x47, 0x40 | high, low, control_byte]
 }
 
-/// Returns a transport packet with one complete PES packet (§2.4.3.6) of these NAL units. Its adaptation
-/// field carries the PCR and pads the packet to full size.
+/// Returns an MPEG-TS packet with one frame of the test video: a complete PES packet (ISO/IEC 13818-1
+/// §2.4.3.6) of the H.264 `nal_units`. Its adaptation field carries `flags` and the program clock reference
+/// (PCR), and pads the packet to full size.
 fn build_frame_packet(continuity: u8, flags: u8, timestamp_ms: u32, nal_units: &[&[u8]]) -> Vec<u8> {
     let ticks = timestamp_ms * 90;
     let with_marker_bit = |bits: u32| ((bits << 1 | 1) as u16).to_be_bytes();

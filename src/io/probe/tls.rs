@@ -160,6 +160,7 @@ fn is_certificate_expired(error: &io::Error) -> bool {
     matches!(cert_error, CertificateError::Expired | CertificateError::ExpiredContext { .. })
 }
 
+/// Returns the rustls error that an I/O error wraps, if any.
 fn downcast_rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }

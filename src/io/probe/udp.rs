@@ -87,7 +87,7 @@ impl UdpProbeSocket {
         self.socket.send(bytes).await.map(drop).map_err(|error| self.classify_error(&error))
     }
 
-    /// Classifies a socket error as a target failure or a local error.
+    /// Classifies a socket error as the fault of either the probed node or this server.
     fn classify_error(&self, error: &io::Error) -> ProbeError {
         tcp::classify_socket_error(error, self.peer)
     }

@@ -58,7 +58,8 @@ pub(super) async fn probe_whip(
     }
 }
 
-/// Posts an SDP offer, runs an ICE connectivity check against the answer's candidate, and ends the session.
+/// Probes a WHIP (WebRTC ingest) endpoint by starting a session: posts an SDP offer, runs an ICE connectivity
+/// check against the candidate address in the SDP answer, and ends the session.
 async fn probe_session(
     probe: &ProbeContext<'_>,
     check: &WhipCheck,
@@ -104,9 +105,9 @@ async fn probe_session(
     ice::check_connectivity(address, &local_credentials, &answer.credentials, &nonces, deadline).await
 }
 
-/// Returns the candidate at one of `target_ips`: the probed address, or the address in DNS responses. Other
-/// candidates are never contacted, because a malicious answer must not direct probes at a third party, and
-/// viewers would not be sent there either.
+/// Selects the ICE candidate of a WebRTC server that is at one of `target_ips`: the probed address, or the
+/// node's address in DNS responses. Other candidates are never contacted, because a malicious SDP answer must
+/// not direct probes at a third party, and viewers would not be sent there either.
 fn select_candidate(candidates: &[SocketAddr], target_ips: [IpAddr; 2]) -> Result<SocketAddr, ProbeError> {
     let find_by_ip = |ip: IpAddr| candidates.iter().find(|candidate| candidate.ip() == ip);
     target_ips.into_iter().find_map(find_by_ip).copied().ok_or_else(|| {

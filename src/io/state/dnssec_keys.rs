@@ -28,7 +28,7 @@ pub struct PrivateKeyFile {
     ctime: (i64, i64),
 }
 
-/// Lists all private key files, sorted by name.
+/// Lists the private DNSSEC key files of all zones in the state directory, sorted by name.
 ///
 /// # Errors
 /// Returns a message if the directory cannot be read.
@@ -126,7 +126,7 @@ fn require_owner_only(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes the public and private files of a key.
+/// Writes the public and private files of a DNSSEC key of the zone `origin` to the state directory.
 ///
 /// # Errors
 /// Fails on an I/O error.
@@ -153,21 +153,22 @@ pub struct DnssecKeyBundle {
 }
 
 impl DnssecKeyBundle {
-    /// Parses and validates both files, and returns the zone, the key and its timing metadata.
+    /// Parses and validates the key's public and private files, and returns the zone, the key and its timing
+    /// metadata.
     fn parse(&self) -> Result<(Name, DnssecKey, KeyTiming), String> {
         let (origin, public) = parse_public_key_file(&self.public)?;
         let (key, times) = parse_private_key_file(&self.private, public)?;
         Ok((origin, key, times))
     }
 
-    /// Returns whether both of the key's files are valid.
+    /// Returns whether the key's public and private files are both valid.
     pub fn is_valid(&self) -> bool {
         self.parse().is_ok()
     }
 }
 
-/// Reads all keys in the state directory. Includes corrupt keys, because other servers may have intact
-/// copies.
+/// Reads the public and private files of all DNSSEC keys in the state directory. Includes corrupt keys,
+/// because other servers may have intact copies.
 pub fn read_key_bundles(state_dir: &Path) -> Vec<DnssecKeyBundle> {
     let directory = state_dir.join(KEYS_DIR);
     let key = |listed: PrivateKeyFile| {
@@ -187,8 +188,8 @@ fn mtime_ms(path: &Path) -> Option<u64> {
     Some(duration_to_millis(fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?))
 }
 
-/// Writes a key received from another server, unless the local copy is at least as new. Returns whether it
-/// was written.
+/// Writes a DNSSEC key received from another server, unless the local copy is at least as new. Returns
+/// whether it was written.
 ///
 /// # Errors
 /// Returns a short reason if the key is invalid or cannot be written.
@@ -235,13 +236,13 @@ fn write_key_bundle(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<(), St
     result.map_err(|error| error.to_string())
 }
 
-/// Returns whether a path relative to the state directory is a key file.
+/// Returns whether a path relative to the state directory names a public or private DNSSEC key file.
 pub fn is_key_path(path: &str) -> bool {
     let name = path.strip_prefix(KEYS_DIR).and_then(|rest| rest.strip_prefix("/K"));
     name.is_some_and(|name| !name.contains('/') && (name.ends_with(".key") || name.ends_with(".private")))
 }
 
-/// Removes the files of a key.
+/// Removes the public and private files of a DNSSEC key of the zone `origin` from the state directory.
 ///
 /// # Errors
 /// Fails on an I/O error.

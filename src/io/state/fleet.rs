@@ -53,7 +53,8 @@ pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Resu
     write_json(directory, FLEET_STATE_FILE, state)
 }
 
-/// Reads the fleet credentials as JSON text. Returns `None` if the file does not exist.
+/// Reads this server's certificates and private keys for the fleet (the group of cooperating servers) as JSON
+/// text. Returns `None` if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -62,13 +63,14 @@ pub fn read_credentials(directory: &Path) -> Result<Option<String>, String> {
     read_text(&path).map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
-/// Writes the fleet credentials.
+/// Saves this server's certificates and private keys for the fleet (the group of cooperating servers), given
+/// as JSON text, to the state `directory`.
 pub fn write_credentials(directory: &Path, credentials: &str) -> io::Result<()> {
     write_atomically(directory, CREDENTIALS_FILE, credentials.as_bytes())
 }
 
-/// Reads the operator commands, each in the encoding that members exchange. The list is empty if the file
-/// does not exist.
+/// Reads the saved operator commands that apply to all servers of the fleet, such as overrides and pinned
+/// commits, each in the encoding that the servers exchange. The list is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.
@@ -76,7 +78,8 @@ pub fn read_fleet_commands(directory: &Path) -> Result<Vec<String>, String> {
     read_json(directory, FLEET_COMMANDS_FILE, "the other servers of the fleet still know them", Ok)
 }
 
-/// Writes the operator commands, each in the encoding that members exchange.
+/// Saves the operator commands that apply to all servers of the fleet, such as overrides and pinned commits,
+/// each in the encoding that the servers exchange.
 pub fn write_fleet_commands(directory: &Path, commands: &[impl AsRef<str>]) -> io::Result<()> {
     write_json(directory, FLEET_COMMANDS_FILE, &commands.iter().map(AsRef::as_ref).collect::<Vec<&str>>())
 }

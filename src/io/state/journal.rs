@@ -88,8 +88,8 @@ pub fn read_journal(directory: &Path) -> StoredJournal {
     stored
 }
 
-/// Replays the journal file into `stored`. Corrupt lines are skipped, and are reported in the error after all
-/// valid lines have been applied.
+/// Replays the journal of dynamic DNS record changes at `path` into `stored`. Corrupt lines are skipped, and
+/// are reported in the error after all valid lines have been applied.
 fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
     let metadata = match fs::metadata(path) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -222,8 +222,8 @@ fn file_identity(metadata: &Metadata) -> String {
     format!("{inode}-{}", created.unwrap_or_default().as_nanos())
 }
 
-/// Encodes batches of dynamic record changes as JSON lines for the journal. If `replica` (the source of this
-/// server's change IDs) is given, a line that records it comes first.
+/// Encodes batches of dynamic DNS record changes as JSON lines for the journal. If `replica` (the generator
+/// of unique IDs for this server's changes) is given, a line that records its state comes first.
 fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<String> {
     let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
     let mut text = replica
@@ -234,8 +234,8 @@ fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Res
     Ok(text)
 }
 
-/// Appends batches of dynamic record changes to the existing journal file and syncs them to disk. Pass
-/// `replica`, the source of this server's change IDs, if it is new.
+/// Appends batches of dynamic DNS record changes to the existing journal file and syncs them to disk. Pass
+/// `replica`, the generator of unique IDs for this server's changes, if it is new.
 pub fn append_to_journal(
     directory: &Path,
     replica: Option<DotIssuer>,
@@ -248,8 +248,9 @@ pub fn append_to_journal(
     result.inspect_err(|_| _ = file.set_len(size))
 }
 
-/// Atomically replaces the journal of dynamic records with `snapshot` (the full state) followed by the later
-/// changes in `deltas`. `server` is this server's fleet name, and `replica` is the source of its change IDs.
+/// Atomically replaces the journal of dynamic DNS records with `snapshot` (the full state) followed by the
+/// later changes in `deltas`. `server` is this server's name in the fleet, and `replica` is the generator of
+/// unique IDs for its changes.
 pub fn rewrite_journal(
     directory: &Path,
     server: &str,

@@ -213,6 +213,8 @@ struct StoredTarget {
 }
 
 impl StoredTarget {
+    /// Creates the on-disk form of a probed address's identity, `key`. `kind` is the type of its health
+    /// check, and `probe` is where the probes were sent.
     fn new(key: &TargetKey, kind: &str, probe: SocketAddr) -> StoredTarget {
         StoredTarget {
             cluster: key.cluster.to_string(),
@@ -224,6 +226,7 @@ impl StoredTarget {
         }
     }
 
+    /// Returns the key that identifies the probed address: its cluster, node, IP address and health check.
     fn to_key(&self) -> TargetKey {
         TargetKey {
             cluster: self.cluster.as_str().into(),

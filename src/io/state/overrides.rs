@@ -54,7 +54,8 @@ enum StoredOverrideKind {
     Up,
 }
 
-/// Returns a wall clock that reads `now` at `instant`.
+/// Returns a converter between monotonic instants and Unix time, given that `now` and `instant` are the same
+/// point in time.
 fn wall_clock(now: SystemTime, instant: Instant) -> WallClock {
     WallClock::new(instant, now.duration_since(UNIX_EPOCH).unwrap_or_default())
 }

@@ -23,7 +23,8 @@ pub fn write_parent_ds(directory: &Path, zones: &ParentDsExpiry) -> io::Result<(
     write_json(directory, PARENT_DS_FILE, &zones)
 }
 
-/// Reads the zones whose DS records validators may hold. The map is empty if the file does not exist.
+/// Reads which zones have DS records that validating resolvers may have cached, and until when. These zones
+/// must stay signed. The map is empty if the file does not exist.
 ///
 /// # Errors
 /// Returns a message if the file is unusable.

@@ -50,6 +50,7 @@ pub struct PlayerTotals {
 }
 
 impl PlayerTotals {
+    /// Adds the report counts and summed throughput of the video players in `other` to these totals.
     fn accumulate(&mut self, other: PlayerTotals) {
         self.reports += other.reports;
         self.measured += other.measured;
@@ -63,8 +64,8 @@ impl PlayerTotals {
 }
 
 impl PlayerStats {
-    /// Records a report from the player at address `player` that is using `cluster`. An implausible
-    /// throughput is ignored.
+    /// Counts a report from the video player at address `player` that it is playing from `cluster` with the
+    /// throughput `bits_per_sec`, by cluster and country. An implausible throughput is ignored.
     pub(super) fn record_report(
         &self,
         cluster: &Arc<str>,
@@ -114,7 +115,8 @@ impl PlayerStats {
         recent.collect()
     }
 
-    /// Writes the all-time totals as Prometheus metrics.
+    /// Writes the all-time totals of video players' reports and throughput, by cluster and country, as
+    /// Prometheus metrics.
     pub fn write_metrics(&self, text: &mut Exposition) {
         let series = lock_ignore_poison(&self.series).clone();
         let mut write = |name: &str, help: &str, value: &dyn Fn(&PlayerTotals) -> f64| {

@@ -185,6 +185,9 @@ enum IoEvent {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
+    /// Creates the state for serving DNS on an accepted TCP or TLS `stream`. `is_client_known` is `false` if
+    /// `endpoints` has a proxy's address instead of the client's own. All connections of a thread share
+    /// `responder`.
     pub(super) fn new(
         stream: S,
         endpoints: ExchangeEndpoints,
@@ -384,8 +387,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Ok((consumed, written))
     }
 
-    /// Queues a zone transfer and returns `None`. If there are too many, writes SERVFAIL to `buf` so that the
-    /// secondary retries, and returns its length.
+    /// Queues a zone transfer and returns `None`. If this connection or thread has too many, writes SERVFAIL
+    /// to `buf` so that the secondary retries, and returns its length. The reference count of
+    /// `transfer_permits` counts the thread's transfers.
     #[cold]
     fn queue_transfer(
         &mut self,

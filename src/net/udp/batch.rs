@@ -195,8 +195,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         }
     }
 
-    /// Clears the interface in each response's control message, so that routing chooses it. It may differ
-    /// from the query's.
+    /// Clears the network interface index in each response's `sendmmsg` control message, so that routing
+    /// chooses the outgoing interface. It may differ from the one on which the query arrived.
     fn clear_interfaces(&mut self) {
         for i in 0..self.response_count {
             // SAFETY: the kernel filled this header, since `i` is less than `received`.

@@ -190,8 +190,8 @@ impl BpfAssembler {
         self.emit_length_comparison(JGT_REG, len);
     }
 
-    /// Emits code that passes the frame to the kernel if the jump `condition` holds between `len` and the
-    /// frame's length.
+    /// Emits code that passes the frame to the kernel's network stack if the eBPF jump `condition` holds with
+    /// `len` on the left and the frame's length on the right.
     fn emit_length_comparison(&mut self, condition: u8, len: usize) {
         self.emit(MOV_REG, VALUE, FRAME, 0, 0);
         self.emit(ADD_IMM, VALUE, 0, 0, len as i32);

@@ -143,6 +143,7 @@ impl UdpFrame {
         end.max(MIN_FRAME_LEN)
     }
 
+    /// Returns the length of the frame's IPv4 or IPv6 header, which has no options or extension headers.
     #[inline]
     fn ip_header_len(&self) -> usize {
         if self.local.is_ipv4() { IPV4_HEADER_LEN } else { IPV6_HEADER_LEN }

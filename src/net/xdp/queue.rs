@@ -274,6 +274,8 @@ impl<'q> ListenerBatch<'q> {
 }
 
 impl DatagramBatch for ListenerBatch<'_> {
+    /// Returns the sender, length and writable buffer of query `index`. The response is written over the
+    /// query, and may be longer.
     #[inline]
     fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
         let QueryFrame { frame, datagram, .. } = &self.queries[index];
@@ -284,17 +286,20 @@ impl DatagramBatch for ListenerBatch<'_> {
         Some((datagram.peer.ip(), datagram.payload_len, buffer))
     }
 
+    /// Marks the first `len` bytes of the buffer of query `index` as the response to send.
     #[inline]
     fn commit_response(&mut self, index: usize, len: usize) {
         self.queries[index].response_len = Some(len);
     }
 
+    /// Copies `bytes` to the start of the buffer of query `index`.
     fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
         if let Some((_, _, buffer)) = self.query_mut(index) {
             buffer[..bytes.len()].copy_from_slice(bytes);
         }
     }
 
+    /// Returns the client and server addresses of query `index`.
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let datagram = &self.queries[index].datagram;
         Some(ExchangeEndpoints {
@@ -304,6 +309,8 @@ impl DatagramBatch for ListenerBatch<'_> {
         })
     }
 
+    /// Returns the packet info control message that makes a socket reply from the address to which query
+    /// `index` was sent.
     fn control_message(&self, index: usize) -> Box<[u8]> {
         build_pktinfo_message(self.queries[index].datagram.local.ip())
     }

@@ -97,18 +97,23 @@ impl ServerBackend {
 
 #[async_trait]
 impl AdminBackend for ServerBackend {
+    /// Returns the host names that the admin listener accepts in requests, besides IP addresses and
+    /// `localhost`.
     fn allowed_hosts(&self) -> &[String] {
         &self.allowed_hosts
     }
 
+    /// Returns the authenticator for admin API tokens.
     fn authenticator(&self) -> &TokenAuthenticator {
         &self.authenticator
     }
 
+    /// Returns the log of recent server events.
     fn events(&self) -> &Arc<EventLog> {
         self.context.stats.events()
     }
 
+    /// Collects the server, fleet and process metrics.
     fn metrics(&self) -> Exposition {
         let mut text = self.context.stats.render_metrics(&self.context.snapshot_cell.load(), Instant::now());
         if let Some(fleet) = self.handle.fleet.get() {
@@ -118,6 +123,7 @@ impl AdminBackend for ServerBackend {
         text
     }
 
+    /// Fails until the first health checks after startup have finished.
     fn check_ready(&self) -> Result<(), AdminError> {
         match self.context.snapshot_cell.load().is_warming_up {
             true => Err(AdminError::unavailable("the first probes have not ended yet")),
@@ -125,6 +131,7 @@ impl AdminBackend for ServerBackend {
         }
     }
 
+    /// Builds the `/status` response, including its fleet section.
     fn status(&self) -> ServerStatus {
         let fleet = self.handle.fleet.status_json();
         ServerStatus {
@@ -133,10 +140,12 @@ impl AdminBackend for ServerBackend {
         }
     }
 
+    /// Returns the status of the node health overrides (such as drains) that operators set at run time.
     fn overrides(&self) -> Vec<OverrideStatus> {
         self.context.stats.override_statuses(&self.context.snapshot_cell.load(), Instant::now())
     }
 
+    /// Returns the health check status of the nodes that match the selector `target`, or of all nodes.
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let resolve_target = |target| {
@@ -148,11 +157,13 @@ impl AdminBackend for ServerBackend {
         Ok(status::target_statuses(&snapshot, selector.as_ref(), Instant::now()))
     }
 
+    /// Returns the active compiled configuration as JSON.
     fn plan(&self) -> Value {
         let snapshot = self.context.snapshot_cell.load();
         snapshot.plan.to_json(snapshot.commit.as_ref())
     }
 
+    /// Explains which DNS answer the client and name in `request` would get, and why.
     fn explain(&self, request: &ExplainRequest) -> Result<AnswerExplanation, AdminError> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let sources = self.context.stats.geo_sources();
@@ -162,18 +173,23 @@ impl AdminBackend for ServerBackend {
             .map_err(AdminError::not_found)
     }
 
+    /// Computes the world map that shows which cluster serves each client location.
     fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError> {
         self.world_map.build_map(request)
     }
 
+    /// Returns the records added at run time, such as by DNS UPDATE, that match `query`.
     fn dynamic_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
         self.handle.updates.list_records(query)
     }
 
+    /// Returns the latest `count` audit log entries, oldest first.
     fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         self.context.audit_log.read_recent(count)
     }
 
+    /// Returns a page of the event history behind `steerdns report`, from this server or from the fleet peer
+    /// that `request` names.
     async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError> {
         let HistoryRequest { server, period, cursor } = request;
         match (server, self.handle.fleet.get()) {
@@ -185,10 +201,14 @@ impl AdminBackend for ServerBackend {
         }
     }
 
+    /// Returns the status of the latest drill (a simulated node failure). Passing its `id` also keeps it from
+    /// ending early.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
         self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
     }
 
+    /// Applies an operator's change request and records it in the audit log, even if the caller drops the
+    /// future.
     async fn apply_change(
         self: Arc<Self>,
         request: ChangeRequest,
@@ -199,10 +219,12 @@ impl AdminBackend for ServerBackend {
         task.await.unwrap_or_else(|_| Err(shutting_down()))
     }
 
+    /// Records in the audit log, under the name `action`, a change request that could not be parsed.
     async fn audit_malformed_change(&self, action: &'static str, audit: AuditContext, error: &AdminError) {
         self.context.audit_log.record(action, audit.actor, audit.params, Err(error.to_string())).await;
     }
 
+    /// Records the utilization that a node reported, for load balancing, and gossips it to the fleet.
     fn report_load(&self, report: &PushedLoad) -> Result<(), AdminError> {
         let (cluster, node) =
             record_load_report(report, &self.context.snapshot_cell.load().plan, &self.context.quality)?;

@@ -112,7 +112,8 @@ impl AlertInputs {
         }
     }
 
-    /// Records a rejected reload. `now` is Unix time.
+    /// Returns a copy of these inputs that reports a reload rejected with `diagnostics`, instead of any
+    /// reload awaiting confirmation. Consecutive rejections keep the time of the first. `now` is Unix time.
     pub(crate) fn with_rejected_reload(&self, diagnostics: &[Diagnostic], now: Duration) -> AlertInputs {
         let since = self.rejected_reload.as_ref().map_or(now, |previous| previous.since);
         AlertInputs {
@@ -123,7 +124,8 @@ impl AlertInputs {
     }
 }
 
-/// Returns the first error and the number of other errors, or `None` if there are no errors.
+/// Summarizes configuration errors for an alert as the first error and the number of others, or returns
+/// `None` if there are no errors. `since` is the Unix time at which the problem began.
 fn summarize_errors(diagnostics: &[Diagnostic], since: Duration) -> Option<ConfigErrorSummary> {
     let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     let first =
@@ -334,8 +336,9 @@ struct HealthConditionCache {
 }
 
 impl HealthConditionCache {
-    /// Returns the alert conditions of `snapshot`, or `None` while the first probes after startup are still
-    /// running.
+    /// Returns the alert conditions that arise from node health in `snapshot`, reusing a recent result for
+    /// the same snapshot. Returns `None` while the first probes after startup are still running. `now` is
+    /// Unix time.
     fn get_or_compute(&mut self, snapshot: &Arc<Snapshot>, now: Duration) -> Option<&[AlertCondition]> {
         let is_fresh = |(last, computed_at): &(Arc<Snapshot>, Duration)| {
             Arc::ptr_eq(last, snapshot)

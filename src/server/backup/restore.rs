@@ -420,7 +420,8 @@ fn append_audit_entry(mut log: Vec<u8>, audit_entry: &Value) -> Vec<u8> {
     log
 }
 
-/// Returns a suffix for moving `conflicts` aside that overwrites no file from an earlier restore.
+/// Returns a file name suffix with which the existing files in `conflicts` can be renamed out of a restore's
+/// way, without overwriting any that an earlier restore renamed.
 fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
     let is_free = |suffix: &String| {
         conflicts.iter().all(|path| append_suffix(path, suffix).symlink_metadata().is_err())

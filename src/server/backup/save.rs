@@ -113,7 +113,7 @@ pub fn create_backup(
 }
 
 impl FileCollector {
-    /// Adds the file at `path` with the given content, unless it has already been added.
+    /// Adds the file at `path` to the backup with `bytes` as its content, unless it has already been added.
     pub(super) fn add_content(&mut self, path: &Path, bytes: Vec<u8>) -> Result<(), String> {
         let display_path = path.display();
         let entry_path = self.dirs.entry_path(path).ok_or_else(|| {

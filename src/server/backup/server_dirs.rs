@@ -19,7 +19,8 @@ pub(super) struct ServerDirs {
 }
 
 impl ServerDirs {
-    /// Collects the normalized paths of the server whose configuration file is `config`.
+    /// Collects the normalized paths that files in a backup are relative to: the configuration file `config`,
+    /// its directory, the state directory, and the git working copy, if any.
     pub(super) fn new(config: &Path, server: &ServerConfig) -> ServerDirs {
         ServerDirs {
             config: normalize_path(config),

@@ -55,8 +55,9 @@ fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
     })
 }
 
-/// Assumes that the active commit was pinned if the branch has a newer one. If that guess is wrong, the
-/// `CommitPinned` alert notifies operators, who can remove the pin.
+/// Guesses whether a rollback had pinned the `active` git commit, after the record of that was lost: returns
+/// a pin if the branch has a newer commit. If that guess is wrong, the `CommitPinned` alert notifies
+/// operators, who can remove the pin.
 fn infer_pin_from_mirror(active: String, mirror: &GitMirror) -> Option<CommitPin> {
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let newest = mirror.branch_tip(limit).ok()?;

@@ -151,7 +151,8 @@ pub(super) fn git_error_kind(error: &GitError) -> AdminErrorKind {
 }
 
 impl GitSync {
-    /// Creates the sync state, or returns `None` if no repository is configured.
+    /// Creates the state for keeping the configuration in sync with its git repository, or returns `None` if
+    /// no repository is configured.
     pub(crate) fn new(
         config: &ServerConfig,
         requests: PublisherSender,

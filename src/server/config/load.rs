@@ -74,8 +74,9 @@ fn load_with_geoip_fallback(
     retry
 }
 
-/// Returns the commit of the synced repository, or else of the working tree that contains the zones, or else
-/// of the one that contains steerdns.toml.
+/// Returns the git commit that the configuration was loaded from: that of the synced repository, or else of
+/// the working tree that contains the zones, or else of the one that contains steerdns.toml. `file_versions`
+/// lists the loaded files, to detect whether they differ from that commit.
 pub(crate) fn find_config_commit(
     config: &ServerConfig,
     file_versions: &FileStamps,

@@ -356,7 +356,8 @@ impl ConfigReloader {
         );
     }
 
-    /// Replies that the new configuration is active, and starts the next reload.
+    /// Tells the requester of the current reload that the new configuration is active, and starts the next
+    /// queued reload.
     pub(crate) fn finish_reload(&mut self) {
         if let ReloadStage::Activating(reply, report) = std::mem::replace(&mut self.stage, ReloadStage::Idle)
         {

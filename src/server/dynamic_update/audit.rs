@@ -172,7 +172,8 @@ fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
     }
 }
 
-/// Formats the reason for a rejection.
+/// Formats why a change to dynamic records was rejected, preceded by the name and type of the offending
+/// record, if known.
 pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
     let cause = match (updated.error, updated.rcode) {
         (Some(error), _) => error.text.to_owned(),

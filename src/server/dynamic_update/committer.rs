@@ -153,7 +153,7 @@ impl UpdateCommitter {
         }
     }
 
-    /// Queues a change, and waits until it has been committed or rejected.
+    /// Queues a change to dynamic records, and waits until it has been committed or rejected.
     async fn submit(&self, source: ChangeSource) -> Result<CommittedChange, UpdateRejection> {
         let (reply, outcome) = oneshot::channel();
         let _ = self.jobs.send((source, reply)).await;
@@ -161,7 +161,8 @@ impl UpdateCommitter {
     }
 }
 
-/// Commits queued changes in batches, sends them to the publisher, and maintains the journal file.
+/// Commits queued changes to dynamic records in batches, sends them to the task that publishes them to the
+/// DNS threads, and maintains their journal file. Runs until shutdown.
 async fn run_commit_loop(
     mut job_rx: mpsc::Receiver<(ChangeSource, CommitReplySender)>,
     store: JournalStore,

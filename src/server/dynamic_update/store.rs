@@ -245,11 +245,11 @@ impl JournalStore {
         Ok(())
     }
 
-    /// Switches to a new replica ID if, after a failed write, the current one has issued dots (sequentially
-    /// numbered change IDs) that the journal will not get.
+    /// Switches to a new replica ID (the identity under which this server numbers its record changes) if a
+    /// failed write left the current one with sequence numbers that the journal will never get.
     ///
-    /// Those dots may have reached the disk, so they cannot be reissued, and skipping them would leave a gap
-    /// in every server's record of the dots it has seen.
+    /// Those numbers may have reached the disk, so they cannot be reissued, and skipping them would leave a
+    /// gap in every server's record of the changes it has seen.
     fn abandon_replica(&mut self) {
         let Some(replica) = self.replica else { return };
         if DotIssuer::resume(replica.peek_dot(), lock_ignore_poison(&self.journal).context()) != Some(replica)

@@ -280,8 +280,9 @@ impl Fleet {
 type ComparedAspect = (&'static str, Duration, fn(&MemberSummary) -> String);
 
 impl FleetView {
-    /// Returns the peers whose dynamic records have differed for too long without changing, and the longest
-    /// such duration.
+    /// Returns the peers whose dynamic records have differed from this server's for too long without
+    /// changing, and the longest such duration. `differing` maps each peer that differs now to the digest of
+    /// its records.
     ///
     /// Under a steady flow of updates, digests differ most of the time, which is not a fault.
     fn find_stale_peers(

@@ -24,7 +24,8 @@ struct HistoryPageRequest {
     from: u64,
 }
 
-/// Reads the page of the local history for `period` that starts at `offset`.
+/// Reads the page that starts at `offset` of this server's event history (the log behind `steerdns report`)
+/// for `period`.
 ///
 /// # Errors
 /// The history cannot be read.
@@ -41,7 +42,8 @@ pub(crate) async fn read_local_page(
 }
 
 impl Fleet {
-    /// Fetches the page of `server`'s history for `period` that starts at `offset`.
+    /// Fetches from the peer `server` the page that starts at `offset` of its event history (the log behind
+    /// `steerdns report`) for `period`.
     ///
     /// # Errors
     /// The call fails, the peer returns an error, or its reply is malformed.
@@ -64,7 +66,8 @@ impl Fleet {
         Ok(HistoryPage { lines: lines.into(), next })
     }
 
-    /// Returns the encoded reply to a peer's request for a history page.
+    /// Returns the encoded reply to a peer's request for a page of this server's event history (the log
+    /// behind `steerdns report`).
     pub(super) async fn serve_history(&self, request: &[u8]) -> Vec<u8> {
         let page = match serde_json::from_slice(request) {
             Ok(HistoryPageRequest { period, from: offset }) => {

@@ -80,7 +80,8 @@ impl Fleet {
         }
     }
 
-    /// Applies the commands received from peers until this server shuts down.
+    /// Verifies and applies the signed operator commands (such as drains and rollbacks) received from peers,
+    /// until this server shuts down.
     pub(super) async fn process_commands(
         self: Arc<Fleet>,
         mut command_rx: mpsc::UnboundedReceiver<Arc<str>>,
@@ -93,7 +94,8 @@ impl Fleet {
         }
     }
 
-    /// Handles a peer's command: resolves conflicts, then applies, persists, republishes and audits it.
+    /// Handles an operator command (such as a drain or rollback) received from a peer. Unless it is already
+    /// known or loses to a conflicting command, applies, persists, republishes and audits it.
     async fn handle_command(&self, signed: SignedCommand) {
         let _guard = self.command_lock.lock().await;
         let envelope = signed.envelope.clone();
@@ -141,7 +143,8 @@ impl Fleet {
         self.shared.audit_log.record(audit_action(&envelope.command), actor, request, outcome).await;
     }
 
-    /// Applies a peer's command locally, and returns the outcome message for the audit log.
+    /// Applies on this server an operator command (such as a drain or rollback) received from a peer, and
+    /// returns the outcome message for the audit log.
     async fn apply_command(&self, envelope: &CommandEnvelope) -> Result<String, String> {
         match &envelope.command {
             FleetCommand::Override { target, verdict, until_ms } => {

@@ -49,7 +49,7 @@ impl Fleet {
         }
     }
 
-    /// Replaces a corrupt key with a peer's copy, if any peer has published one.
+    /// Replaces the corrupt DNSSEC key `name` with a peer's copy, if any peer has published one.
     async fn repair_key(&self, name: &str) {
         let copies: Vec<(Arc<str>, DnssecKeyBundle)> = {
             let view = lock_ignore_poison(&self.view);

@@ -19,8 +19,8 @@ const INCIDENTS_KEY: &str = "incidents";
 /// The maximum number of alerts in the value of [`DELIVERED_KEY`], and in that of [`INCIDENTS_KEY`].
 const MAX_PUBLISHED_ALERTS: usize = 400;
 
-/// Returns the legacy ID of an alert at a notifier: a digest of the notifier's name, the alert's key and the
-/// event.
+/// Returns the ID by which servers of the previous release gossip about an alert sent through `notifier`: a
+/// digest of the notifier's name, the alert's key and the event.
 fn legacy_alert_id(notifier: &str, alert: &Alert, event: Option<AlertEvent>) -> u64 {
     stable_digest([format!("{notifier} {event:?} {}", alert.identity.digest_text()).as_bytes()])
 }
@@ -73,8 +73,8 @@ impl LegacyDeliveries {
         self.incidents.extend(incidents.unwrap_or_default());
     }
 
-    /// Returns the incident under which a server of the previous release delivered `notification` through
-    /// `notifier`, or `None` if none did.
+    /// Returns the incident key (which ties related notifications together at the alert receiver) under which
+    /// a server of the previous release delivered `notification` through `notifier`, or `None` if none did.
     pub(super) fn find_incident(&self, notifier: &str, notification: &Notification) -> Option<Arc<str>> {
         let ids =
             |event| notification.alerts.iter().map(move |alert| legacy_alert_id(notifier, alert, event));

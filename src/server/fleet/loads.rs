@@ -27,7 +27,9 @@ impl Fleet {
         self.publish(&format!("{LOAD_PREFIX}{cluster}/{node}"), &value, GossipPriority::Normal);
     }
 
-    /// Publishes the loads that this server's probes read, if the servers of its region share the probing.
+    /// Gossips the node loads that this server's health checks read, skipping those that were sent recently
+    /// and have barely changed. Does nothing if the region has so few servers that each probes every node
+    /// itself.
     pub(crate) fn publish_probed_loads(&self, loads: &[ReportedLoad], now: Instant) {
         let mut changed = Vec::new();
         {

@@ -341,7 +341,8 @@ impl Fleet {
         Arc::clone(&self.signer.name)
     }
 
-    /// Serves RPC calls from peers. Each peer has at most one request of each kind in flight.
+    /// Serves RPC calls from peers, which replicate dynamic records or fetch pages of the event history. Each
+    /// peer has at most one request of each kind in flight.
     async fn serve_calls(self: Arc<Fleet>) {
         let mut calls = self.mesh.rpc.subscribe_requests();
         while let Some(call) = calls.recv().await {
@@ -408,8 +409,8 @@ impl Fleet {
         self.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal);
     }
 
-    /// Publishes a heartbeat and what this server serves. Also renews certificates, persists the fleet state,
-    /// and dials unconnected peers.
+    /// Gossips a heartbeat, a summary of the configuration that this server serves, and changed DNSSEC keys.
+    /// Also renews certificates, persists the fleet state, and dials unconnected peers.
     async fn send_heartbeat(&self, tracker: &mut votes::PublishTracker) {
         self.publish(HEARTBEAT_KEY, &unix_now().as_millis().to_string(), GossipPriority::Immediate);
         self.publish_summary(tracker).await;

@@ -103,7 +103,8 @@ impl Fleet {
         ))
     }
 
-    /// Publishes a command that this server has applied.
+    /// Gossips an operator command (such as a drain or rollback) that this server has applied. This both
+    /// spreads the command and confirms to peers that it is in effect here.
     pub(super) fn publish_command(&self, signed: &SignedCommand) {
         let key = format!("{COMMAND_PREFIX}{}", signed.envelope.subject);
         // A new member learns thousands of commands at once. Those can go by ordinary gossip.
@@ -116,13 +117,15 @@ impl Fleet {
         );
     }
 
-    /// Queues a write of all commands to the state directory.
+    /// Queues a write of the fleet-wide operator commands (such as drains and rollbacks) to the state
+    /// directory, so that they survive a restart.
     pub(super) fn persist_commands(&self) {
         let commands = self.sealed_commands();
         self.persist_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands));
     }
 
-    /// Prunes the command log, and returns the remaining commands in their signed form.
+    /// Prunes ended commands from the log of fleet-wide operator commands (such as drains), and returns the
+    /// remaining ones as signed JSON.
     fn sealed_commands(&self) -> Vec<Arc<str>> {
         let mut view = lock_ignore_poison(&self.view);
         view.commands.prune_ended(unix_now());
@@ -305,8 +308,9 @@ impl CommandGuard<'_> {
         fleet.wait_for_propagation(&subjects, records::REPLICATION_TIMEOUT).await
     }
 
-    /// Propagates the commit that is pinned here, or that none is. Returns a line that says which servers
-    /// have the change.
+    /// Tells all fleet servers to stay on the git commit `pin` that a rollback pinned here, or to follow the
+    /// branch again if `pin` is `None`. Returns a line for the operator that says which servers have the
+    /// change.
     pub(crate) async fn propagate_rollback(self, pin: Option<&CommitPin>, who: &str, reason: &str) -> String {
         let command = FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) };
         let subject = self.issue_command(command, self.fleet.next_command_clock(), who, reason).await;

@@ -83,7 +83,8 @@ struct PeerSyncState {
 }
 
 impl ReplicationPeer {
-    /// Records that the peer is sending records.
+    /// Resets the time for which replication of dynamic records from this peer has been idle. Call this when
+    /// the peer sends records, and while it is disconnected, so that idle time counts from the connection.
     pub(super) fn record_progress(&self) {
         lock_ignore_poison(&self.state).last_progress = Instant::now();
     }
@@ -97,7 +98,8 @@ impl ReplicationPeer {
         state.has_legacy_records |= has_all_records;
     }
 
-    /// Records the peer's journal digest from a message in the current protocol.
+    /// Records the digest of the peer's dynamic records, and marks the peer as using the current replication
+    /// protocol rather than the legacy one.
     fn record_digest(&self, digest: u64) {
         let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
@@ -117,8 +119,8 @@ impl ReplicationPeer {
 }
 
 impl Fleet {
-    /// Returns the peer with this name. On first use, starts its tasks, which run until the server shuts
-    /// down.
+    /// Returns the record replication state of the peer `name`. On first use, starts the tasks that push
+    /// dynamic records to it and pull them from it, which run until the server shuts down.
     pub(super) fn get_or_start_peer(self: &Arc<Fleet>, name: &Arc<str>) -> Arc<ReplicationPeer> {
         let mut peers = lock_ignore_poison(&self.replication.peers);
         Arc::clone(peers.entry(Arc::clone(name)).or_insert_with(|| {
@@ -142,7 +144,8 @@ impl Fleet {
         self.mesh.connected_peers().iter().map(|(name, _)| self.get_or_start_peer(name)).collect()
     }
 
-    /// Returns the replication progress of every connected or known peer.
+    /// Returns, for every connected or known peer, how far this server is in receiving that peer's dynamic
+    /// records.
     pub(crate) fn replication_progress(self: &Arc<Fleet>) -> Vec<PeerProgress> {
         let connected = self.connected_peers();
         let peer_progress = |peer: &Arc<ReplicationPeer>| {
@@ -209,7 +212,8 @@ impl Fleet {
         peers.iter().filter_map(comparable).collect()
     }
 
-    /// Pushes a change to all peers. Returns those that are reachable but did not confirm it.
+    /// Pushes a committed change to dynamic records, made by `who`, to all connected peers, and waits a
+    /// limited time for them to store it. Returns the peers that are reachable but did not confirm it.
     pub(crate) async fn replicate(
         self: &Arc<Fleet>,
         committed: &CommittedChange,
@@ -308,7 +312,8 @@ impl Fleet {
         }
     }
 
-    /// Pushes one batch of changes. Returns whether the peer has them on disk, or `None` if the push failed.
+    /// Pushes one batch of changes to dynamic records to `peer`. Returns whether the peer has them on disk,
+    /// or `None` if the push failed.
     async fn push_batch(&self, peer: &ReplicationPeer, changes: &[PendingPush]) -> Option<bool> {
         let deltas = changes.iter().map(|(committed, _)| &*committed.delta);
         let transfer = DeltaTransfer::new(deltas, self.records_digest(), duration_to_millis(unix_now()));

@@ -83,8 +83,11 @@ struct DeliveryTracker {
 }
 
 impl DeliveryTracker {
-    /// Returns what is new in `alerts` since the last accepted list: one entry for alerts that fired, and one
-    /// for those that resolved. Stores the list if `is_accepted`.
+    /// Compares the full alert list sent to Alertmanager with the last one that it accepted, and stores the
+    /// list if `is_accepted`. An alert paired with a time has resolved.
+    ///
+    /// Returns up to two history records, one for newly fired alerts and one for newly resolved ones, each
+    /// with the start of its most severe alert in Unix milliseconds.
     fn diff_alert_list(
         &mut self,
         alerts: &[(Alert, Option<std::time::Duration>)],

@@ -81,7 +81,8 @@ struct HistoryFiles {
 }
 
 impl HistoryWriter {
-    /// Starts the history of this run, and subscribes to events.
+    /// Creates the writer of the event history behind `steerdns report`, queues a start entry, and subscribes
+    /// it to the server's events. Nothing reaches the disk until `start_writing` is called.
     pub(crate) fn new(stats: &ServerStats) -> Arc<HistoryWriter> {
         let history = Arc::<HistoryWriter>::default();
         history.record(HistoryEvent::Start);
@@ -111,7 +112,7 @@ impl HistoryWriter {
         self.flush();
     }
 
-    /// Adds an entry with the current time.
+    /// Adds `event` to the on-disk event history with the current time, without waiting for the write.
     fn record(&self, event: HistoryEvent) {
         self.record_all([event]);
     }
@@ -136,7 +137,7 @@ impl HistoryWriter {
         }
     }
 
-    /// Adds entries with the current time.
+    /// Adds events to the on-disk event history with the current time, without waiting for the write.
     fn record_all(&self, happenings: impl IntoIterator<Item = HistoryEvent>) {
         let count = happenings
             .into_iter()
@@ -159,6 +160,8 @@ impl HistoryWriter {
         queue.lines.extend(line);
     }
 
+    /// Returns how many bytes of history entries have been queued since startup, and how many gaps of dropped
+    /// entries have ended.
     fn counters(&self) -> HistoryCounters {
         lock_ignore_poison(&self.queue).counters
     }

@@ -72,7 +72,8 @@ fn read_clocks() -> ClockReading {
 }
 
 impl RecorderHandle {
-    /// Starts writing the history, and starts the recorder thread with the current snapshot.
+    /// Starts writing the event history to disk, and starts the thread that records outages and traffic moves
+    /// between clusters in it, beginning with the current snapshot.
     pub(crate) fn start(
         ServerContext { snapshot_cell, stats, history_writer: history, state_dir: state, .. }: &ServerContext,
         server: &ServerConfig,

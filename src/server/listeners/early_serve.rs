@@ -169,7 +169,8 @@ impl EarlyServeTimer {
         EarlyServeTimer { loading_tx, early_server }
     }
 
-    /// Stops the timer and returns the early server, if one was started. Call this when the load finishes.
+    /// Stops the timer, and returns the server that it started to answer static names during a slow initial
+    /// configuration load, if any. Call this when the load finishes.
     pub fn finish(self) -> Option<EarlyServer> {
         drop(self.loading_tx);
         let mut early_server = lock_ignore_poison(&self.early_server);
@@ -177,7 +178,9 @@ impl EarlyServeTimer {
     }
 }
 
-/// Waits for `load_done` to close. If that takes too long, starts an early server and stores it in `slot`.
+/// Waits for `load_done` to close, which signals the end of the initial configuration load. If that takes too
+/// long, starts a server that answers static names in the meantime and stores it in `slot`, unless `slot`
+/// holds `Err` because the load has since finished.
 fn serve_early_if_slow(
     config_path: PathBuf,
     load_done: &Receiver<()>,

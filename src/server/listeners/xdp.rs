@@ -44,7 +44,9 @@ impl XdpEngine {
         Ok(XdpEngine { filter, queues })
     }
 
-    /// Starts all XDP threads and returns the one that exits last. `sockets` holds one socket per address.
+    /// Starts one thread per XDP receive queue and one that monitors the interface, and returns the latter,
+    /// which exits last. `sockets` holds one UDP socket per listen address, and `max_len` is the maximum
+    /// response length in bytes.
     pub(crate) fn spawn_threads(
         self,
         sockets: &[(SocketAddr, Arc<UdpSocket>)],
@@ -90,7 +92,8 @@ impl XdpEngine {
     }
 }
 
-/// Keeps the filter in sync with the interface until the server stops or XDP fails, then detaches it.
+/// Keeps the attached XDP program in sync with its network interface until the server stops or XDP fails.
+/// Then detaches it and joins `queues`, the threads that serve the receive queues.
 fn monitor_interface(
     mut filter: XdpAttachment,
     queues: Vec<JoinHandle<()>>,

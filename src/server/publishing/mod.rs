@@ -155,7 +155,9 @@ impl PublishingTask {
         self.persist_verdicts();
     }
 
-    /// Drains and processes a batch of prober reports.
+    /// Drains a batch of health check reports, passing health changes to the publisher and measurements to
+    /// their monitors. Individual probe results are left in `deferred`, to be handled after the next snapshot
+    /// is published.
     fn handle_probe_reports(&mut self, reports: &mut Vec<ProberMessage>, deferred: &mut PostPublishWork) {
         let now = Instant::now();
         for report in reports.drain(..) {
@@ -196,7 +198,8 @@ impl PublishingTask {
         }
     }
 
-    /// Processes one request. Replies that must wait for publication are stored in `deferred`.
+    /// Processes one request to change the serving state, such as a reload, a node override or a record
+    /// update. Replies that must wait until the next snapshot is published are stored in `deferred`.
     fn handle_request(&mut self, request: PublisherRequest, deferred: &mut PostPublishWork) {
         if let PublisherRequest::Override(..) | PublisherRequest::FleetOverride(..) = request {
             // An override may start at a wall-clock time, which an earlier clock step must not shift.

@@ -163,7 +163,8 @@ impl PublisherRequest {
 pub(crate) struct PublisherSender(mpsc::Sender<PublisherRequest>);
 
 impl PublisherSender {
-    /// Creates a sender, and the receiver for the publishing task.
+    /// Creates the bounded channel for requests (such as reloads and overrides) to the task that publishes
+    /// snapshots to the DNS threads.
     pub(crate) fn channel() -> (PublisherSender, mpsc::Receiver<PublisherRequest>) {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         (PublisherSender(sender), receiver)

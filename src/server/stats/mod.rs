@@ -380,7 +380,8 @@ impl ServerStats {
         AnswerCounts { steered: located + unlocated, unlocated }
     }
 
-    /// Returns how many queries the slow path rejected.
+    /// Returns how many queries were dropped because the queue of the slow path, which handles expensive work
+    /// such as signing, was full.
     pub(crate) fn slow_path_rejections(&self) -> u64 {
         lock_ignore_poison(&self.query_counters).iter().map(|counters| counters.slow_path_rejections()).sum()
     }
@@ -417,7 +418,8 @@ impl ServerStats {
         lock_ignore_poison(&self.probe_lag).record_report(sent_at, lag, now);
     }
 
-    /// Returns the worst delay of probes and verdicts in the last few seconds.
+    /// Returns the longest time by which health checks or their reports ran behind schedule in the last few
+    /// seconds.
     pub(crate) fn probe_lag(&self, now: Instant) -> Duration {
         lock_ignore_poison(&self.probe_lag).max_recent_delay(now)
     }

@@ -281,7 +281,8 @@ fn file_fault_statuses(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
     faults.iter().map(file).collect()
 }
 
-/// Builds the status of a runtime override.
+/// Builds the `/status` entry for a health override (such as a drain) that an operator set at run time,
+/// including the nodes in `plan` that it matches.
 fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -> status::OverrideStatus {
     let nodes = |predicate: fn(&Node) -> bool| -> Vec<String> {
         let cluster_nodes = |cluster: &Cluster| -> Vec<String> {

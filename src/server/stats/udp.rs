@@ -16,7 +16,7 @@ pub(crate) struct UdpStats {
 }
 
 impl UdpStats {
-    /// Sets the engine that reads the sockets.
+    /// Records, for `/status`, the name of the I/O implementation that reads the UDP sockets, such as `mmsg`.
     pub(crate) fn set_socket_engine(&self, engine: &'static str) {
         lock_ignore_poison(&self.engine).engine = engine.into();
     }
@@ -37,7 +37,8 @@ impl UdpStats {
         lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }
 
-    /// Returns the active engine, for `/status`.
+    /// Returns, for `/status`, which I/O implementation answers UDP queries: `xdp` while XDP is active, or
+    /// else the one that reads the sockets.
     pub(super) fn active_engine(&self) -> UdpEngineStatus {
         let engine = lock_ignore_poison(&self.engine).clone();
         if engine.xdp.is_some() { UdpEngineStatus { engine: "xdp".into(), ..engine } } else { engine }

@@ -161,7 +161,8 @@ fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &Sha
     });
 }
 
-/// Returns whether a capacity shortage started, ended, or changed by more than 5%.
+/// Returns whether a capacity shortage (the demand that no cluster can carry) started, ended, or changed by
+/// more than 5%.
 fn has_shortage_changed(current: f64, previous: f64) -> bool {
     (current > 0.0) != (previous > 0.0) || (current - previous).abs() > 0.05 * previous
 }

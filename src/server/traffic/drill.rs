@@ -102,20 +102,21 @@ impl DrillRunner {
         self.build_status(now)
     }
 
-    /// Stops the drill with this ID at an operator's request, and returns its status.
+    /// Stops the drill (a simulated node failure) with this ID at an operator's request, and returns its
+    /// status.
     pub(crate) fn cancel_drill(&mut self, id: u64, now: Instant) -> Result<DrillStatus, AdminError> {
         self.check_id(id)?;
         self.stop_drill("an operator ended it", now);
         self.build_status(now)
     }
 
-    /// Fails unless the latest drill has this ID.
+    /// Fails unless the latest drill (a simulated node failure) has this ID.
     fn check_id(&self, id: u64) -> Result<(), AdminError> {
         let is_latest = self.latest.as_ref().is_some_and(|run| run.id == id);
         is_latest.then_some(()).ok_or_else(|| AdminError::not_found("this drill is over"))
     }
 
-    /// Returns the latest drill, unless it has ended.
+    /// Returns the latest drill (a simulated node failure), unless it has ended.
     fn active_drill(&mut self) -> Option<&mut DrillRun> {
         self.latest.as_mut().filter(|run| run.ended.is_none())
     }
@@ -314,7 +315,8 @@ impl DrillRunner {
         self.stop_drill(reason, now);
     }
 
-    /// Returns the status of the latest drill.
+    /// Returns the status of the latest drill (a simulated node failure): whether it is running, and when its
+    /// nodes changed health and left or rejoined the answers. Fails if there has been no drill.
     fn build_status(&self, now: Instant) -> Result<DrillStatus, AdminError> {
         let run = self.latest.as_ref().ok_or_else(|| AdminError::not_found("there was no drill yet"))?;
         let elapsed_secs = |time: Instant| time.saturating_duration_since(run.started_at).as_secs_f64();
@@ -345,7 +347,8 @@ impl DrillRunner {
 }
 
 impl DrillRun {
-    /// Returns when the drill will end if it is not polled again.
+    /// Returns when this drill (a simulated node failure) will end unless its status is polled again, which
+    /// is no later than its expiry.
     fn deadline(&self) -> Instant {
         self.expires_at.min(self.last_polled + DRILL_POLL_TIMEOUT)
     }

@@ -48,7 +48,9 @@ pub(crate) async fn start_drill(
     description
 }
 
-/// Submits a drill request, then adds the test queries and their destination address to its description.
+/// Submits a request for a drill (a simulated node failure) and returns its description. Adds to it the DNS
+/// queries with which a client can observe the failover, and where to send them, based on the first of the
+/// listen `addresses`.
 async fn try_start_drill(
     request: &DrillRequest,
     handle: &ServerHandle,
@@ -69,7 +71,7 @@ async fn try_start_drill(
     Ok(DrillDescription { queries, query_addr: Some(query_addr), ..description })
 }
 
-/// Stops a drill, and records that in the audit log.
+/// Stops a drill (a simulated node failure), and records that in the audit log.
 ///
 /// # Errors
 /// Fails if the ID is missing or does not match the latest drill.
@@ -115,8 +117,8 @@ pub(crate) fn resolve_selectors(
     }
 }
 
-/// Returns queries that, when sent from `resolver`, are currently answered with nodes that the drill will
-/// fail.
+/// Returns DNS queries with which to observe a drill (a simulated node failure): when sent from `resolver`,
+/// they are currently answered with the nodes that `kill` selects to fail.
 fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAddr) -> Vec<DrillTestQuery> {
     let failing: Vec<IpAddr> = matching_addresses(&snapshot.plan, kill).into_keys().collect();
     // For a dynamic zone, among the names that point to a failing node, pick the one that the most clusters
@@ -138,7 +140,8 @@ fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAd
     queries.collect()
 }
 
-/// Maps each address of the nodes that match `kill` to its cluster key and node key.
+/// Maps each IP address of the nodes that match a selector in `kill` (the nodes whose failure is to be
+/// simulated) to its cluster key and node key.
 pub(crate) fn matching_addresses(
     plan: &Plan,
     kill: &[NodeSelector],

@@ -43,7 +43,8 @@ pub(crate) fn describe_failbacks(
     released.into_iter().map(describe).collect()
 }
 
-/// Queues a write of the list of clusters that have failed.
+/// Queues a write of the failback state (which clusters have failed, and when an operator cleared them) to
+/// the state directory, so that a restart does not return their clients early.
 pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, publisher: &Publisher) {
     let (state_dir, stored, now) =
         (state_dir.to_owned(), publisher.failbacks().to_stored(Instant::now()), SystemTime::now());
@@ -52,8 +53,8 @@ pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, pu
     });
 }
 
-/// Logs that a cluster has recovered but is held back, or that its clients are returning, and adds this to
-/// the event stream.
+/// Logs that a failed cluster has recovered but gets no clients until an operator clears it, or that its
+/// clients are returning, and adds this to the event stream.
 pub(crate) fn log_failback(event: &FailbackEvent, stats: &ServerStats) {
     let FailbackEvent { cluster, is_held_back } = event;
     let message = match is_held_back {

@@ -84,7 +84,8 @@ impl OverrideEffect {
         format!("{}: not done{}\n{CONFIRMATION_HINT}", self.summary, self.warnings)
     }
 
-    /// Describes the effect for the operator. This compares the snapshots and can be slow.
+    /// Returns the reply to an operator who set or cleared a node override: what changed, where clients move,
+    /// and any warnings. This compares the snapshots before and after the change, and can be slow.
     ///
     /// # Errors
     /// If the override is active but was not persisted, returns the same text followed by the write error.

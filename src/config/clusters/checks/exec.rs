@@ -29,7 +29,8 @@ fn parse_command(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     .collect()
 }
 
-/// Returns the elements of `command`. Reports and truncates a list that is too long.
+/// Returns the elements of an `exec` health check's `command`: the program and its arguments. Reports and
+/// truncates a list that is too long.
 pub(crate) fn command_elements<'d>(
     value: &ConfigValue<'d>,
     diagnostics: &mut Vec<Diagnostic>,

@@ -94,7 +94,8 @@ fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &mut Vec<Di
     Some(())
 }
 
-/// Parses `load`, which locates the node's load in the response body.
+/// Parses an HTTP check's `load` table, which says where the response body reports the node's load (a JSON
+/// pointer or a Prometheus metric) and what its maximum is.
 pub(super) fn parse_load_source(
     value: &ConfigValue<'_>,
     method: HttpMethod,

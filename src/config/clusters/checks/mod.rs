@@ -186,8 +186,8 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
     Some(RawCheck { key, check, roots, secrets, composite })
 }
 
-/// Returns the configured port, or the default for the kind. Returns `None` if there is neither, or if the
-/// default depends on other keys.
+/// Takes a health check's `port`, or returns the default for its kind (such as HTTP or DNS). Returns `None`
+/// if there is neither, or if the default depends on other keys.
 fn parse_port(
     table: &mut TableReader<'_>,
     kind_tag: Option<CheckKindTag>,

@@ -44,7 +44,8 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
     }
 }
 
-/// Parses `streamid`. With `publish`, it must contain `${STREAM}`.
+/// Parses an SRT health check's `streamid`. If the check publishes a test stream (`has_publish`), the ID must
+/// contain `${STREAM}`, the placeholder for that stream's name.
 fn parse_stream_id(
     value: &ConfigValue<'_>,
     has_publish: bool,

@@ -68,7 +68,8 @@ pub(in crate::import) fn apply_journal(
     zone.original = None;
 }
 
-/// Returns `records` with `changes` applied, in insertion order.
+/// Applies the deletions and additions in `changes`, transactions from a BIND journal, to a zone's `records`.
+/// Returns the resulting records in insertion order.
 fn apply_transactions(records: Vec<Record>, changes: Vec<JournalTransaction>) -> Vec<Record> {
     let key = |record: &Record| (record.owner.clone(), record.rtype, record.rdata.clone());
     let mut next_index = records.len();
@@ -91,8 +92,8 @@ fn apply_transactions(records: Vec<Record>, changes: Vec<JournalTransaction>) ->
     ordered.into_iter().map(|(_, record)| record).collect()
 }
 
-/// Returns the transactions that follow `serial`, or `None` if the journal is corrupt or does not contain
-/// that serial.
+/// Parses a BIND journal (`.jnl`), and returns the transactions made after the zone had the SOA `serial`.
+/// Returns `None` if the journal is corrupt or does not contain that serial.
 fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTransaction>> {
     let mut header = BindByteReader(journal);
     let has_counts = match header.read_bytes(16)? {

@@ -65,7 +65,8 @@ pub(super) fn parse_zones(
     Ok(zones)
 }
 
-/// Parses one record line. A line without an owner inherits the owner of `previous`.
+/// Parses one record line of DNSControl's `get-zones` output. A line without an owner inherits the owner of
+/// `previous`, and `ttl_secs` is the default TTL.
 fn parse_record_line(
     line: &str,
     origin: &Name,

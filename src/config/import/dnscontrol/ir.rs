@@ -14,7 +14,8 @@ use steerdns_core::dns::wire::name::Name;
 const UNMANAGED_HINT: &str =
     "the zone may have records that are not in this file: `dnscontrol get-zones --format=zone` lists all";
 
-/// Returns the zones tagged `tag`, and the untagged zones that have no counterpart with that tag.
+/// Parses the zones and their records from DNSControl's `print-ir` JSON. Returns those with the split-horizon
+/// `tag` (as in `example.com!inside`), and the untagged ones that have no counterpart with that tag.
 pub(super) fn parse_zones(
     root: &SourceValue,
     tag: Option<&str>,

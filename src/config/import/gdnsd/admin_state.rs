@@ -60,13 +60,14 @@ impl GdnsdAdminState {
         GdnsdAdminState(entries.collect())
     }
 
-    /// Returns the override for a datacenter (`geoip/www/fra`) or for an address and service type
-    /// (`192.0.2.1/http`).
+    /// Returns the state, `up` or `down`, that gdnsd's `admin_state` file forces on `key`: a datacenter
+    /// (`geoip/www/fra`), or an address and service type (`192.0.2.1/http`).
     pub(super) fn find_override(&self, key: &str) -> Option<&'static str> {
         self.0.iter().rev().find(|(pattern, _)| matches_glob(key, pattern)).map(|(_, verdict)| *verdict)
     }
 
-    /// Applies the override of the first of `keys` that has one to all nodes of `sites`.
+    /// Forces all nodes of `sites` (address groups) up or down, as gdnsd's `admin_state` file does for the
+    /// first of `keys` (such as `geoip/www/fra`) that it matches.
     pub(super) fn apply_overrides(&self, keys: &[String], sites: &mut [ImportedSite]) {
         let Some((key, verdict)) = keys.iter().find_map(|key| Some((key, self.find_override(key)?))) else {
             return;

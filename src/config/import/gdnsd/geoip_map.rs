@@ -92,7 +92,8 @@ pub(super) struct DatacenterSites<'a> {
     pub(super) skips_first: bool,
 }
 
-/// Converts a geoip map and its `nets` into rules, most specific first.
+/// Converts a gdnsd geoip `map` and its `nets` table of client networks into rules that assign clients to
+/// datacenters, most specific first.
 pub(super) fn build_rules(
     map: &SourceValue,
     nets: Option<&SourceValue>,
@@ -202,7 +203,9 @@ impl GeoMapRuleBuilder<'_> {
         }
     }
 
-    /// Adds the rule that sends clients in `level` to the datacenter list (or `auto`) in `value`.
+    /// Adds a steering rule that sends the clients in `level` (the world, a continent, a country or a
+    /// subdivision) to the gdnsd datacenters that `value` lists in failover order, or to the nearest one if
+    /// it is `auto`.
     fn add_rule(&mut self, value: &SourceValue, level: GeoMapLevel) {
         let rule = match value.as_str() {
             Some(AUTO_KEYWORD) => self.nearest_rule(level.to_client_match()),

@@ -121,8 +121,8 @@ fn build_service(
     })
 }
 
-/// Returns the TTL that gdnsd serves while all nodes are up: the shortest time in which a node's state can
-/// change, clamped to the record's `MAX/MIN`.
+/// Returns the TTL that gdnsd serves for a record while all nodes are up: `state_change_secs`, the shortest
+/// time in which monitoring can change a node's state, clamped to the record's `MAX/MIN` TTL range.
 fn effective_ttl_secs(entry: &VendorRecord, state_change_secs: Option<u32>) -> u32 {
     let raw = entry.ttl.as_deref().unwrap_or_default();
     let (max, min) = raw.split_once('/').unwrap_or((raw, ""));

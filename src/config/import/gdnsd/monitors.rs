@@ -9,8 +9,8 @@ use crate::import::value::SourceValue;
 use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
 
-/// Converts the service type `name` into a probe. Returns `None` if it monitors nothing, or, with a warning,
-/// if it cannot be imported.
+/// Converts the gdnsd service type (a monitor definition) called `name` in `types` into a health check.
+/// Returns `None` if it monitors nothing, or, with a warning, if it cannot be imported.
 pub(super) fn convert_service_type(
     types: Option<&SourceValue>,
     name: &SourceValue,

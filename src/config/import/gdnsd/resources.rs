@@ -63,7 +63,8 @@ impl<'a> GdnsdResolver<'a> {
         }
     }
 
-    /// Returns the GeoIP databases that the resolved resources use, and whether each exists on this machine.
+    /// Returns the paths of the GeoIP databases that the converted gdnsd resources use, and whether each
+    /// exists on this machine.
     pub(super) fn into_databases(self) -> Vec<(PathBuf, bool)> {
         self.databases.into_iter().collect()
     }

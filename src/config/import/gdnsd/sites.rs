@@ -145,8 +145,9 @@ impl GdnsdSiteParser<'_, '_> {
         }
     }
 
-    /// Returns the average number of addresses in a `multi` answer. gdnsd includes each address with
-    /// probability weight / maximum weight.
+    /// Returns the average number of addresses in an answer from gdnsd's `weighted` plugin in `multi` mode,
+    /// which includes each address of `site` with probability weight / maximum weight. Warns at `value` if
+    /// the weights differ.
     fn average_multi_answers(&mut self, site: &ImportedSite, value: &SourceValue) -> usize {
         let max_weight = site.nodes.iter().map(|node| node.weight).max().unwrap_or(1).max(1);
         let sum: f64 = site.nodes.iter().map(|node| f64::from(node.weight) / f64::from(max_weight)).sum();
@@ -162,7 +163,8 @@ impl GdnsdSiteParser<'_, '_> {
         answers
     }
 
-    /// Adds a `weighted` group as one node, because its addresses are selected together.
+    /// Adds an address group of gdnsd's `weighted` plugin to `nodes` as one node named `label`, because its
+    /// addresses are selected together. Its weight is the sum of theirs.
     fn add_weighted_group(&mut self, nodes: &mut Vec<ImportedNode>, label: &str, group: &[SourceEntry]) {
         let mut members = Vec::new();
         group.iter().for_each(|entry| self.parse_and_add_node(&mut members, &entry.key, &entry.value));
@@ -200,8 +202,8 @@ impl GdnsdSiteParser<'_, '_> {
     }
 }
 
-/// Returns how many nodes of `site` must be up: the fraction `threshold` (`up_thresh`) of its IPv4 or IPv6
-/// nodes, whichever are fewer.
+/// Returns how many nodes must be up for `site` (an address group) to count as up: the fraction `threshold`
+/// (gdnsd's `up_thresh`) of its IPv4 or IPv6 nodes, whichever are fewer.
 fn min_healthy_nodes(site: &ImportedSite, threshold: f64) -> usize {
     let node_count = |family| site.nodes.iter().filter(|node| node.address_count(family) > 0).count();
     let counts = IpFamily::ALL.map(node_count).into_iter().filter(|count| *count > 0);

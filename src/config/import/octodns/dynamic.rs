@@ -36,7 +36,8 @@ pub(super) fn populate_service(
     }
 }
 
-/// Adds the pools of a `dynamic` record to `service` as sites, along with the rules that select them.
+/// Adds each pool of an octoDNS `dynamic` record to `service` as a site (address group), along with the rules
+/// that assign clients to them.
 fn convert_dynamic(
     mut service: ImportedService,
     record: &SourceValue,
@@ -134,7 +135,8 @@ fn add_default_site(
     service.sites.push(site);
 }
 
-/// Adds a site and a rule for each location of a `geo` record. All other clients get `values`.
+/// Adds a site (address group) to `service` for each location of an octoDNS `geo` record, with a rule that
+/// sends that location's clients there. All other clients get the record's own `values`.
 fn convert_geo(
     mut service: ImportedService,
     record: &SourceValue,
@@ -172,7 +174,8 @@ fn convert_geo(
     service
 }
 
-/// Parses an address or a CNAME target into a node named `number`.
+/// Parses an octoDNS record value, an address or a CNAME target, into a node whose name is `number`. Returns
+/// `None`, with a warning, if it is neither.
 fn parse_node(number: usize, value: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedNode> {
     let text = value.as_str().unwrap_or_default();
     let name = number.to_string();

@@ -180,8 +180,8 @@ fn published_records<'v>(
     records
 }
 
-/// Returns whether a record is published to the zone's providers
-/// (`octodns: { ignored, included, excluded }`).
+/// Returns whether octoDNS publishes a record to any of `targets`, the zone's DNS providers, given its
+/// `octodns: { ignored, included, excluded }` settings. Warns if only some of them get it.
 fn is_published(
     record: &OctoDnsRecord<'_>,
     targets: Option<&[String]>,

@@ -53,7 +53,8 @@ fn collect_numbers(expr: &LuaExpr) -> Vec<u32> {
     }
 }
 
-/// Returns the clients that match one of `left` and one of `right`.
+/// Returns the AND of two conditions on clients, each a list of alternatives: the non-empty intersections of
+/// a match in `left` with a match in `right`.
 pub(super) fn intersect_alternatives(left: &[ClientMatch], right: &[ClientMatch]) -> Vec<ClientMatch> {
     let pairs =
         left.iter().flat_map(|first| right.iter().map(move |second| (first, second))).take(MAX_RULES + 1);

@@ -111,8 +111,8 @@ impl RawGeoipRecord<'_> {
     }
 }
 
-/// Builds the zone of one `domain` entry, with its services. Returns `None`, with a warning, if it has no
-/// SOA.
+/// Builds the zone of one `domain` entry in the PowerDNS geoip file `root`, with its services (names whose
+/// answers depend on the client). Returns `None`, with a warning, if it has no SOA.
 fn build_zone(
     domain: &SourceValue,
     root: &SourceValue,
@@ -360,7 +360,8 @@ fn build_site(
     site
 }
 
-/// Returns the index of the site that points to the out-of-zone `name`, adding the site if needed.
+/// Returns the index of the site (address group) of `service` that points to the out-of-zone host `name`,
+/// adding the site if needed. Returns `None` if `name` is invalid.
 fn find_or_add_external_site(service: &mut ImportedService, name: &str) -> Option<usize> {
     if let Some(existing) = service.sites.iter().position(|site| site.name == name) {
         return Some(existing);

@@ -192,7 +192,8 @@ impl<'v> GeoipNames<'v> {
             && !self.uses_placeholder(formats, "co")
     }
 
-    /// Returns the placeholders in `formats` that cannot be imported. Their values are treated as unknown.
+    /// Returns the placeholders in the PowerDNS geoip name templates `formats` that cannot be imported, such
+    /// as `ci` for the client's city. Their values are treated as unknown.
     pub(super) fn unsupported_placeholders(&self, formats: &[&str]) -> Vec<&'static str> {
         UNSUPPORTED_PLACEHOLDERS
             .into_iter()
@@ -254,8 +255,8 @@ impl<'v> GeoipNames<'v> {
         ""
     }
 
-    /// Expands the placeholders in `format` for `client`. `use_alpha3` selects three-letter country codes for
-    /// `%co`.
+    /// Expands the placeholders in `format`, a PowerDNS geoip name template such as `%cc.example.com`, for
+    /// `client`. `use_alpha3` selects three-letter country codes for `%co`.
     fn expand_format(&self, format: &str, client: GeoipClient, use_alpha3: bool) -> String {
         let mut parts = format.split('%');
         let mut expanded = parts.next().unwrap_or_default().to_owned();

@@ -147,8 +147,9 @@ impl LuaConverter<'_> {
         Ok(false)
     }
 
-    /// Converts the statements after an `if` for clients that matched a branch without a return, until all of
-    /// them have an answer.
+    /// Converts `rest`, the Lua statements after an `if`, into steering rules for the clients in
+    /// `client_matches`, which matched a branch without a return. Continues in the enclosing blocks until all
+    /// of them have an answer.
     fn convert_continuation(
         &mut self,
         rest: &LuaContinuation<'_>,
@@ -165,7 +166,8 @@ impl LuaConverter<'_> {
         Ok(())
     }
 
-    /// Adds the sites and rules that return the value of `expr` to the clients in `client_matches`.
+    /// Converts the Lua statement `return expr` into sites (address groups) and the steering rules that send
+    /// the clients in `client_matches` to them.
     fn convert_return(&mut self, expr: &LuaExpr, client_matches: &[ClientMatch]) -> Result<(), String> {
         if let LuaExpr::Call(name, arguments) = expr
             && name == "view"
@@ -230,7 +232,8 @@ impl LuaConverter<'_> {
         Ok(vec![vec![site]])
     }
 
-    /// Parses an address, or a host name if the record type is CNAME, into a node named `number`.
+    /// Parses an address, or a host name if the LUA record's type is CNAME, into a node (a server to send
+    /// clients to) named `number`.
     fn parse_node(&self, number: u32, text: &str) -> Result<ImportedNode, String> {
         let name = number.to_string();
         if !self.entry.fields[0].eq_ignore_ascii_case("CNAME") {
@@ -244,8 +247,8 @@ impl LuaConverter<'_> {
         Ok(ImportedNode::from_hostname(name, target, self.entry.span.clone()))
     }
 
-    /// Adds one site with all `addresses` and returns its index. An answer has `max_answers` of them; 0 means
-    /// all.
+    /// Adds one site (address group) with all `addresses` and the health checks `probes` to the imported
+    /// service, and returns its index. An answer has `max_answers` of the addresses; 0 means all.
     fn add_site(
         &mut self,
         addresses: &[&str],
@@ -260,7 +263,8 @@ impl LuaConverter<'_> {
         Ok(self.sites.len() - 1)
     }
 
-    /// Adds a site for each address, so that the nearest can be selected. Returns their indexes.
+    /// Adds a separate site (a future cluster) for each address, with the health checks `probes`, so that the
+    /// nearest can be selected. Returns the sites' indexes.
     fn add_site_per_address(
         &mut self,
         addresses: &[&str],
@@ -269,7 +273,8 @@ impl LuaConverter<'_> {
         addresses.iter().map(|address| self.add_site(&[address], 1, probes)).collect()
     }
 
-    /// Adds a site from a table of `{weight, address}` pairs and returns its index.
+    /// Adds a site (address group) from a Lua table of `{weight, address}` pairs, and returns its index. It
+    /// answers with one address, chosen by weight.
     fn add_weighted_site(&mut self, values: &LuaExpr) -> Result<usize, String> {
         let mut site = ImportedSite { max_answers: 1, ..ImportedSite::default() };
         for (number, (_, pair)) in (1..).zip(table_entries(values)) {
@@ -348,7 +353,7 @@ fn table_entries(expr: &LuaExpr) -> &[(Option<String>, LuaExpr)] {
     if let LuaExpr::Table(entries) = expr { entries } else { &[] }
 }
 
-/// Returns the string in `expr`, or all strings in a table.
+/// Returns the value of a Lua string literal, or all strings in a Lua table at any depth.
 pub(super) fn collect_strings(expr: &LuaExpr) -> Vec<&str> {
     match expr {
         LuaExpr::Str(text) => vec![text],

@@ -194,12 +194,14 @@ impl PdnsImporter<'_> {
     }
 }
 
-/// Returns the last value of a setting with its span, unless that value is empty.
+/// Returns the last value of the PowerDNS setting `key` in the configuration `files`, with its span, unless
+/// that value is empty.
 fn last_setting_value(files: &[Arc<SourceFile>], key: &str) -> Option<(String, SourceSpan)> {
     setting_values(files, key).pop().filter(|(value, _)| !value.is_empty())
 }
 
-/// Returns all values of a setting, each with its span.
+/// Returns the value and span of every `key=value` or `key+=value` line in the PowerDNS configuration
+/// `files`.
 fn setting_values(files: &[Arc<SourceFile>], key: &str) -> Vec<(String, SourceSpan)> {
     let mut found = Vec::new();
     for source in files {

@@ -25,7 +25,8 @@ use steerdns_core::dns::wire::name::Name;
 /// The start of the comment that holds a record's routing policy.
 const ROUTING_COMMENT_PREFIX: &str = "; AWS ";
 
-/// Returns whether a file is a master file rather than JSON or YAML.
+/// Returns whether a Route 53 input file is a master file, as `cli53 export` writes, rather than JSON or
+/// YAML.
 pub(super) fn is_export(source: &SourceFile) -> bool {
     let is_soa =
         |line: &str| !line.contains(['"', ':']) && line.split_whitespace().any(|field| field == "SOA");
@@ -33,7 +34,8 @@ pub(super) fn is_export(source: &SourceFile) -> bool {
         && source.text.lines().any(|line| is_soa(line.split(';').next().unwrap_or_default()))
 }
 
-/// Imports the zone of a cli53 export.
+/// Imports a Route 53 zone from the master file that `cli53 export` writes. `references` holds the health
+/// checks and CIDR blocks that its records may refer to.
 pub(super) fn import_zone(
     source: &Arc<SourceFile>,
     references: &Route53References,
@@ -96,8 +98,9 @@ pub(super) fn import_zone(
     Some(zone)
 }
 
-/// Converts a line to `list-resource-record-sets` format. Returns `None` if it is not
-/// `owner ttl class type data`, or if its routing policy is unknown.
+/// Converts the `fields` of a `cli53 export` line, and the `routing` attributes from its comment, to the JSON
+/// of Route 53's `list-resource-record-sets`. Returns `None` if the line is not `owner ttl class type data`,
+/// or if its routing policy is unknown.
 fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Json> {
     let name = |raw: &str| match raw {
         "@" => Some(origin.to_string()),

@@ -13,8 +13,8 @@ use crate::text::wording::format_value;
 use steerdns_core::health::check::CheckKind;
 
 impl Route53Converter<'_> {
-    /// Applies the health check of `record`, if any, to `site`. A disabled or inverted check becomes an
-    /// override.
+    /// Applies the Route 53 health check of `record`, if any, to `site`, the group of addresses imported from
+    /// it. A disabled or inverted check becomes an override that forces the nodes up or down.
     pub(super) fn apply_health_check(
         &self,
         record: &SourceValue,

@@ -155,7 +155,8 @@ const CHECK_LIST: (&str, &str) = ("HealthChecks", "HealthCheckConfig");
 const CIDR_LIST: (&str, &str) = ("CidrBlocks", "CidrBlock");
 const ALL_LISTS: [(&str, &str); 3] = [RECORD_LIST, CHECK_LIST, CIDR_LIST];
 
-/// Returns the list under `key`, or `root` itself if it is the bare list that `--query` and `jq` write.
+/// Returns the list under `key` in AWS CLI output, or `root` itself if it is the bare list that `--query` and
+/// `jq` write. A bare list is recognized by an element that has the field `element_key`.
 fn find_list<'v>(root: &'v SourceValue, (key, element_key): (&str, &str)) -> Option<&'v [SourceValue]> {
     let bare_list =
         || root.elements().iter().any(|element| element.get(element_key).is_some()).then_some(root);
@@ -195,7 +196,7 @@ fn convert_escapes(text: &str, radix: u32, format_byte: fn(u8) -> String) -> Str
     segments.collect::<Vec<_>>().join("\\\\")
 }
 
-/// Returns the target name of an alias record.
+/// Returns the name that a Route 53 alias record points to (`AliasTarget.DNSName`).
 fn alias_target(record: &SourceValue) -> Option<Name> {
     Name::parse(
         &octal_escapes_to_decimal(record.get("AliasTarget")?.get_str("DNSName")?),
@@ -204,18 +205,21 @@ fn alias_target(record: &SourceValue) -> Option<Name> {
     .ok()
 }
 
+/// Returns whether a Route 53 record has a routing policy, such as weighted, latency, failover or
+/// geolocation.
 fn has_routing_policy(record: &SourceValue) -> bool {
     routing_policy_key(record).is_some()
 }
 
-/// Returns the key of the record's routing policy, if it has one.
+/// Returns the JSON key that sets a Route 53 record's routing policy, such as `Weight` or `Failover`, if it
+/// has one.
 fn routing_policy_key(record: &SourceValue) -> Option<&'static str> {
     ROUTING_POLICY_KEYS
         .into_iter()
         .find(|key| record.get(key).is_some_and(|value| value.as_str() != Some("false")))
 }
 
-/// Returns whether a record is an A or AAAA, or a CNAME with a routing policy.
+/// Returns whether a Route 53 record is an A or AAAA, or a CNAME with a routing policy.
 fn is_address_record(record: &SourceValue) -> bool {
     let record_type = record.get_str("Type");
     matches!(record_type, Some("A" | "AAAA")) || record_type == Some("CNAME") && has_routing_policy(record)
@@ -289,7 +293,8 @@ pub(super) fn add_record_sets(
     }
 }
 
-/// Warns about a record's missing fields, and about settings that are not imported.
+/// Warns about a Route 53 record's missing values or TTL, and about settings that are not imported, such as a
+/// traffic policy.
 fn report_record_problems(
     record: &SourceValue,
     owner: &Name,

@@ -27,7 +27,8 @@ pub(super) const ALIAS_TTL_SECS: u32 = 60;
 const STEERABLE_TYPES: [&str; 3] = ["A", "AAAA", "CNAME"];
 
 impl Route53Converter<'_> {
-    /// Builds the service for `owner`. Returns `None` if no addresses remain; the diagnostics explain why.
+    /// Builds the service (steered name) that replaces the Route 53 records of `owner`. Returns `None` if no
+    /// addresses can be imported; the diagnostics explain why.
     pub(super) fn build_service(
         &self,
         owner: &Name,
@@ -56,8 +57,8 @@ impl Route53Converter<'_> {
         services.pop()
     }
 
-    /// Returns the combined routing of the records with one name and type, which all have the same routing
-    /// policy. `depth` counts the aliases followed.
+    /// Converts Route 53 `records` with one name, type and routing policy into address groups and the rules
+    /// that assign clients to them. `depth` counts the aliases followed.
     fn convert_record_set(
         &self,
         owner: &Name,
@@ -164,7 +165,8 @@ impl Route53Converter<'_> {
         routing
     }
 
-    /// Converts latency and geoproximity records into one site per region. The nearest site answers.
+    /// Converts Route 53 latency and geoproximity records into one site (address group) per region, where the
+    /// site nearest to the client answers. `depth` counts the aliases followed.
     fn convert_nearest_records(
         &self,
         owner: &Name,
@@ -195,7 +197,8 @@ impl Route53Converter<'_> {
         SiteRouting::from_nearest(routings)
     }
 
-    /// Converts weighted and multivalue records into the nodes of one site.
+    /// Converts Route 53 weighted and multivalue records into the nodes of a single site (address group).
+    /// `depth` counts the aliases followed.
     fn convert_weighted_records(
         &self,
         owner: &Name,
@@ -283,8 +286,8 @@ impl Route53Converter<'_> {
         }
     }
 
-    /// Warns that `record` is skipped because its target has a routing policy of its own. Does nothing unless
-    /// `is_nested`.
+    /// Warns that the Route 53 alias `record` is skipped because its target has a routing policy of its own.
+    /// Does nothing unless `is_nested`.
     fn warn_nested_routing(
         &self,
         owner: &Name,
@@ -301,8 +304,8 @@ impl Route53Converter<'_> {
         }
     }
 
-    /// Returns the clients of a `CidrRoutingConfig`. Returns `None`, with a warning, if its CIDR blocks are
-    /// missing.
+    /// Converts a Route 53 `CidrRoutingConfig` to a match on the client networks of the location that it
+    /// names. Returns `None`, with a warning, if that location's CIDR blocks are not in the imported files.
     fn resolve_cidr_location(
         &self,
         config: &SourceValue,
@@ -325,7 +328,8 @@ impl Route53Converter<'_> {
         Some(ClientMatch { prefixes, ..ClientMatch::default() })
     }
 
-    /// Returns the addresses or the CNAME target of a record as nodes.
+    /// Converts each address or CNAME target of a Route 53 record to a node (a server to send clients to).
+    /// Skips invalid values with a warning.
     fn parse_record_nodes(
         &self,
         record: &SourceValue,
@@ -351,7 +355,8 @@ impl Route53Converter<'_> {
         nodes
     }
 
-    /// Returns the records of `owner` and `record_type` that are steered or can be an alias target.
+    /// Returns the Route 53 records of `owner` and `record_type` that can become part of a steered name,
+    /// directly or as an alias target. CNAME records count only if they have a routing policy.
     fn find_records(&self, owner: &Name, record_type: &str) -> Vec<&SourceValue> {
         let records = self.address_records.get(owner).map(Vec::as_slice).unwrap_or_default();
         let is_match = |record: &&&SourceValue| {

@@ -30,7 +30,7 @@ const CHECK_ATTRIBUTES: &str = "type ip_address port resource_path search_string
     invert_healthcheck enable_sni measure_latency regions reference_name triggers child_healthchecks child_health_threshold \
     cloudwatch_alarm_name cloudwatch_alarm_region insufficient_data_health_status routing_control_arn";
 
-/// Adds all Route 53 records to their zones.
+/// Adds all Route 53 records in the Terraform `state` to their `zones`.
 pub(super) fn import_records(
     state: &TerraformState,
     zones: &mut TerraformZones<'_>,
@@ -131,7 +131,7 @@ fn record_to_cli_json(value: &SourceValue, owner: &Name) -> Json {
     })
 }
 
-/// Inserts a space between adjacent quotes that end one string and start the next.
+/// Inserts a space between adjacent quoted strings in TXT data, so that `"a""b"` becomes `"a" "b"`.
 fn separate_txt_strings(text: &str) -> String {
     let parts: Vec<String> = text.split("\\\"").map(|part| part.replace("\"\"", "\" \"")).collect();
     parts.join("\\\"")

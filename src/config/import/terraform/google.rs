@@ -58,7 +58,8 @@ pub(super) fn import_record_set(
     zone.add_service(service, diagnostics);
 }
 
-/// Adds the sites and rules of a routing policy to `service`.
+/// Converts a Google Cloud DNS routing `policy` (weighted, geo or failover) into sites (address groups) and
+/// steering rules, and returns `service` with them added.
 fn apply_routing_policy(
     mut service: ImportedService,
     policy: &SourceValue,
@@ -138,8 +139,8 @@ fn apply_routing_policy(
     service
 }
 
-/// Builds a site from `static_addresses` and the addresses of the health-checked `targets`. Warnings point to
-/// `context`.
+/// Builds a site (address group) from `static_addresses` and the addresses of Google Cloud DNS's
+/// health-checked `targets`, with `probe` as its health check. Warnings point to `context`.
 fn build_site(
     name: &str,
     static_addresses: &[&str],

@@ -94,7 +94,8 @@ pub(super) fn fill_unknown_values(
     }
 }
 
-/// Splits an address or reference into (name, index) parts. `a.b["c.d"]` becomes `a`, and `b` with `["c.d"]`.
+/// Splits a Terraform resource address or reference into (name, index) parts. `a.b["c.d"]` becomes `a` with
+/// no index, and `b` with `["c.d"]`.
 fn split_address(address: &str) -> Vec<(&str, &str)> {
     let (mut parts, mut start, mut is_quoted, mut is_escaped) = (Vec::new(), 0, false, false);
     for (offset, character) in address.char_indices().chain([(address.len(), '.')]) {
@@ -109,12 +110,14 @@ fn split_address(address: &str) -> Vec<(&str, &str)> {
     parts
 }
 
-/// Joins (name, index) parts into an address prefix with a trailing dot.
+/// Joins (name, index) parts into the prefix of a Terraform resource address, with a trailing dot, such as
+/// `module.dns[0].`.
 fn join_address_parts(parts: &[(&str, &str)]) -> String {
     parts.iter().map(|(name, index)| format!("{name}{index}.")).collect()
 }
 
-/// Returns an instance address without its final index.
+/// Removes the final index from a Terraform resource address: `aws_route53_record.www[0]` becomes
+/// `aws_route53_record.www`.
 fn strip_index(address: &str) -> String {
     address[..address.len() - split_address(address).last().map_or(0, |(_, index)| index.len())].into()
 }
@@ -130,7 +133,8 @@ struct ReferenceResolver<'p> {
 }
 
 impl<'p> ReferenceResolver<'p> {
-    /// Returns the configuration of the module with the given address parts.
+    /// Returns the part of a Terraform plan's configuration that defines the module at `address`, which is a
+    /// path such as `module.a.module.b` split into (name, index) parts.
     fn module_config(&self, address: &[(&str, &str)]) -> &'p Json {
         address
             .iter()

@@ -113,7 +113,8 @@ pub(super) fn to_integer_weights(weights: &[f64]) -> Vec<u32> {
     weights.iter().map(|weight| ((weight * scale).round() as u32).max(u32::from(*weight > 0.0))).collect()
 }
 
-/// Creates a probe that marks a node down after `fall` failures, `interval_secs` apart.
+/// Creates an imported health check that marks a node down after `fall` failures, `interval_secs` apart.
+/// `context` is the source setting that diagnostics point to.
 pub(super) fn build_probe(
     kind: CheckKind,
     port: u16,

@@ -85,7 +85,7 @@ impl TerraformState {
         state
     }
 
-    /// Returns the managed resources of the given `types`.
+    /// Returns the Terraform resources of the given `types`, excluding data sources.
     pub(super) fn managed_resources<'s>(
         &'s self,
         types: &'s [&str],
@@ -140,7 +140,8 @@ pub(super) fn string_attr<'v>(value: &'v SourceValue, keys: &str) -> Option<&'v 
     keys.split(' ').find_map(|key| value.get_str(key).filter(|text| !text.is_empty()))
 }
 
-/// Returns the blocks named `key`. Some provider versions use a one-element list where others use an object.
+/// Returns the nested blocks named `key` in a Terraform resource or block. Accepts both a list and a single
+/// object, because provider versions differ in which they use.
 pub(super) fn nested_blocks<'v>(value: &'v SourceValue, key: &str) -> &'v [SourceValue] {
     value.get(key).map(SourceValue::elements).unwrap_or_default()
 }
@@ -150,7 +151,8 @@ pub(super) fn string_list_attr<'v>(value: &'v SourceValue, key: &str) -> Vec<&'v
     value.get(key).map(SourceValue::string_elements).unwrap_or_default()
 }
 
-/// Returns whether an attribute is known not to affect answers.
+/// Returns whether the Terraform attribute `key` is known not to affect DNS answers, so that the import can
+/// drop it without a warning.
 pub(super) fn is_ignored_attribute(key: &str) -> bool {
     IGNORED_ATTRIBUTES.split(' ').any(|known_key| known_key == key)
 }
@@ -173,7 +175,7 @@ pub(super) fn warn_unsupported_attributes(
     }
 }
 
-/// Loads the resource instances of one state or plan file.
+/// Loads the resource instances of one Terraform state or plan file in JSON format.
 fn load_instances(
     file: &Path,
     loader: &ImportFileLoader<'_>,
@@ -238,7 +240,8 @@ fn collect_module_instances(module: &Json, found: &mut Vec<RawResourceInstance>)
     json_elements(&module["child_modules"]).iter().for_each(|child| collect_module_instances(child, found));
 }
 
-/// Appends the instances of a resource, in terraform.tfstate format, to `found`.
+/// Appends the instances of a `resource` from a terraform.tfstate file (one per `count` or `for_each` key) to
+/// `found`.
 fn collect_tfstate_instances(resource: &Json, found: &mut Vec<RawResourceInstance>) {
     let module_prefix = resource["module"].as_str().map(|address| format!("{address}.")).unwrap_or_default();
     for instance in

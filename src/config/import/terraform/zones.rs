@@ -230,7 +230,8 @@ impl<'s> TerraformZones<'s> {
     }
 }
 
-/// Returns the zone that a record names, or derives it by removing the record's relative name from its FQDN.
+/// Returns the DNS zone of a Terraform record resource from its own attributes: `zone_name`, or else its FQDN
+/// without its relative name.
 fn declared_zone(record: &TerraformResource) -> Option<Name> {
     if let Some(zone) = string_attr(&record.value, "zone_name") {
         return parse_fqdn(zone);

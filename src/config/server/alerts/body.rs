@@ -11,7 +11,8 @@ use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplat
 /// Maximum length of `body`, in bytes. Real templates are far shorter.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// Parses a built-in body template. Panics if it is invalid.
+/// Parses a built-in template for the body of an alert webhook request, such as Slack's. Panics if it is
+/// invalid.
 pub(super) fn builtin_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &PLACEHOLDERS).expect("a test parses every preset")
 }

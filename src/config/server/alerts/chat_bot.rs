@@ -10,7 +10,8 @@ use steerdns_core::observability::alert::receiver::{ChatBotConfig, ChatPlatform}
 /// Maximum length of a phone number or user ID, in bytes.
 const MENTION_BYTES_MAX: usize = 64;
 
-/// Parses a chat bot receiver. Returns the bot without its signing secret, and the path of the secret file.
+/// Parses the settings of an alert receiver that posts to a DingTalk, Feishu or WeCom chat bot. Returns the
+/// bot without its signing secret, and the path of the secret file.
 pub(super) fn parse_chat_bot(
     table: &mut TableReader<'_>,
     platform: ChatPlatform,
@@ -39,7 +40,7 @@ pub(super) fn parse_chat_bot(
     )
 }
 
-/// Parses the list of users to mention, and reports duplicates.
+/// Parses the list of chat users to @-mention in alert messages, and reports duplicates.
 fn parse_mentions(
     value: &ConfigValue<'_>,
     platform: ChatPlatform,
@@ -54,7 +55,7 @@ fn parse_mentions(
     reject_duplicates(elements, diagnostics).into_iter().map(|element| element.value).collect()
 }
 
-/// Parses a user to mention: an open ID for Feishu, otherwise a phone number.
+/// Parses a chat user to @-mention in alert messages: an open ID for Feishu, otherwise a phone number.
 fn parse_mention(
     value: &ConfigValue<'_>,
     platform: ChatPlatform,

@@ -48,7 +48,8 @@ pub fn resolve_alerts(
     }
 }
 
-/// Builds a receiver's delivery method from its settings and files. Returns `None` if a file is unusable.
+/// Builds the method by which alerts reach `receiver`, such as a webhook or email, reading the secret and
+/// certificate files that it names. Returns `None` if a file is unusable.
 fn resolve_delivery(
     receiver: &RawReceiver,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,

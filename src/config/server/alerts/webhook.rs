@@ -17,7 +17,8 @@ use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplat
 /// The content type that selects form encoding for placeholders.
 const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
 
-/// Parses a receiver that is notified over HTTP. A token that no template uses is sent as a bearer token.
+/// Parses the settings of an alert receiver that is notified over HTTP. If it has a `token_file` but none of
+/// its templates uses `{{token}}`, the token is sent as a bearer token.
 pub(super) fn parse_http_receiver(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
@@ -144,7 +145,8 @@ fn parse_basic_auth_user(
     Some(user.to_owned())
 }
 
-/// Parses a built-in template whose only placeholder is `{{token}}`.
+/// Parses a built-in template for part of an alert request. Its only placeholder is `{{token}}`, which stands
+/// for the receiver's secret token. Panics if it is invalid.
 fn token_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]).expect("`{{token}}` is a known placeholder")
 }

@@ -21,7 +21,8 @@ pub(super) fn parse_apl(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Resu
     Ok(())
 }
 
-/// Converts one `[!]family:address/length` item to wire format.
+/// Converts one `[!]family:address/length` item of an APL record (RFC 3123) to wire format. Returns `None` if
+/// it is invalid.
 fn encode_item(text: &str) -> Option<Vec<u8>> {
     let (negated, text) = match text.strip_prefix('!') {
         Some(text) => (0x80, text),

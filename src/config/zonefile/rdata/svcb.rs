@@ -32,7 +32,8 @@ const KEYS: [(&str, u16); 9] = [
     ("ohttp", OHTTP),
 ];
 
-/// Parses the priority, target and parameters, and appends them to `out` with the parameters sorted by key.
+/// Parses the priority, target name and parameters of an SVCB or HTTPS record, and appends them to `out` with
+/// the parameters sorted by key.
 pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     out.extend(&fields.parse_number("priority", u16::MAX.into())?.to_be_bytes()[2..]);
     fields.parse_name("target", out)?;
@@ -101,26 +102,26 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
     fields.check_rdata_len(out)
 }
 
-/// Returns whether a valid record leaves clients without a protocol, because it has `no-default-alpn` but no
-/// `alpn` (RFC 9460 §7.1.1).
+/// Returns whether valid SVCB or HTTPS RDATA leaves clients without a protocol, because it has
+/// `no-default-alpn` but no `alpn` (RFC 9460 §7.1.1).
 pub(super) fn lacks_protocol(rdata: &[u8]) -> bool {
     let keys: Vec<u16> = parameters(rdata).map(|(key, _)| key).collect();
     keys.contains(&NO_DEFAULT_ALPN) && !keys.contains(&ALPN)
 }
 
-/// Returns whether `rdata` consists of a priority, a target and valid parameters.
+/// Returns whether SVCB or HTTPS `rdata` consists of a priority, a target name and valid parameters.
 pub(super) fn is_valid_svcb(rdata: &[u8]) -> bool {
     params_bytes(rdata).is_some_and(is_valid_param_list)
 }
 
-/// Returns the part of `rdata` after the priority and target.
+/// Returns the parameters (SvcParams) of SVCB or HTTPS `rdata`: the part after the priority and target name.
 fn params_bytes(rdata: &[u8]) -> Option<&[u8]> {
     let target = rdata.get(2..)?;
     target.get(wire_len(target)?..)
 }
 
-/// Returns whether `wire` is a list of parameters with strictly increasing keys and a valid value for each
-/// key.
+/// Returns whether `wire` is a list of SVCB parameters (SvcParams) with strictly increasing keys and a valid
+/// value for each key.
 fn is_valid_param_list(mut wire: &[u8]) -> bool {
     let mut previous_key = None;
     while !wire.is_empty() {
@@ -165,8 +166,8 @@ fn value_syntax_hint(key: u16) -> &'static str {
     }
 }
 
-/// Converts a parameter value, with its character-string escapes already resolved, to wire format. Returns
-/// `None` if it is invalid for `key`.
+/// Converts an SVCB parameter value, with its character-string escapes already resolved, to wire format.
+/// Returns `None` if it is invalid for the SvcParamKey `key`.
 fn encode_param_value(key: u16, unescaped: &[u8]) -> Option<Vec<u8>> {
     let text = || std::str::from_utf8(unescaped).ok();
     match key {

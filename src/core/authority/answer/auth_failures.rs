@@ -196,7 +196,7 @@ impl AuthFailureTracker {
         }
     }
 
-    /// Returns the samples that no earlier call returned.
+    /// Returns the TSIG failures that were kept as samples for the log and that no earlier call returned.
     pub fn take_samples(&self) -> Vec<AuthFailure> {
         let mut samples = lock_ignore_poison(&self.samples);
         let new_samples = samples.failures[samples.logged_count..].to_vec();
@@ -204,7 +204,8 @@ impl AuthFailureTracker {
         new_samples
     }
 
-    /// Starts a new period, in which failures that were already logged can be sampled again.
+    /// Starts a new logging period, in which TSIG failures that were already logged can be sampled for the
+    /// log again.
     pub fn start_period(&self) {
         let mut samples = lock_ignore_poison(&self.samples);
         let logged_count = std::mem::take(&mut samples.logged_count);

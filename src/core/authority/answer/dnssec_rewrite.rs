@@ -279,8 +279,8 @@ fn split_rrsets(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     records.chunk_by(|a, b| a.rtype == b.rtype && a.owner == b.owner)
 }
 
-/// Returns the zone's TTL for records that are built at query time, whose TTL in a response may be lower.
-/// Returns `None` for other records.
+/// Returns the configured TTL of records that are built at query time, such as a service's addresses, whose
+/// TTL in a response may be lower. Returns `None` for other records.
 pub(super) fn original_ttl(plan: &Plan, owner: &QueryName, rtype: u16) -> Option<u32> {
     let route = match plan.zones.lookup(owner, &mut QueryName::default(), rtype) {
         LookupResult::Steered(route) => route,

@@ -36,7 +36,8 @@ pub struct QueryLogEntry {
 }
 
 impl QueryLogEntry {
-    /// Builds the entry for an exchange. If `anonymize` is set, addresses are truncated to their networks.
+    /// Builds the query log entry for a sampled query and its response. If `anonymize` is set, addresses are
+    /// truncated to their networks.
     pub fn from_exchange(exchange: &TappedExchange<'_>, anonymize: bool) -> QueryLogEntry {
         let mut message = exchange.query.to_vec();
         message.resize(message.len().max(BUFFER_LEN_MIN), 0);

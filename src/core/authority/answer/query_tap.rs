@@ -159,7 +159,8 @@ pub struct TapReceiver {
 }
 
 impl QueryTap {
-    /// Creates both ends of one worker thread's queue. `seed` must be random.
+    /// Creates both ends of the queue that carries one worker thread's sampled queries and responses to
+    /// dnstap and the query log. `seed` must be random.
     pub fn new(sampling: Arc<TapSampling>, seed: u64) -> (QueryTap, TapReceiver) {
         let (headers, header_reader) = RingBuffer::new(QUEUE_EXCHANGES_MAX);
         let (messages, message_reader) = RingBuffer::new(QUEUE_BYTES_MAX);
@@ -183,13 +184,15 @@ impl QueryTap {
         )
     }
 
-    /// Returns whether any of the next `queries` queries may be sampled. If not, skips them all.
+    /// Returns whether dnstap or the query log may sample any of the next `queries` queries. If not, counts
+    /// them all as skipped.
     #[inline]
     pub fn may_sample_batch(&mut self, queries: usize) -> bool {
         self.sampling.is_enabled.load(Ordering::Relaxed) && !self.try_skip_batch(queries as u64)
     }
 
-    /// Skips the next `queries` queries if no observer would sample any of them. Returns whether it did.
+    /// Counts the next `queries` queries as skipped if neither dnstap nor the query log would sample any of
+    /// them. Returns whether it did.
     fn try_skip_batch(&mut self, queries: u64) -> bool {
         self.refresh_rates();
         let is_log_throttled = self.sampling.log_budget.load(Ordering::Relaxed) == 0;
@@ -337,7 +340,8 @@ impl TapReceiver {
         })
     }
 
-    /// Returns how many exchanges were dropped since the last call, by observer.
+    /// Returns how many sampled query-response pairs were dropped from the full queue since the last call:
+    /// first for dnstap, then for the query log.
     pub fn take_dropped_counts(&self) -> [u64; 2] {
         TapObserver::ALL.map(|observer| self.dropped[observer as usize].swap(0, Ordering::Relaxed))
     }

@@ -329,7 +329,8 @@ fn answer_below_dname(
     ResponseBody { zone, ..substitute_dname(ctx, scratch, rotations, buf, cursor, dname) }
 }
 
-/// Returns whether a CNAME chain ends at a service.
+/// Returns whether the precompiled CNAME chain `alias` ends at a service, whose addresses depend on the
+/// client.
 #[inline]
 fn is_alias_steered(plan: &Plan, alias: AliasId) -> bool {
     matches!(plan.zones.alias(alias).end, AliasEnd::Steered(_))

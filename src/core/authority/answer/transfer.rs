@@ -187,7 +187,8 @@ enum TransferPart {
 }
 
 impl TransferPart {
-    /// Returns the record at `index`, or `None` past the end or for a part that is not yet converted.
+    /// Returns the record at `index` in this run of zone transfer records. Returns `None` past the end, or
+    /// for dynamic RRsets that are not yet converted to wire format.
     fn record_at(&self, index: usize) -> Option<WireRecord<'_>> {
         match self {
             TransferPart::Soa(bytes) => (index == 0).then(|| WireRecord::from_wire(bytes)),

@@ -28,7 +28,7 @@ pub(crate) struct NameIndex {
 }
 
 impl NameIndex {
-    /// Returns the names with these nodes in ascending order, and their count.
+    /// Returns the dynamic names whose set of nodes is exactly `nodes`, in ascending order, and their count.
     pub(crate) fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
         let names = self.names.get(nodes);
         (names.into_iter().flat_map(|names| names.iter()), names.map_or(0, |names| names.size()))
@@ -87,8 +87,9 @@ impl NameIndex {
         ids.map(|(id, _)| size(id)).max().unwrap_or(0)
     }
 
-    /// Moves a name from one node set to another. Returns the shared copy of the new set, and whether any
-    /// endpoint was added or removed.
+    /// Reindexes a dynamic name whose set of nodes changes from `before` to `after`. Returns the shared copy
+    /// of the new set, and whether any endpoint (address or load balancer) was added to or removed from the
+    /// index.
     pub(super) fn replace_nodes(
         &mut self,
         name: &Name,
@@ -127,7 +128,8 @@ impl NameIndex {
         nodes
     }
 
-    /// Removes `name` from `nodes`, and drops the set from the index if no name is left.
+    /// Removes the dynamic name `name` from those that use the node set `nodes`, and drops the set from the
+    /// index if no name is left.
     fn remove_name(&mut self, name: &Name, nodes: &Arc<NodeSet>) {
         let footprint = nodes.footprint();
         let (Some(names), Some((sets, count))) =

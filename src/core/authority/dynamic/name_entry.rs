@@ -69,7 +69,7 @@ impl UnservedReason {
         write.rdatas.iter().find_map(|rdata| screen_record(&write.key, rdata, config))
     }
 
-    /// Returns the reason as a clause for messages.
+    /// Returns why a dynamic record is not served, as a clause for messages.
     pub fn description(self) -> &'static str {
         match self {
             UnservedReason::UnknownZone => "the files have no such dynamic zone",
@@ -83,9 +83,9 @@ impl UnservedReason {
 }
 
 impl NameEntry {
-    /// Builds the entry for `name` from `writes`, as `config` serves them. Other records take precedence over
-    /// a CNAME, a later CNAME over an earlier one, and steered records over ordinary ones because they are
-    /// health-checked. The caller sets `nodes`.
+    /// Builds the entry for `name` from `writes`, its RRsets stored by UPDATE, selecting those that `config`
+    /// serves. Other records take precedence over a CNAME, a later CNAME over an earlier one, and steered
+    /// records over ordinary ones because they are health-checked. The caller sets `nodes`.
     pub(super) fn new(
         name: &Name,
         writes: Vec<Arc<RrsetWrite>>,
@@ -138,7 +138,8 @@ impl NameEntry {
         self.unsteered.iter().find(|write| write.key.rtype == rtype).map(|write| &**write)
     }
 
-    /// Returns whether the records of this type are steered.
+    /// Returns whether this name's records of type `rtype` are steered, that is, chosen per client by
+    /// location and health instead of being the same for all clients.
     pub(crate) fn is_steered(&self, rtype: u16) -> bool {
         self.steered.iter().any(|write| write.key.rtype == rtype)
     }
@@ -148,7 +149,8 @@ impl NameEntry {
         self.writes.iter().filter(move |write| write.key.writer == *writer)
     }
 
-    /// Returns why `write` is not fully served, or `None` if it is.
+    /// Returns why `write`, an RRset stored at this name by UPDATE, is not fully served (such as a conflict
+    /// with other records), or `None` if it is.
     pub fn unserved_reason(
         &self,
         write: &RrsetWrite,
@@ -181,8 +183,8 @@ pub(crate) fn rrset_wire_len(write: &RrsetWrite) -> usize {
     write.rdata_bytes() + 12 * write.rdatas.len()
 }
 
-/// Merges the RRsets of one type from all writers, without duplicates and with the lowest TTL
-/// (RFC 2181 §5.2).
+/// Merges the RRsets of one name and type that different UPDATE clients wrote, without duplicates and with
+/// the lowest TTL (RFC 2181 §5.2).
 fn merge_rrsets(writes: &[Arc<RrsetWrite>]) -> Arc<RrsetWrite> {
     let has_one_record = is_singleton(writes[0].key.rtype);
     if writes.len() == 1 && writes[0].ttl_secs <= DYNAMIC_TTL_S_MAX && !has_one_record {

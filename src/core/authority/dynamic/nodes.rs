@@ -29,7 +29,8 @@ impl NodeEndpoint {
         IpFamily::from_address(self.ip)
     }
 
-    /// Returns the endpoint of a dynamic node, or `None` if the node has no address.
+    /// Returns the address or load balancer of a node that was registered by UPDATE, or `None` if the node
+    /// has no address.
     pub(crate) fn from_node(node: &Node) -> Option<NodeEndpoint> {
         let NodeAddress { ip, target, host, .. } = node.addresses.first()?;
         Some(NodeEndpoint { ip: *ip, target: target.clone(), host: host.clone() })
@@ -100,7 +101,8 @@ pub struct NodeSet {
 }
 
 impl NodeSet {
-    /// Collects the nodes of a name from its steered RRsets. Returns `None` if there are none.
+    /// Collects the nodes (addresses or load balancers) of a dynamic name from `steered`, the address and
+    /// CNAME RRsets that clusters registered for it by UPDATE. Returns `None` if there are none.
     pub(super) fn new(
         name: &Name,
         steered: &[Arc<RrsetWrite>],
@@ -124,14 +126,16 @@ impl NodeSet {
         NodeSet::from_unsorted(self.service, [&self.endpoints[..], extra].concat())
     }
 
-    /// Creates a set, sorting and deduplicating `endpoints`.
+    /// Creates the node set of a dynamic name from `endpoints`, pairs of cluster name and address or load
+    /// balancer, which it sorts and deduplicates. `service` is an index into the zone's services.
     fn from_unsorted(service: usize, mut endpoints: Vec<(Arc<str>, NodeEndpoint)>) -> NodeSet {
         endpoints.sort_unstable();
         endpoints.dedup();
         NodeSet { service, endpoints: endpoints.into() }
     }
 
-    /// Returns whether the name is a CNAME to load balancers.
+    /// Returns whether these nodes of a dynamic name are load balancers that it points to by CNAME, rather
+    /// than IP addresses.
     pub(crate) fn is_alias(&self) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.target.is_some())
     }
@@ -163,7 +167,8 @@ impl NodeSet {
         members.fold(0, |mask, member| mask | 1 << member)
     }
 
-    /// Returns the set's service, clusters and families, without its addresses.
+    /// Returns the service, clusters and address families of a dynamic name's nodes, without their addresses.
+    /// This is the key by which similar names are grouped.
     pub(crate) fn footprint(&self) -> ClusterFootprint {
         let pools = self.endpoints.iter().map(|(key, endpoint)| (Arc::clone(key), endpoint.family()));
         let mut pools: Vec<_> = pools.collect();

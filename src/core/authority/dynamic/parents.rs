@@ -33,8 +33,8 @@ impl ParentNames {
         }
     }
 
-    /// Releases the names between the apex and a deleted RRset's owner, except those that other records of
-    /// the same writer still lie below.
+    /// Releases the names between the apex and a deleted RRset's owner from the quota of the UPDATE client
+    /// that wrote it, except those that its other records still lie below.
     pub(super) fn remove_rrset(&mut self, subject: &RrsetKey) {
         let Some(names) = self.0.get_mut(&subject.writer) else { return };
         for name in ancestors_below_apex(subject) {

@@ -89,8 +89,8 @@ impl DynamicZone {
         &self.origin
     }
 
-    /// Returns the journal's head at the zone's last change, or at startup. It increases with each change and
-    /// never decreases.
+    /// Returns the position that the journal of DNS UPDATE writes had reached at the zone's last change, or
+    /// at startup. It increases with each change and never decreases.
     pub(crate) fn journal_head(&self) -> u64 {
         self.journal_head
     }
@@ -116,7 +116,8 @@ impl DynamicZone {
         self.names.size()
     }
 
-    /// Returns the names between the apex and each writer's records.
+    /// Returns the names between the apex and the records that each UPDATE client (a cluster or the zone's
+    /// `keys`) has stored.
     pub fn parents(&self) -> &ParentNames {
         &self.parents
     }
@@ -127,7 +128,7 @@ impl DynamicZone {
         &self.usage
     }
 
-    /// Returns the index of steered names by their nodes.
+    /// Returns the index that groups the zone's steered names by the nodes that clusters registered for them.
     pub(crate) fn index(&self) -> &NameIndex {
         &self.index
     }
@@ -177,7 +178,8 @@ impl DynamicZone {
         self.entry(name.as_wire()).is_some_and(needs_nsec)
     }
 
-    /// Returns the chain entry at or before `position`, wrapping around to the last entry.
+    /// Returns the position and owner name of the NSEC/NSEC3 chain entry at or before `position`, wrapping
+    /// around to the last entry.
     fn find_chain_predecessor(&self, position: &[u8]) -> Option<(&[u8], &Name)> {
         let before = self.chain.range::<[u8], _>((Unbounded, Included(position))).next_back();
         before.or(self.chain.last()).map(|(position, name)| (&**position, name))

@@ -101,7 +101,8 @@ pub struct LaggingSecondary {
 }
 
 impl SecondaryMonitor {
-    /// Records the current zone versions, and stops tracking secondaries that are no longer notified.
+    /// Records the current zone versions in `snapshot`, and tracks exactly the secondaries that its
+    /// configuration lists as NOTIFY targets.
     pub fn sync_with_snapshot(&mut self, snapshot: &Snapshot, now: Instant) {
         let plan = &snapshot.plan;
         let zones = (0..).zip(&plan.served_zones).filter(|(_, zone)| !zone.secondaries.notify.is_empty());

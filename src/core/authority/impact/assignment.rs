@@ -47,7 +47,8 @@ impl<C> ClientAssignment<C> {
         }
     }
 
-    /// Returns the label that reports use for this outcome.
+    /// Returns the label that reports use for what these clients get: a healthy cluster (`answered`), down
+    /// nodes (fail open), only the other address family, or SERVFAIL.
     pub(super) fn outcome_label(&self) -> &'static str {
         match self {
             ClientAssignment::Healthy(_) => "answered",

@@ -172,8 +172,8 @@ impl<'s> ImpactBaseline<'s> {
         baseline
     }
 
-    /// Computes each cluster's query rate and demand, and scales load so that the busiest cluster is at
-    /// `peak_utilization`.
+    /// Computes each cluster's relative query rate and demand (its client share times that rate) before any
+    /// failure. Scales load so that the busiest cluster is at `peak_utilization` of its capacity.
     fn compute_demand(&mut self, demand: &DemandModel, peak_utilization: f64) {
         let plan = &*self.before.plan;
         let space = |id: ClusterId| -> f64 {
@@ -322,8 +322,9 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Computes only the score of the [`compute_impact`](ImpactBaseline::compute_impact) immediately after
-    /// the failure. Fast enough to evaluate thousands of failures.
+    /// Computes only the severity figures (such as unanswered clients and overload) of
+    /// [`compute_impact`](ImpactBaseline::compute_impact) for `after`, the snapshot immediately after a
+    /// failure. Fast enough to evaluate thousands of failures.
     pub fn compute_score(&self, after: &Snapshot) -> ImpactScore {
         let changed = self.changed_clusters(after);
         let (mut score, mut immediate) = (ImpactScore::default(), Vec::new());
@@ -571,8 +572,8 @@ impl<'s> ImpactBaseline<'s> {
             .collect()
     }
 
-    /// Returns the share of a cluster's answers to a group that contained one of the `removed` addresses
-    /// (concatenated bytes).
+    /// Returns the share of cluster `id`'s answers to a service group's clients that, before the failure,
+    /// contained one of the `removed` addresses (concatenated bytes).
     fn failed_answer_share(&self, group: &BaselineGroup<'_>, id: ClusterId, removed: &[u8]) -> f64 {
         let (mut lost, mut total) = (0.0, 0.0);
         let address_len = if group.route.family == IpFamily::V4 { 4 } else { 16 };

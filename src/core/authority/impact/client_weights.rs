@@ -23,8 +23,8 @@ pub(crate) struct ClientShare {
 }
 
 impl ClientShare {
-    /// Returns the share of all clients. Each family counts for half. `has_clients` says which families have
-    /// known clients; the others are ignored.
+    /// Combines the IPv4 and IPv6 shares into one share of all clients, in which each family counts for half.
+    /// `has_clients` says which families have known clients; the others are ignored.
     pub(crate) fn combined_share(self, has_clients: [bool; 2]) -> f64 {
         match has_clients {
             [true, true] => (self.v4 + self.v6) / 2.0,
@@ -85,7 +85,8 @@ impl ClientWeights {
         weights
     }
 
-    /// Adds the clients in the given address ranges and returns their count.
+    /// Counts the clients in the address `ranges` toward their cluster preference lists in `policy_map` and
+    /// the slots (64 hash buckets per list) that they fall in. Returns the number of clients added.
     fn add_ranges(
         &mut self,
         policy_map: &PolicyMap,

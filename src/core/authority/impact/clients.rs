@@ -49,7 +49,8 @@ pub fn select_monitored_queries<'s>(
     if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }
 
-/// Like [`select_monitored_queries`], but only considers `routes`.
+/// Selects queries to monitor whose answers currently contain one of the `failed` addresses when `resolver`
+/// sends them. Like [`select_monitored_queries`], but only considers the services of `routes`.
 fn select_queries_for_routes<'s>(
     snapshot: &Snapshot,
     routes: Vec<&'s ServiceRoute>,
@@ -160,7 +161,8 @@ fn find_client_subnets(
     found
 }
 
-/// Returns the routes on which some clients get an answer in `before` but not in `after`.
+/// Returns the routes (one per service and address family) on which some clients get an answer in `before`
+/// but not in `after`.
 pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s ServiceRoute> {
     let mut cache: HashMap<_, bool> = HashMap::new();
     let mut routes = Vec::new();

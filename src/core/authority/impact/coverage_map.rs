@@ -82,7 +82,7 @@ pub enum UnusedReason {
 }
 
 impl UnusedReason {
-    /// Returns the reason as a phrase for operators.
+    /// Returns why a cluster has almost no clients, as a phrase for operators.
     pub fn description(self) -> &'static str {
         match self {
             UnusedReason::FailbackPending => "it has failed, and its clients wait for `steerdns clear`",
@@ -158,7 +158,8 @@ impl AreaTotals {
         self.queries += other.queries;
     }
 
-    /// Adds the clients of `other`, scaled by `fraction`.
+    /// Adds the per-cluster, unanswered and fail-open client shares of `other`, scaled by `fraction`, to
+    /// these totals for a part of the world map.
     fn add_clients(&mut self, other: &AreaTotals, fraction: f64) {
         other
             .by_cluster
@@ -168,7 +169,8 @@ impl AreaTotals {
         self.fail_open += fraction * other.fail_open;
     }
 
-    /// Returns the area's share of clients, summed over all clusters.
+    /// Returns the share of all clients that are in this part of the world map, summed over the clusters that
+    /// serve them.
     fn client_share(&self) -> f64 {
         self.by_cluster.values().sum()
     }
@@ -290,7 +292,8 @@ impl CoverageMap {
     }
 }
 
-/// Explains why a cluster has almost no clients. `is_best` is whether some clients rank it first.
+/// Explains why a cluster has almost no clients, given its health status in `pool`. `is_best` is whether it
+/// is the first choice of some clients.
 fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
     match pool.pool.status {
         PoolStatus::Up if pool.failback_pending.is_some() => UnusedReason::FailbackPending,

@@ -116,7 +116,8 @@ impl ClientGroup {
         groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
     }
 
-    /// Returns a view of the group's services in `snapshot`.
+    /// Bundles `snapshot` with this group's steering settings and dynamic nodes, as needed to choose clusters
+    /// for the group's clients.
     pub(crate) fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }
@@ -158,7 +159,8 @@ pub struct DisplacedClients {
     pub lists: Vec<(u32, f64)>,
 }
 
-/// Finds all clients that do not get healthy nodes of the first cluster in their ranked list.
+/// Finds all clients that do not get healthy nodes of their most preferred cluster, and reports where they go
+/// instead and why.
 pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) -> Vec<DisplacedClients> {
     let clusters: Vec<ClusterNodeFlags> =
         snapshot.pools.iter().map(|pools| ClusterNodeFlags::from_pools(pools)).collect();

@@ -29,7 +29,8 @@ impl ClientFlow {
         matches!((self.from, self.to), (ClientAssignment::Healthy(_), ClientAssignment::Healthy(_)))
     }
 
-    /// Returns whether the clients lose their answer.
+    /// Returns whether these clients had a healthy cluster before the failure, and now get no address or only
+    /// those of down nodes.
     pub(super) fn loses_answer(&self) -> bool {
         matches!(self.from, ClientAssignment::Healthy(_)) && !matches!(self.to, ClientAssignment::Healthy(_))
     }

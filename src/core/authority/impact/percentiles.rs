@@ -31,7 +31,7 @@ impl WeightedPercentiles {
         Some(WeightedPercentiles { median: percentile(0.5), p95: percentile(0.95), max: last })
     }
 
-    /// Applies `transform` to all three values.
+    /// Applies `transform` to the median, the 95th percentile and the maximum.
     pub(crate) fn map_values(self, transform: impl Fn(f64) -> f64) -> WeightedPercentiles {
         WeightedPercentiles {
             median: transform(self.median),

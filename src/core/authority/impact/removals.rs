@@ -88,7 +88,8 @@ impl DynamicFilter {
 }
 
 impl RemovalBaseline {
-    /// Summarizes what `plan` serves.
+    /// Summarizes the services, cluster address counts and dynamic zone filters of `plan`, so that a later
+    /// reload can be checked for destructive removals.
     pub fn from_plan(plan: &Plan) -> RemovalBaseline {
         let mut baseline = RemovalBaseline::default();
         let (mut used, mut zones) =

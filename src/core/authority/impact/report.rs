@@ -203,7 +203,8 @@ impl ImpactScore {
 }
 
 impl ServiceImpact {
-    /// Returns whether `other` has the same effects, ignoring service names and family.
+    /// Returns whether a failure affects the services in `other` exactly like these: the same policy, client
+    /// moves, unanswered clients and degraded clusters. Ignores service names and address family.
     pub(crate) fn has_same_effects(&self, other: &ServiceImpact) -> bool {
         let without_names =
             |impact: &ServiceImpact| ServiceImpact { services: Vec::new(), family: "", ..impact.clone() };
@@ -223,7 +224,7 @@ impl DegradedCluster {
 }
 
 impl ImpactReport {
-    /// Returns whether no answer changes.
+    /// Returns whether the simulated failure changes no service's answers.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()
     }
@@ -233,7 +234,8 @@ impl ImpactReport {
         self.clusters.iter().filter(|cluster| cluster.is_overloaded())
     }
 
-    /// Returns the figures used to compare failures.
+    /// Returns the figures that rank this failure by severity, such as unanswered clients, overload and added
+    /// latency.
     pub(crate) fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {

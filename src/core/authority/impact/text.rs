@@ -165,7 +165,8 @@ impl ImpactReport {
     }
 }
 
-/// Groups services that have the same effects.
+/// Groups the services that a failure affects identically (same client moves, unanswered clients and degraded
+/// clusters), so that a report describes them once.
 fn group_by_effects(services: &[ServiceImpact]) -> Vec<Vec<&ServiceImpact>> {
     let mut groups: Vec<Vec<&ServiceImpact>> = Vec::new();
     for affected in services {
@@ -177,7 +178,8 @@ fn group_by_effects(services: &[ServiceImpact]) -> Vec<Vec<&ServiceImpact>> {
     groups
 }
 
-/// Appends the effects on a service group to `out`, one per line.
+/// Appends a failure's effects on a service group to `out`, one per line: moved and unanswered clients,
+/// clusters below `min_nodes`, and clusters that lose nodes.
 fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     let (moves, others): (Vec<&FailoverMove>, Vec<&FailoverMove>) =
         affected.moves.iter().partition(|movement| movement.outcome == "answered");
@@ -220,7 +222,8 @@ pub(super) fn format_heading(services: &[String], family: &str, policy: &str) ->
     format!("{}{more} {family} (policy `{policy}`)", names.join(" "))
 }
 
-/// Formats a move as one line, with the added distance if it is known.
+/// Formats a failover of clients from one cluster to another as one line, with the added distance if it is
+/// known.
 fn format_failover_move(movement: &FailoverMove) -> String {
     let mut text =
         format_move([&movement.from, &movement.to], movement.outcome, &movement.part, movement.added_ms);
@@ -230,7 +233,9 @@ fn format_failover_move(movement: &FailoverMove) -> String {
     text
 }
 
-/// Formats a move between two clusters: `sin -> jkt  2.1 % (IPv4 2.0 %, IPv6 2.2 %), +12 median …`.
+/// Formats a move of clients between the two clusters in `keys`, with their share and added latency: `sin ->
+/// jkt  2.1 % (IPv4 2.0 %, IPv6 2.2 %), +12 median …`. An `outcome` other than `answered` is shown instead of
+/// the latency.
 pub(super) fn format_move(
     keys: [&Option<String>; 2],
     outcome: &str,

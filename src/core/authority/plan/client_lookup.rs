@@ -109,7 +109,8 @@ impl Plan {
         }
     }
 
-    /// Returns the resolver as the client if its location is used because the client subnet has none.
+    /// Returns the resolver as the client to geolocate if `client` is an ECS subnet of unknown location and
+    /// the resolver's location is known. Returns `None` otherwise.
     pub(crate) fn resolver_fallback_client(
         &self,
         route: &ServiceRoute,

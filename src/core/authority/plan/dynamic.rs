@@ -57,8 +57,8 @@ pub struct DynamicService {
 }
 
 impl DynamicService {
-    /// Returns the inventory cluster that holds the nodes that the cluster named `writer` registers by UPDATE
-    /// for this service.
+    /// Returns the ID of the cluster that holds this service's nodes from `writer`, the name of a cluster
+    /// that registers addresses by DNS UPDATE.
     pub(crate) fn cluster_for_writer(&self, writer: &str) -> Option<ClusterId> {
         self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
     }
@@ -125,7 +125,8 @@ impl DynamicZoneConfig {
         self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
     }
 
-    /// Returns whether a write is a cluster's CNAME to a load balancer.
+    /// Returns whether `write` is a CNAME that a cluster added by UPDATE and whose target is within one of
+    /// the zone's `load_balancers` domains.
     pub fn is_load_balancer(&self, write: &RrsetWrite) -> bool {
         let is_listed = |target: Name| self.load_balancers.iter().any(|suffix| target.is_within(suffix));
         write.key.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
@@ -150,7 +151,8 @@ impl DynamicZoneConfig {
         inputs(self) == inputs(other)
     }
 
-    /// Returns whether a cluster may write an address: it is in `networks` and is a valid host address.
+    /// Returns whether a cluster may register `address` by DNS UPDATE: it is in the zone's `networks` and is
+    /// a valid host address.
     pub(crate) fn is_address_allowed(&self, address: IpAddr) -> bool {
         let is_unassignable = match address {
             IpAddr::V4(v4) => v4.octets()[0] == 0 || v4.is_broadcast(),
@@ -186,8 +188,9 @@ impl Plan {
         Arc::ptr_eq(&self.zones, &other.zones)
     }
 
-    /// Returns the route in `family` for one of the [services](DynamicZoneConfig::services) of a dynamic
-    /// zone.
+    /// Returns the route (the steering settings for one address family) in `family` of a dynamic zone's
+    /// service. `zone` is the zone's index, and `service` an index into its
+    /// [services](DynamicZoneConfig::services).
     pub(crate) fn dynamic_route(&self, zone: u32, service: usize, family: IpFamily) -> Option<&ServiceRoute> {
         Some(self.route(self.dynamic_config(zone)?.services.get(service)?.routes[family as usize]?))
     }

@@ -154,7 +154,9 @@ pub struct RrlConfig {
 }
 
 impl RrlConfig {
-    /// Creates settings that group clients by prefix length: `ipv4_bits` in 1..=32 and `ipv6_bits` in 1..=64.
+    /// Creates rate limit settings that allow each client network `per_secs` responses of one kind per
+    /// second, and send every `slip`th excess response without records. Networks are grouped by prefix
+    /// length: `ipv4_bits` in 1..=32 and `ipv6_bits` in 1..=64.
     pub fn new(per_secs: u32, slip: u32, ipv4_bits: u8, ipv6_bits: u8, exempt: Vec<Prefix>) -> RrlConfig {
         let shift = |width: u32, bits: u8| width - u32::from(bits).clamp(1, width);
         RrlConfig {

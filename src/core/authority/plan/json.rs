@@ -128,7 +128,8 @@ impl Plan {
         })
     }
 
-    /// Summarizes a map: its policy, candidate clusters, number of ranked lists and size in bytes.
+    /// Summarizes a client-to-cluster map: its policy, candidate clusters, number of cluster preference lists
+    /// and size in bytes.
     fn map_to_json(&self, map: &RoutingMap) -> Value {
         json!({
             "policy": &*map.policy,

@@ -56,7 +56,7 @@ pub struct Plan {
     pub zones: Arc<CompiledZones>,
     /// The zones, in file order.
     pub served_zones: Vec<ServedZone>,
-    /// The index in `served` of each apex.
+    /// The index in `served_zones` of each apex.
     pub apexes: HashMap<Name, u32>,
     /// The version of each zone that secondaries get; `None` if the zone is not transferable or its keys are
     /// unusable. All are `None` in a new Plan until the server, which has the earlier Plans, fills them in.
@@ -200,12 +200,13 @@ pub enum RouteRole {
 }
 
 impl ServiceRoute {
-    /// Returns whether the route decides which cluster clients go to.
+    /// Returns whether the route decides which cluster clients go to. It does not if it belongs to one
+    /// cluster's own name, or if a CNAME has already chosen the cluster.
     pub fn is_steering(&self) -> bool {
         self.role != RouteRole::Passive
     }
 
-    /// Returns the name of the record type that the route chooses.
+    /// Returns the record type in which this service's cluster choice is answered: `A`, `AAAA` or `CNAME`.
     pub fn rtype_name(&self) -> &'static str {
         if self.role == RouteRole::Alias { "CNAME" } else { self.family.rtype() }
     }
@@ -284,7 +285,7 @@ impl AddressAssignment {
 }
 
 impl Plan {
-    /// Returns the route with this ID.
+    /// Returns the route (the steering settings of one service and address family) with this ID.
     #[inline]
     pub(crate) fn route(&self, id: RouteId) -> &ServiceRoute {
         &self.routes[id.0 as usize]
@@ -360,7 +361,8 @@ impl Plan {
 }
 
 impl Plan {
-    /// Compiles `input`, including its maps, using the geolocation data in `locations`.
+    /// Compiles the configuration `input`, including its client-to-cluster maps, using the geolocation data
+    /// in `locations`.
     pub fn new(input: PlanInput, locations: &LocationTable) -> Result<Plan, RrsetTooLargeError> {
         let map_specs = collect_map_specs(&input);
         let maps =
@@ -368,8 +370,8 @@ impl Plan {
         Plan::with_maps(maps.unwrap_or_default(), map_specs, input)
     }
 
-    /// Compiles `input` with prebuilt maps. `maps` and `map_specs` must be in the order that
-    /// [`collect_map_specs`] returns.
+    /// Compiles the configuration `input` with prebuilt client-to-cluster maps. `maps` and `map_specs` must
+    /// be in the order that [`collect_map_specs`] returns.
     pub fn with_maps(
         maps: Vec<Arc<RoutingMap>>,
         map_specs: Vec<MapSpec>,

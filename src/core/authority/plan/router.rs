@@ -25,7 +25,8 @@ pub struct MapSpec {
 }
 
 impl MapSpec {
-    /// Returns the inputs from which the map is compiled.
+    /// Returns the policy, candidate clusters and inventory from which this client-to-cluster map is
+    /// compiled.
     pub(crate) fn map_input<'a>(&'a self, input: &'a PlanInput) -> PolicyMapInput<'a> {
         let policy = &input.policies[usize::from(self.policy.0)];
         PolicyMapInput { policy, candidates: &self.candidates, inventory: &input.inventory }
@@ -118,7 +119,8 @@ pub(super) struct RouteBuilder<'p> {
 }
 
 impl RouteBuilder<'_> {
-    /// Builds a service's route in `family`, or returns `None` if the service has no answer in that family.
+    /// Builds a service's route in `family`: its client-to-cluster map, health check, TTL and other steering
+    /// settings. Returns `None` if the service has no answer in that family.
     pub(super) fn build_route(
         &mut self,
         id: ServiceId,

@@ -24,7 +24,7 @@ impl Publisher {
         }
     }
 
-    /// Removes records that have expired or whose challenge name is no longer configured.
+    /// Removes the ACME challenge TXT records that have expired or whose name is no longer configured.
     pub(super) fn expire_acme_challenges(&mut self, now: Instant) {
         let mut challenges = (*self.acme_challenges).clone();
         let owners: HashSet<&Name> = self.plan.challenges().map(|challenge| &challenge.owner).collect();

@@ -67,8 +67,9 @@ impl Publisher {
         Some(first? + longest.min(RECOVERY_WAIT_MAX))
     }
 
-    /// Transfers outage state to the groups of a new plan, so that a reload neither reports an outage again
-    /// nor ends the wait of recovered clusters for the others.
+    /// Carries over to a new `plan` which service groups are entirely down or have just recovered. A reload
+    /// then neither reports an outage again nor ends the wait that keeps the first recovered cluster from
+    /// getting all clients.
     pub(super) fn transfer_outages(&mut self, plan: &Plan) {
         let until = self.remap_group_values(plan, |group| self.recovery_deadlines.get(&group).copied());
         self.recovery_deadlines =
@@ -124,7 +125,8 @@ impl Publisher {
     }
 }
 
-/// Returns whether all of a group's clusters are down.
+/// Returns whether every cluster that may serve the services in `group` is down or has no address that may be
+/// served. `pools` is the health state of all clusters, indexed by cluster ID.
 pub(super) fn is_group_down(group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
     let is_alive = |id: &ClusterId| {
         let pool = &pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;

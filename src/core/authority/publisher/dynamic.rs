@@ -43,8 +43,9 @@ impl Publisher {
         }
     }
 
-    /// Applies accepted writes. `head` is the journal head that includes them. The plan changes only if a
-    /// write gives a cluster a new address or removes an address's last name.
+    /// Applies RRset writes from accepted DNS UPDATEs to the dynamic zones. `head` is the journal position
+    /// that includes them. The plan changes only if a write gives a cluster a new address or removes an
+    /// address's last name.
     pub(super) fn apply_dynamic_writes(&mut self, writes: &[Arc<RrsetWrite>], head: u64, now: Instant) {
         let names = writes.iter().map(|write| (&write.key.zone, &write.key.owner));
         let before: BTreeMap<_, _> =
@@ -84,8 +85,8 @@ impl Publisher {
         }
     }
 
-    /// Applies `change` to the active records and to those of a pending reload. Returns whether the active
-    /// nodes changed.
+    /// Applies `change` to the active dynamic zone records and to those of a pending reload. `change` returns
+    /// whether it changed any cluster's nodes, and this function returns that result for the active records.
     fn modify_dynamic_zones(&mut self, change: impl Fn(&mut DynamicZones) -> bool, now: Instant) -> bool {
         self.needs_publish = true;
         if let Some(pending) = &mut self.pending_reload
@@ -98,7 +99,8 @@ impl Publisher {
         change(Arc::make_mut(&mut self.dynamic))
     }
 
-    /// Updates the plan with the nodes that the dynamic records now define.
+    /// Updates the clusters' nodes in the active configuration to the addresses that are now registered by
+    /// DNS UPDATE. If they changed, also updates the set of addresses to probe.
     fn sync_dynamic_nodes(&mut self, now: Instant) {
         let plan = self.dynamic.plan_with_dynamic_nodes(&self.plan);
         if !Arc::ptr_eq(&plan, &self.plan) {
@@ -150,7 +152,8 @@ impl Publisher {
         })
     }
 
-    /// Returns the current node set of a dynamic name, if it has one.
+    /// Returns the nodes (addresses or load balancers) that clusters have registered by UPDATE for `name` in
+    /// `zone`, if any.
     fn find_node_set(&self, zone: &Name, name: &Name) -> Option<Arc<NodeSet>> {
         self.dynamic.zone(zone)?.entry(name.as_wire())?.nodes.clone()
     }

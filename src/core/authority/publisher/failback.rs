@@ -21,7 +21,8 @@ pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKi
 }
 
 impl Publisher {
-    /// Restores the failback state that a previous run saved.
+    /// Restores what a previous run saved about failed clusters with manual failback, whose clients return
+    /// only when an operator releases them.
     pub fn restore_failbacks(&mut self, saved: Vec<StoredFailback>, now: Instant) {
         self.failbacks.restore(saved, now);
         self.prune_failbacks();
@@ -33,7 +34,8 @@ impl Publisher {
         &self.failbacks
     }
 
-    /// Returns the clusters that a `clear` of `target` would release for failback.
+    /// Returns the failed clusters with manual failback whose clients could return if an operator ran
+    /// `steerdns clear` on `target`. Empty unless `target` selects entire clusters.
     pub fn releasable_clusters(&self, target: &NodeSelector) -> Vec<ClusterId> {
         let failed = self.failbacks.failed_clusters();
         let is_selected = |id: &ClusterId| {
@@ -45,12 +47,14 @@ impl Publisher {
         self.plan.inventory.ids().filter(is_selected).collect()
     }
 
-    /// Returns whether a cluster is up but its clients must wait for an operator.
+    /// Returns whether a cluster with manual failback is up again, but its clients cannot return until an
+    /// operator releases it.
     pub fn is_held_back(&self, id: ClusterId) -> bool {
         self.pools[usize::from(id.0)].failback_pending_since().is_some()
     }
 
-    /// Lets clients return to the clusters that `target` matches.
+    /// Lets clients return to the failed clusters with manual failback that `target` matches, after an
+    /// operator has cleared them.
     pub(super) fn release_failback(&mut self, target: &NodeSelector, now: Instant) {
         let selected: Vec<ClusterId> = self.releasable_clusters(target);
         let inventory = &self.plan.inventory;
@@ -60,7 +64,8 @@ impl Publisher {
         self.dirty.extend(selected);
     }
 
-    /// Adopts the failback state that the majority of the fleet holds.
+    /// Adopts the fleet majority's view of which clusters with manual failback have failed and await an
+    /// operator's release.
     pub(super) fn reconcile_failbacks(&mut self, now: Instant) {
         let others: Vec<&FailbackRecords> =
             self.fleet.quorum.peers.iter().map(|peer| &*peer.failbacks).collect();
@@ -98,7 +103,8 @@ impl Publisher {
         }
     }
 
-    /// Drops the failback state of pools that do not use manual failback in the active configuration.
+    /// Drops the manual failback state of each cluster, check and address family that does not use manual
+    /// failback in the active configuration.
     pub(super) fn prune_failbacks(&mut self) {
         let (plan, mut pools) = (&self.plan, BTreeSet::new());
         for cluster in &plan.inventory.clusters {

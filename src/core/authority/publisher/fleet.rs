@@ -42,7 +42,8 @@ impl PublisherFleet {
         self.regional_pools.clear();
     }
 
-    /// Recomputes which targets this nameserver probes.
+    /// Recomputes which of the addresses in `plan` this nameserver probes, as its share of the fleet's health
+    /// checks.
     fn update_probe_shares(&mut self, plan: &Plan) {
         if self.fingerprints.is_empty() && !self.quorum.peers.is_empty() {
             self.fingerprints = fingerprint_clusters(plan);
@@ -50,7 +51,8 @@ impl PublisherFleet {
         self.probe_shares = compute_probe_shares(&self.quorum, plan, &self.fingerprints);
     }
 
-    /// Returns which targets this nameserver would probe under a plan that is not active yet.
+    /// Returns which addresses this nameserver would probe, as its share of the fleet's health checks, under
+    /// a plan that is not active yet.
     pub(super) fn preview_probe_shares(&self, plan: &Plan) -> ProbeAssignment {
         let fingerprints = if self.quorum.region_probers.len() > PROBERS_PER_REGION {
             fingerprint_clusters(plan)
@@ -61,20 +63,23 @@ impl PublisherFleet {
     }
 }
 
-/// Computes a fingerprint of each cluster's targets.
+/// Hashes each cluster's probe targets, in cluster order. Nameservers compare these fingerprints to tell
+/// whether they probe the same addresses in the same way.
 fn fingerprint_clusters(plan: &Plan) -> Vec<u64> {
     let slice = |targets: Range<u32>| &plan.targets[targets.start as usize..targets.end as usize];
     target_ranges(plan).into_iter().map(|targets| fingerprint_targets(slice(targets).iter())).collect()
 }
 
-/// Computes which targets of a plan this nameserver probes.
+/// Computes which of the addresses in `plan` this nameserver probes, given the fleet members in `quorum` that
+/// share the work. `fingerprints` has a hash of each cluster's probe targets.
 fn compute_probe_shares(quorum: &Quorum, plan: &Plan, fingerprints: &[u64]) -> ProbeAssignment {
     let clusters = plan.inventory.clusters.iter().map(|cluster| &cluster.key);
     quorum.assign_probes(clusters.zip(fingerprints.iter().copied()))
 }
 
 impl Publisher {
-    /// Applies new votes and membership from the fleet, and marks the affected clusters dirty.
+    /// Applies the fleet's new membership and health votes, and marks the affected clusters for rebuilding in
+    /// the next snapshot. Also updates which addresses this nameserver probes.
     pub(super) fn apply_quorum(&mut self, quorum: Arc<Quorum>, now: Instant) {
         let previous = std::mem::replace(&mut self.fleet.quorum, quorum);
         let quorum = Arc::clone(&self.fleet.quorum);

@@ -146,7 +146,8 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Creates a publisher from the initial plan and the verdicts that a previous run saved.
+    /// Creates a publisher, which owns the mutable serving state and builds snapshots from it, from the
+    /// initial plan and the health verdicts that a previous run saved.
     pub fn new(plan: Arc<Plan>, saved: &[StoredVerdict], now: Instant) -> Publisher {
         Publisher::with_journal(&plan, &RecordJournal::default(), saved, now)
     }
@@ -162,7 +163,8 @@ impl Publisher {
         Publisher::with_dynamic_zones(dynamic.plan_with_dynamic_nodes(plan), Arc::new(dynamic), saved, now)
     }
 
-    /// Creates a publisher in the warm-up phase. `plan` must already contain the nodes of `dynamic`.
+    /// Creates a publisher in the warm-up phase, in which it awaits the first probe results. `saved` holds
+    /// the health verdicts of a previous run. `plan` must already contain the nodes that `dynamic` defines.
     fn with_dynamic_zones(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,
@@ -211,7 +213,8 @@ impl Publisher {
         self.dirty = self.plan.inventory.ids().collect();
     }
 
-    /// Applies an event. It takes effect with the next [`Publisher::publish`].
+    /// Applies an event, such as a configuration reload, a health report, an override or a DNS UPDATE, to the
+    /// serving state. It takes effect with the next [`Publisher::publish`].
     pub fn handle_event(&mut self, event: PublisherEvent, now: Instant) {
         match event {
             PublisherEvent::PlanLoaded(plan) => self.load_plan(plan, now),
@@ -242,8 +245,8 @@ impl Publisher {
         }
     }
 
-    /// Builds the next snapshot if anything changed, and returns it with the state changes since the last
-    /// call.
+    /// Builds the next snapshot (the immutable state that queries are answered from) if anything changed.
+    /// Also returns the health, override and other state changes since the last call, for alerts and logs.
     pub fn publish(&mut self, now: Instant) -> (Option<Snapshot>, StateChanges) {
         if let Some(PendingReload { plan, dynamic, health, .. }) =
             self.pending_reload.take_if(|pending| pending.is_ready(now))
@@ -362,20 +365,20 @@ impl Publisher {
         ProbeList { targets, isolation_config: distrust.clone() }
     }
 
-    /// Returns whether a static or runtime override takes the target's node out of rotation.
+    /// Returns whether a configured or runtime override drains the probed node `target` or forces it down.
     fn is_withdrawn(&self, plan: &Plan, target: &ProbeTarget) -> bool {
         let cluster = plan.inventory.cluster(target.cluster);
         let effective = self.overrides.effective_override(cluster, &cluster.nodes[usize::from(target.node)]);
         effective.is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns the health of all targets.
+    /// Returns the health check state of all probed addresses.
     pub fn health_table(&self) -> &HealthTable {
         &self.health
     }
 
-    /// Once a second, reconciles failback state with the fleet and marks status details that do not affect
-    /// answers for publication.
+    /// Does the periodic work, at most once a second: adopts the fleet majority's manual failback state, and
+    /// schedules status details that do not affect answers, such as load reports, for the next snapshot.
     fn refresh_status(&mut self, now: Instant) {
         if now < self.next_status_refresh {
             return;
@@ -386,7 +389,8 @@ impl Publisher {
         self.needs_publish |= !self.dirty.is_empty();
     }
 
-    /// Sets or clears a runtime override, and marks the affected clusters dirty.
+    /// Sets or clears an operator's runtime override of nodes or clusters, such as a drain, and marks the
+    /// affected clusters for rebuilding in the next snapshot.
     fn apply_override_change(&mut self, change: OverrideChange, now: Instant) {
         // Let clients return to the cleared clusters. Other fleet members follow: see
         // `FailbackTracker::sync_with_peers`.
@@ -424,7 +428,8 @@ impl Publisher {
         self.dirty.extend(due);
     }
 
-    /// Marks as dirty the clusters affected by the override events from index `first_index` on.
+    /// Marks clusters for rebuilding in the next snapshot if an unpublished override change affects them.
+    /// Considers the entries of `changes.overrides` from `first_index` on.
     fn invalidate_overridden_clusters(&mut self, first_index: usize) {
         for event in &self.changes.overrides[first_index..] {
             let is_affected =
@@ -434,7 +439,8 @@ impl Publisher {
         }
     }
 
-    /// Ends the warm-up once all first probe results have arrived or the deadline has passed.
+    /// Ends the warm-up phase after startup once all first health probe results have arrived or the deadline
+    /// has passed.
     fn check_warmup(&mut self, now: Instant) {
         let Some(deadline) = self.warmup_deadline else { return };
         // Targets that cannot be probed from here never get a result, so they are not awaited.

@@ -29,7 +29,8 @@ pub(super) struct PendingReload {
 }
 
 impl PendingReload {
-    /// Starts the warm-up of `plan`, with a deadline of `WARMUP_MAX` after `now`.
+    /// Holds back a reloaded `plan` until its first probe results arrive, for at most `WARMUP_MAX` after
+    /// `now`. `probe_shares` says which of its addresses this nameserver probes.
     pub(super) fn new(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,
@@ -78,7 +79,7 @@ impl PendingReload {
     }
 }
 
-/// Returns the clusters that have a target that satisfies `predicate`.
+/// Returns the clusters that have a probed address that satisfies `predicate`.
 fn clusters_matching(health: &HealthTable, predicate: impl Fn(TargetId) -> bool) -> BTreeSet<ClusterId> {
     health.target_ids().filter(|id| predicate(*id)).map(|id| health.target(id).cluster).collect()
 }

@@ -111,7 +111,8 @@ struct PoolMembers {
 }
 
 impl PoolMembers {
-    /// Collects a cluster's addresses of `family`. `overrides` has one entry per node.
+    /// Records, for each of a cluster's addresses in `family`, which node it belongs to and which operator
+    /// override applies. `overrides` has one entry per node.
     fn new(cluster: &Cluster, family: IpFamily, overrides: &[Option<EffectiveOverride>]) -> PoolMembers {
         let mut members = PoolMembers { nodes: Vec::new(), overrides: OverrideMasks::default() };
         for ((node, node_override), index) in cluster.nodes.iter().zip(overrides).zip(0u16..) {

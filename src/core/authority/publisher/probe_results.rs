@@ -12,8 +12,8 @@ use crate::health::state_table::ChangeEffect;
 use crate::health::target::ProbeSpec;
 
 impl Publisher {
-    /// Applies the target states in a prober report. Skips targets that were removed or are now probed
-    /// differently.
+    /// Applies the health check results in a report from the prober, and whether this server has lost its own
+    /// connectivity. Skips probed addresses that were removed or are now probed differently.
     pub(super) fn apply_health_report(&mut self, report: HealthReport) {
         for (spec, state) in &report.statuses {
             for id in self.health.matching_targets(spec) {
@@ -53,7 +53,8 @@ impl Publisher {
         self.changes.deferred_failures.extend(report.deferred_failures);
     }
 
-    /// Applies a probe detail: a load report, a warning, a drain request or a certificate.
+    /// Records extra information that a health probe collected from a node: a load report, a warning, a drain
+    /// request or its TLS certificate's expiry.
     pub(super) fn apply_probe_detail(&mut self, spec: &ProbeSpec, detail: &ProbeDetail, now: Instant) {
         if let Some(PendingReload { health, .. }) = &mut self.pending_reload {
             // A node that requests a drain while a reload is pending must stay drained once the reload is

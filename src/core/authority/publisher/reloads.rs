@@ -15,8 +15,8 @@ use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::state_table::HealthTable;
 
 impl Publisher {
-    /// Activates a plan with the next snapshot. If it replaces a cluster that is up with one that has never
-    /// been probed, activation waits for the first probe results.
+    /// Activates a reloaded configuration with the next snapshot. If it replaces a cluster that is up with
+    /// one that has never been probed, activation waits for the first probe results.
     pub(super) fn load_plan(&mut self, plan: Arc<Plan>, now: Instant) {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
         dynamic.apply_plan(&plan);
@@ -52,7 +52,8 @@ impl Publisher {
         self.expire_acme_challenges(now);
     }
 
-    /// Activates the clusters, nodes and services of a plan, and marks all pools dirty.
+    /// Activates the clusters, nodes and services of `plan`, with `health` as their health check state. Marks
+    /// every cluster's answers for rebuilding in the next snapshot.
     pub(super) fn install_topology(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
         self.health = health;
         self.pools = plan.inventory.ids().map(|_| Arc::new(ClusterPools::default())).collect();

@@ -17,7 +17,8 @@ use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::ClusterId;
 
 impl Publisher {
-    /// Creates a publisher in which every target of `plan` is up, except those that match `is_down`.
+    /// Creates a publisher for simulations, in which every probed address of `plan` is up except those that
+    /// match `is_down`.
     pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
         for id in publisher.health.target_ids() {
@@ -27,8 +28,8 @@ impl Publisher {
         publisher
     }
 
-    /// Returns the groups that are all down, and the clusters that are below `min_nodes`, in `after` but not
-    /// now. `after` comes from [`Publisher::simulate_failure`].
+    /// Returns the service groups whose clusters are all down, and the clusters that are below `min_nodes`,
+    /// in `after` but not now. `after` comes from [`Publisher::simulate_failure`].
     pub fn find_new_outages(&self, after: &Snapshot) -> (Vec<&ServiceGroup>, Vec<ClusterId>) {
         let newly_down =
             self.all_down.iter().zip(&after.all_down).map(|(was_down, is_down)| !was_down && *is_down);
@@ -49,14 +50,15 @@ impl Publisher {
         (groups.collect(), self.plan.inventory.ids().filter(short).collect())
     }
 
-    /// Returns the snapshot that would result if the targets that match `is_down` also failed. Does not
-    /// modify the publisher.
+    /// Returns the snapshot that would result if the probed addresses that match `is_down` also failed. Does
+    /// not modify the publisher.
     pub fn simulate_failure(&self, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Snapshot {
         let all: Vec<ClusterId> = self.plan.inventory.ids().collect();
         self.simulate_failure_in_clusters(&mut self.health.clone(), &all, is_down, now)
     }
 
-    /// Returns the snapshot that would result if the targets in `clusters` that match `is_down` also failed.
+    /// Returns the snapshot that would result if the probed addresses in `clusters` that match `is_down` also
+    /// failed.
     ///
     /// `health` must be a copy of the publisher's health table. It is restored afterward, so thousands of
     /// simulations can share one copy.

@@ -25,9 +25,9 @@ const STABLE_STEPS: usize = 3;
 /// A cluster's demand counts as unchanged if it changes by less than this fraction of its capacity.
 const DEMAND_TOLERANCE: f64 = 1e-3;
 
-/// Predicts a server's snapshot a few minutes after the targets that match `is_down` failed, with all others
-/// up. If clusters report load, the busiest one is assumed to have been at `peak_utilization` of its
-/// capacity.
+/// Predicts a server's snapshot a few minutes after the probed addresses that match `is_down` failed, with
+/// all others up. If clusters report load, the busiest one is assumed to have been at `peak_utilization` of
+/// its capacity.
 pub fn predict_snapshot(
     plan: &Arc<Plan>,
     is_down: impl Fn(&ProbeTarget) -> bool,
@@ -125,7 +125,8 @@ impl SimulatedBalancer {
         self.clone().run_to_convergence(baseline, after)
     }
 
-    /// Steps the balancer until nothing moves, and returns the resulting snapshot.
+    /// Steps the load balancer with simulated load reports until no more clients move, up to a step limit.
+    /// Returns `snapshot` with the resulting cluster preference adjustments.
     fn run_to_convergence(&mut self, baseline: &ImpactBaseline<'_>, snapshot: &Snapshot) -> Snapshot {
         let mut snapshot = snapshot.clone();
         let clusters = &snapshot.plan.inventory.clusters;

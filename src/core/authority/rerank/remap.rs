@@ -28,7 +28,8 @@ pub(super) struct PlanRemap {
 }
 
 impl PlanRemap {
-    /// Finds the counterparts in `old` of the clusters, service groups and ranked lists of `new`.
+    /// Matches the clusters, service groups and cluster preference lists of the `new` plan to their
+    /// counterparts in `old`, so that load balancing and path quality state survives a reload.
     pub(super) fn new(old: &Plan, new: &Plan) -> PlanRemap {
         let by_key =
             old.inventory.clusters.iter().zip(0u16..).map(|(cluster, id)| (&cluster.key, ClusterId(id)));
@@ -93,7 +94,8 @@ struct ServiceGroupKey<'p> {
 }
 
 impl<'p> ServiceGroupKey<'p> {
-    /// Identifies `group` by policy name, check name, answer count and family, which do not depend on IDs.
+    /// Identifies a service group by its policy name, check name, addresses per answer and address family.
+    /// Unlike IDs, these stay the same across reloads.
     fn new(plan: &'p Plan, group: &ServiceGroup) -> ServiceGroupKey<'p> {
         let kind = &plan.pool_kinds[usize::from(group.kind)];
         let check = kind.check.map(|id| &*plan.checks[usize::from(id.0)].key);

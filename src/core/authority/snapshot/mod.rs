@@ -144,7 +144,8 @@ pub struct TargetState {
 }
 
 impl TargetState {
-    /// Returns whether the target counts as up, regardless of overrides.
+    /// Returns whether this probed address counts as up (including suspect) according to health checks,
+    /// regardless of operator overrides.
     pub(crate) fn is_up(&self) -> bool {
         matches!(self.effective_verdict, Verdict::Up | Verdict::Suspect { .. })
     }

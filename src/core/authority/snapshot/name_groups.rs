@@ -53,8 +53,9 @@ pub(crate) fn first_name_and_remainder<'g>(
     Some((first, count - 1))
 }
 
-/// Groups all steered names of dynamic zones. The names in a group behave the same in each of `snapshots`,
-/// which must share one Plan and the same records.
+/// Groups all steered names (those answered by client location and health) of dynamic zones, so that each
+/// group can be evaluated once. The names in a group behave the same in each of `snapshots`, which must share
+/// one `Plan` (compiled configuration) and the same records.
 pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
     let mut groups = Vec::new();
     for zone in zone_groupers(snapshots) {
@@ -133,7 +134,8 @@ impl<'s> EquivalentNames<'s> {
         EquivalentNames { nodes, names: BTreeSet::new(), count: 0 }
     }
 
-    /// Adds the names that have these nodes.
+    /// Adds the dynamic names that are served by `nodes`, according to `index`, to this group. Counts all of
+    /// them, but keeps only the first `LISTED_NAMES_MAX` for display.
     fn add_names(&mut self, nodes: &NodeSet, index: &'s NameIndex) {
         let (names, count) = index.names_with_nodes(nodes);
         self.names.extend(names.take(LISTED_NAMES_MAX));
@@ -145,7 +147,8 @@ impl<'s> EquivalentNames<'s> {
 }
 
 impl<'s> ZoneNameGrouper<'s> {
-    /// Returns the node sets with an endpoint that matches `predicate`, in one cluster or in any.
+    /// Returns the node sets (the nodes behind a dynamic name) in which `predicate` accepts at least one
+    /// node's endpoint. Considers only the endpoints in `cluster`, or those in all clusters if it is `None`.
     fn find_node_sets(
         &self,
         cluster: Option<ClusterId>,
@@ -221,7 +224,8 @@ impl<'s> ZoneNameGrouper<'s> {
         families.filter_map(|family| self.service_route(service, family)).map(group).collect()
     }
 
-    /// Returns the route of `service` for `family` in the first snapshot's plan, if it has one.
+    /// Returns the route (the compiled steering settings for one address family) of a dynamic zone's
+    /// `service` for `family`, if it has one. Uses the first of the snapshots being compared.
     fn service_route(&self, service: &DynamicService, family: IpFamily) -> Option<&'s ServiceRoute> {
         Some(self.snapshots[0].plan.route(service.routes[family as usize]?))
     }

@@ -34,7 +34,9 @@ pub(super) struct OutageContext<'s, P> {
 }
 
 impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
-    /// Chooses the cluster for an A or AAAA response.
+    /// Chooses the cluster for an A or AAAA response when none of the client's clusters is usable in the
+    /// queried address family. Normally fails with `FamilyDown` (NODATA) if the other family works, so that
+    /// the client uses that one; otherwise the service's `all_down` setting decides.
     #[cold]
     pub(super) fn choose_for_addresses(&self) -> Result<ClusterChoice, NoClusterReason> {
         let OutageContext { snapshot, route, .. } = *self;
@@ -71,8 +73,9 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         })
     }
 
-    /// Chooses the cluster for a service's CNAME, which is based on IPv4 but serves both families: a working
-    /// fallback, else a cluster that still works over IPv6, else what `all_down` specifies.
+    /// Chooses the cluster for a service's CNAME when none of the client's clusters is usable over IPv4. The
+    /// CNAME serves both address families, so the choice is a working fallback cluster, else a cluster that
+    /// still works over IPv6, else what the `all_down` setting specifies.
     pub(super) fn choose_for_alias(&self) -> Result<ClusterChoice, NoClusterReason> {
         let last_resort_choice = self.choose_last_resort(self.route.all_down);
         let over_ipv6 = || {
@@ -83,8 +86,9 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         fallback.or_else(over_ipv6).or(last_resort_choice).ok_or(NoClusterReason::AllDown)
     }
 
-    /// Returns the outage-time choice while the first clusters to recover from a total outage wait for the
-    /// others. Returns `None` if the normal choice applies.
+    /// Returns the cluster that the service's `all_down` setting selects, which still applies after a total
+    /// outage while the first clusters to recover wait for the others. Returns `None` if the normal cluster
+    /// choice applies.
     pub(super) fn choice_during_recovery(&self) -> Option<ClusterChoice> {
         let is_waiting = self.is_recovering(self.route) && !self.policy_works_in_other_family();
         if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }
@@ -96,21 +100,24 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         choose_last_resort(self.list, all_down, |id| (self.pool)(self.route, id))
     }
 
-    /// Returns the same service's route for the other address family, if it has one.
+    /// Returns the service's route (its compiled steering settings) for the address family that was not
+    /// queried, if it has one.
     fn other_family_route(&self) -> Option<&ServiceRoute> {
         self.route.other_family.map(|id| self.snapshot.plan.route(id))
     }
 
-    /// Returns whether any policy cluster that the client may use works in the other family.
+    /// Returns whether any cluster that the steering policy allows for this client is healthy in the address
+    /// family that was not queried.
     fn policy_works_in_other_family(&self) -> bool {
         self.other_family_route().is_some_and(|other| {
             self.allowed_clusters(other).iter().any(|id| self.works_in_other_family(*id))
         })
     }
 
-    /// Returns whether health checks show that a cluster works in the other family. They show nothing while
-    /// an operator overrides them, or while this server may be isolated in that family. Also, after a total
-    /// outage, the family that recovers first must not take the other one out of DNS.
+    /// Returns whether health checks show that cluster `id` works in the address family that was not queried.
+    /// They show nothing while an operator overrides them, or while this server may have lost its own
+    /// connectivity in that family. Also `false` while that family is recovering from a total outage, since
+    /// the family that recovers first must not take the other one out of DNS.
     fn works_in_other_family(&self, id: ClusterId) -> bool {
         self.other_family_route().is_some_and(|other| {
             let service = ServiceView { snapshot: self.snapshot, route: other, nodes: self.nodes };
@@ -123,14 +130,16 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         })
     }
 
-    /// Returns whether a route still gives the responses of an outage that has just ended. SERVFAIL is never
-    /// prolonged.
+    /// Returns whether all clusters of `route` (a service in one address family) were down until just now, so
+    /// that it keeps its `all_down` responses while the first to recover wait for the others. Always `false`
+    /// if `all_down` is SERVFAIL, which is never prolonged.
     fn is_recovering(&self, route: &ServiceRoute) -> bool {
         route.all_down != AllDownAction::ServFail
             && self.snapshot.recovering.get(usize::from(route.group)) == Some(&true)
     }
 
-    /// Returns the clusters that the client may use on `other`, the route of the other family.
+    /// Returns the clusters that the steering policy allows for this client in the address family that was
+    /// not queried. `other` is the service's route (compiled steering settings) for that family.
     fn allowed_clusters(&self, other: &ServiceRoute) -> &[ClusterId] {
         let plan = &*self.snapshot.plan;
         match self.ranked.allowed {

@@ -51,7 +51,8 @@ pub(crate) struct ClusterState {
 }
 
 impl Snapshot {
-    /// Returns the view of a route's service, with all nodes of its clusters.
+    /// Returns a handle for choosing the clusters and addresses of `route` (a configured service in one
+    /// address family) with this snapshot's health data. It uses all nodes of the service's clusters.
     #[inline(always)]
     pub(crate) fn service_view<'s>(&'s self, route: &'s ServiceRoute) -> ServiceView<'s> {
         ServiceView { snapshot: self, route, nodes: None }
@@ -110,7 +111,7 @@ impl Snapshot {
 }
 
 impl<'s> ServiceView<'s> {
-    /// Returns the name of the record type that the service chooses.
+    /// Returns the name of the record type that the service answers with, such as `A` or `CNAME`.
     pub(crate) fn rtype_name(&self) -> &'static str {
         if self.nodes.is_some_and(NodeSet::is_alias) { "CNAME" } else { self.route.rtype_name() }
     }
@@ -132,8 +133,9 @@ impl<'s> ServiceView<'s> {
         self.nodes.map_or(u128::MAX, |nodes| nodes.member_mask(cluster, self.route.family))
     }
 
-    /// Returns whether a cluster is up for this service, which clients it accepts, and its failback state.
-    /// `pools` is the cluster health that applies to the client, from [`Snapshot::pools_for_client`].
+    /// Returns whether cluster `id` is up for this service, which share of its clients it accepts, and
+    /// whether it awaits a manual return to rotation after a failure. `pools` is the cluster health that
+    /// applies to the client, from [`Snapshot::pools_for_client`].
     pub(crate) fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
         let pool_snapshot = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
         let (pool, failback_pending, is_mostly_failing, is_forced_up) =
@@ -155,10 +157,12 @@ impl<'s> ServiceView<'s> {
         ClusterState { pool, failback_pending, is_mostly_failing, is_forced_up }
     }
 
-    /// Chooses the cluster that serves a client.
+    /// Chooses the cluster that serves a client, from the client's cluster preference order in `mapping` and
+    /// the clusters' current health.
     ///
     /// # Errors
-    /// The client gets no address.
+    ///
+    /// Fails if the client gets no address. The reason says whether to answer NODATA or SERVFAIL.
     pub(crate) fn choose_cluster(
         &self,
         mapping: &ClientMapping<'_>,
@@ -166,11 +170,13 @@ impl<'s> ServiceView<'s> {
         self.choose_cluster_in_pools(self.snapshot.pools_for_client(self.route, mapping), mapping)
     }
 
-    /// Chooses the cluster that serves a client like [`ServiceView::choose_cluster`], given `pools`, the
-    /// cluster health that applies to the client's region.
+    /// Chooses the cluster that serves a client, from the client's cluster preference order in `mapping`.
+    /// Unlike [`ServiceView::choose_cluster`], it takes `pools`, the cluster health that applies to the
+    /// client's region, from the caller.
     ///
     /// # Errors
-    /// The client gets no address.
+    ///
+    /// Fails if the client gets no address. The reason says whether to answer NODATA or SERVFAIL.
     #[inline(always)]
     pub(crate) fn choose_cluster_in_pools(
         self,
@@ -206,7 +212,9 @@ impl<'s> ServiceView<'s> {
         }
     }
 
-    /// Returns the CNAME target for the chosen cluster, or `None` if the service answers with addresses.
+    /// Returns the CNAME target in the chosen cluster, or `None` if the service answers with addresses. For a
+    /// dynamic name, the target depends on the node health in `pools` and on the client's `slot` (one of 64
+    /// equal shares of the clients).
     pub(crate) fn cname_target(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -222,7 +230,9 @@ impl<'s> ServiceView<'s> {
         cluster_members.nth(member.into())?.1.target.as_ref()
     }
 
-    /// Writes a dynamic name's addresses in the chosen cluster into `bytes`, and returns them.
+    /// Writes the addresses that a client gets for a dynamic name in the chosen cluster into `bytes`, and
+    /// returns them. The tuple holds the client's slot (one of 64 equal shares of the clients), whether it is
+    /// identified by subnet or resolver, and the round-robin counter.
     fn write_addresses<'b>(
         &self,
         pools: &[Arc<ClusterPools>],

@@ -54,8 +54,9 @@ pub fn changes_to_writes(
     affected.into_iter().map(write).collect()
 }
 
-/// Returns the change that applies a write to its challenge name, or `None` if the write is not an ACME
-/// challenge. `now_ms` is `now` as Unix time in milliseconds.
+/// Converts a replicated RRset write into the change that restores or removes an ACME challenge token, with
+/// the token's owner name. Returns `None` if the write is not an ACME challenge. `now_ms` is `now` as Unix
+/// time in milliseconds.
 pub fn write_to_change(write: &RrsetWrite, now: Instant, now_ms: u64) -> Option<(Name, TokenChange)> {
     let RrsetWriter::AcmeChallenge(rdata) = &write.key.writer else { return None };
     let active = write.lease.as_ref().filter(|lease| lease.until_ms > now_ms).and_then(|lease| {

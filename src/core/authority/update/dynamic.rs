@@ -113,8 +113,9 @@ pub fn evaluate_update(
     Ok(writes)
 }
 
-/// Pairs the writes that [`evaluate_update`] produced with what the client requested, which determines how
-/// they merge with concurrent changes.
+/// Pairs each RRset write that [`evaluate_update`] produced with what the UPDATE message requested: which
+/// records it named, and whether it deleted the entire RRset. That determines how the write merges with
+/// concurrent changes on other nameservers.
 pub fn build_rrset_edits(update: &UpdateMessage, writes: Vec<RrsetWrite>) -> Vec<RrSetEdit> {
     let mut changes: BTreeMap<&Name, Vec<&UpdateRecord>> = BTreeMap::new();
     update.changes.iter().for_each(|entry| changes.entry(&entry.owner).or_default().push(entry));

@@ -106,9 +106,9 @@ pub(super) fn deletes_stored_record(zone: &DynamicZone, entry: &UpdateRecord) ->
             .is_some_and(|name_entry| name_entry.writes.iter().any(has_record))
 }
 
-/// Checks the zone that would result from one writer's `writes`. Writes that only remove records always pass,
-/// so that a client can clean up after limits were lowered, or after partitioned nameservers accepted too
-/// much.
+/// Checks that the dynamic zone stays valid and within its quotas after `writes`, the RRsets changed by one
+/// UPDATE sender. Writes that only remove records always pass, so that a client can clean up after limits
+/// were lowered, or after partitioned nameservers accepted too much.
 pub(super) fn check_writes(
     zone: &DynamicZone,
     config: &DynamicZoneConfig,

@@ -102,7 +102,8 @@ pub fn evaluate_challenge_update(
     Ok(changes)
 }
 
-/// Checks that all changes can be applied.
+/// Checks that all `changes` to ACME challenge tokens can be applied without exceeding the limits on the
+/// tokens per name and on their length. Changes nothing.
 ///
 /// # Errors
 /// The response that explains why a change cannot be applied.

@@ -52,8 +52,8 @@ impl ParentDs {
     }
 }
 
-/// Returns how long a step must wait for all of a zone's records, including DNSKEY, to expire from caches.
-/// `ttl_secs` is the zone's maximum TTL.
+/// Returns how many seconds a key rollover step must wait for all of a zone's records, including DNSKEY, to
+/// expire from resolver caches. `ttl_secs` is the zone's maximum TTL.
 fn cache_expiry_wait_secs(ttl_secs: u32) -> u64 {
     u64::from(ttl_secs.max(DNSKEY_TTL_SECS)) + SAFETY_MARGIN_SECS
 }
@@ -243,8 +243,8 @@ pub fn adopt_imported_keys(zone_keys: &mut [ZoneKey], origin: &Name, parent: Opt
     }
 }
 
-/// Advances rollovers that were waiting for the parent of the zone `origin`. Returns whether any key's timing
-/// changed.
+/// Schedules the next steps of KSK rollovers that were waiting for the parent of the zone `origin` to change
+/// its DS records, which `parent` holds. Returns whether any key's timing changed.
 pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &ParentDs, now: u64) -> bool {
     let Some(new) = zone_keys.iter().rposition(|entry| {
         let times = &entry.times;

@@ -104,7 +104,8 @@ pub(crate) struct SigningKey {
 }
 
 impl SigningKey {
-    /// Wraps `key` with a salt derived from its key tag, algorithm and public key.
+    /// Wraps `key` with a salt derived from its key tag, algorithm and public key. The salt keeps the cached
+    /// signatures of different keys apart.
     fn new(key: &Arc<DnssecKey>) -> SigningKey {
         let mut hasher = RrsetHasher::new(0, key.key_tag(), u32::from(key.public_key().algorithm.number()));
         hasher.add_rdata(&key.public_key().bytes);

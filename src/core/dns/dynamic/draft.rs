@@ -62,8 +62,9 @@ impl JournalDraft {
         self.pending.get(key).map_or_else(|| journal.current_rrset(key).cloned(), ReplicatedRrset::resolve)
     }
 
-    /// Adds the edits of one change to the draft and returns their delta. The edits must have the same author
-    /// and different RRset keys.
+    /// Adds the RRset edits of one atomic change to this draft of uncommitted journal changes, and returns
+    /// the entries that they add and delete. `rules` selects merging per record or, for older releases, per
+    /// RRset. The edits must have the same author and different RRset keys.
     pub fn stage_edits(
         &mut self,
         journal: &RecordJournal,
@@ -172,7 +173,9 @@ fn replace_rrset(set: &ReplicatedRrset, write: RrsetWrite) -> EntryChanges {
     EntryChanges { added: vec![RrsetEntry::from_legacy_write(Arc::new(write))], deleted }
 }
 
-/// Computes the per-record additions and deletions that apply an edit to `set`, under observed-remove rules.
+/// Computes the journal entries to add and delete, one per record, in order to apply an edit to the RRset
+/// `set`. Only entries that this server has seen are deleted (observed-remove rules), so concurrent additions
+/// survive.
 fn diff_records(
     set: &ReplicatedRrset,
     RrSetEdit { result, explicit_rdatas, is_replacement }: &RrSetEdit,

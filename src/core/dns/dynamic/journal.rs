@@ -76,7 +76,7 @@ impl RecordJournal {
         &self.context
     }
 
-    /// Returns the number of entries.
+    /// Returns the number of journal entries, including legacy ones (entire RRsets from older releases).
     pub fn entry_count(&self) -> usize {
         self.index.len()
     }
@@ -225,7 +225,8 @@ impl RecordJournal {
         delta
     }
 
-    /// Returns the entire journal as a delta.
+    /// Returns the entire journal as one delta (a set of changes) that adds all current entries and deletes
+    /// all others that this server has seen.
     pub fn snapshot(&self) -> JournalDelta {
         self.delta_for_dots(&self.context)
     }
@@ -337,7 +338,8 @@ impl DeletionLog {
     }
 }
 
-/// Feeds the dot's replica identifier and sequence number to `hasher`, both big-endian.
+/// Feeds a dot (the unique ID of a journal entry) to `hasher`: its replica identifier and sequence number,
+/// both big-endian.
 fn hash_dot(hasher: &mut SipHasher13, dot: Dot) {
     hasher.write(&dot.actor().bits().to_be_bytes());
     hasher.write(&dot.sequence().get().to_be_bytes());

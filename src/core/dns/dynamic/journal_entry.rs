@@ -92,8 +92,8 @@ pub fn encode_delta(delta: &JournalDelta) -> impl Iterator<Item = String> {
     })
 }
 
-/// Encodes a [snapshot](super::journal::RecordJournal::snapshot) as self-contained lines, so that a corrupt
-/// line does not affect the others.
+/// Encodes a [snapshot](super::journal::RecordJournal::snapshot) of the entire journal of dynamic records as
+/// self-contained JSON lines, so that a corrupt line does not affect the others.
 pub fn encode_snapshot(snapshot: &JournalDelta) -> impl Iterator<Item = String> {
     let deletions = JournalDelta {
         deleted: snapshot.deleted.clone(),
@@ -277,6 +277,7 @@ fn to_json_line(line: &impl Serialize) -> String {
     serde_json::to_string(line).unwrap_or_default() + "\n"
 }
 
+/// Returns whether `value` equals its type's default.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -92,8 +92,8 @@ pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     CausalContext::from_intervals(filled).unwrap_or_else(|_| dots.clone())
 }
 
-/// Returns the identity of the issuer of a dot (unique change ID): its identifier and the random bits of its
-/// sequence number.
+/// Returns the identity of the issuer of a dot (unique change ID): the dot's replica identifier and the
+/// random upper bits of its sequence number, without the counter in the lower bits.
 fn dot_identity(dot: Dot) -> (Identifier, u64) {
     (dot.actor(), dot.sequence().get() >> COUNTER_BITS)
 }

@@ -132,7 +132,8 @@ impl RrsetWrite {
         (self.author.clock, &self.author.server)
     }
 
-    /// Returns whether the records, TTL or lease differ from `before`, the write that this one replaces.
+    /// Returns whether the records, TTL or lease (the expiry of an ACME challenge) differ from `before`, the
+    /// write that this one replaces. A missing RRset equals an empty one.
     pub(crate) fn differs_from(&self, before: Option<&RrsetWrite>) -> bool {
         match before.filter(|before| !before.rdatas.is_empty()) {
             Some(before) => {
@@ -147,7 +148,8 @@ impl RrsetWrite {
         self.rdatas.iter().map(|rdata| rdata.len()).sum()
     }
 
-    /// Returns whether this is a cluster's A or AAAA RRset, which is steered by client location and health.
+    /// Returns whether this is an A or AAAA RRset that a cluster registered in a dynamic zone. Such addresses
+    /// are steered: chosen per query by client location and health.
     pub fn is_steered(&self) -> bool {
         self.key.writer.cluster().is_some() && matches!(self.key.rtype, rtype::A | rtype::AAAA)
     }

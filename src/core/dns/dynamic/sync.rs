@@ -127,7 +127,8 @@ impl DeltaTransfer {
             .filter_map(move |offset| self.page_at(offset, page_bytes))
     }
 
-    /// Returns the page header and up to `page_bytes` bytes from `offset`, or `None` if that is past the end.
+    /// Returns the page of the encoded changes that starts at byte `offset`, for sending to a peer: its
+    /// header and up to `page_bytes` bytes. Returns `None` if `offset` is past the end.
     fn page_at(&self, offset: usize, page_bytes: usize) -> Option<(SyncPage, &[u8])> {
         let rest = self.bytes.get(offset..)?;
         Some((SyncPage { offset, ..self.first_page }, &rest[..rest.len().min(page_bytes)]))
@@ -186,7 +187,8 @@ pub struct SyncSession {
 }
 
 impl SyncSession {
-    /// Creates an idle session whose pages have at most `page_bytes`.
+    /// Creates an idle session for exchanging dynamic records with one peer. Changes are sent in pages of at
+    /// most `page_bytes`.
     pub fn new(page_bytes: usize) -> SyncSession {
         SyncSession {
             page_bytes,
@@ -223,7 +225,8 @@ impl SyncSession {
         }
     }
 
-    /// Handles the reply to [`SyncSession::next_pull_request`]. Apply a complete transfer, then call
+    /// Handles the peer's reply to [`SyncSession::next_pull_request`], normally a page of the record changes
+    /// that this server lacks. If the result is a complete transfer, the caller must apply it and then call
     /// [`SyncSession::finish_pull`].
     pub fn receive_pulled(&mut self, reply: SyncReply, body: &[u8]) -> TransferProgress {
         let SyncReply::Page(page) = reply else {
@@ -239,7 +242,8 @@ impl SyncSession {
         self.is_synced = !self.is_interrupted;
     }
 
-    /// Records that a request failed. A pull resumes where it stopped.
+    /// Records that a request to the peer failed, so this server no longer counts as in sync with it. A
+    /// download of the peer's changes resumes where it stopped.
     pub fn mark_interrupted(&mut self) {
         (self.is_interrupted, self.is_synced) = (true, false);
     }
@@ -272,7 +276,9 @@ impl SyncSession {
     }
 }
 
-/// Appends a page to the `partial` transfer. A page at offset 0 starts a new transfer.
+/// Appends a page of record changes from a peer to `partial`, the transfer received so far, and returns
+/// whether it is now complete. A page at offset 0 starts a new transfer; any other page that is out of
+/// sequence fails it.
 fn receive_page(partial: &mut Option<DeltaTransfer>, page: SyncPage, body: &[u8]) -> TransferProgress {
     let mut transfer = match partial.take() {
         _ if page.offset == 0 => DeltaTransfer { first_page: page, bytes: Vec::new() },

@@ -173,6 +173,7 @@ impl TsigMac {
         TsigMac { bytes, len: mac.len() }
     }
 
+    /// Returns the bytes of the MAC.
     fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }

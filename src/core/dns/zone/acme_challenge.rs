@@ -76,17 +76,18 @@ pub enum AddTokenError {
 pub struct ChallengeStore(BTreeMap<Name, Vec<ChallengeToken>>);
 
 impl ChallengeStore {
-    /// Returns the tokens at `owner`.
+    /// Returns the ACME challenge tokens (TXT values) published at `owner`.
     pub fn tokens_for(&self, owner: &Name) -> &[ChallengeToken] {
         self.0.get(owner).map_or(&[], |tokens| tokens)
     }
 
-    /// Returns all names that have tokens, with their tokens.
+    /// Returns all names that have ACME challenge tokens (TXT values), each with its tokens.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, &[ChallengeToken])> {
         self.0.iter().map(|(owner, tokens)| (owner, &tokens[..]))
     }
 
-    /// Applies a change to the tokens at `owner`. An added token expires at `expires_at`.
+    /// Adds, renews or removes ACME challenge tokens (TXT values) at `owner`. An added token expires at
+    /// `expires_at`.
     ///
     /// # Errors
     /// Fails without changing anything if the token is rejected.
@@ -140,12 +141,13 @@ impl ChallengeStore {
         result
     }
 
-    /// Returns whether any token has expired.
+    /// Returns whether any ACME challenge token has expired at `now`.
     pub(crate) fn has_expired_tokens(&self, now: Instant) -> bool {
         self.0.values().flatten().any(|token| token.expires_at <= now)
     }
 
-    /// Removes expired tokens, and all tokens at names for which `is_challenge_name` no longer returns true.
+    /// Removes expired ACME challenge tokens, and all tokens at names for which `is_challenge_name` no longer
+    /// returns true.
     pub(crate) fn remove_expired(&mut self, now: Instant, is_challenge_name: impl Fn(&Name) -> bool) {
         self.0.retain(|owner, tokens| {
             tokens.retain(|token| token.expires_at > now);

@@ -167,8 +167,9 @@ impl<'t> ZoneCompiler<'t> {
         self.push_node(node.name.as_wire(), sets_start, any, fallback, below)
     }
 
-    /// Appends a compiled node that owns the RRsets from `sets_start` on. `fallback` answers other types, and
-    /// `below` answers nonexistent names below it.
+    /// Appends the compiled lookup data for the wire-format `name`. Its per-type answers are those added from
+    /// index `sets_start` on. `any` answers ANY queries, `fallback` answers other types, and `below` answers
+    /// nonexistent names below it.
     fn push_node(
         &mut self,
         name: &[u8],
@@ -335,8 +336,8 @@ impl<'t> ZoneCompiler<'t> {
         id
     }
 
-    /// Compiles a CNAME owner's answers for each type at the end of its chain. Returns the answer for all
-    /// other types.
+    /// Precompiles the answers for a name that has a CNAME: one for each record type at the end of its CNAME
+    /// chain. Returns the answer for all other types.
     fn compile_cname(&mut self, node: &'t TreeNode) -> Result<NodeAnswer, AnswerTooLargeError> {
         let (links, end) = cname_chain::follow_cnames(self.tree, node);
         let tree = self.tree;
@@ -509,7 +510,8 @@ fn add_rrset(builder: &mut TemplateBuilder<'_>, owner: &Name, set: &RrSet) {
     }
 }
 
-/// Adds the addresses of the hosts that an RRset points to, if they are in our zones and not steered.
+/// Adds to the response the addresses of the hosts that an RRset, such as MX or SRV, points to, if they are
+/// in our zones and not steered (chosen per client).
 fn add_target_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, owner: &Name, set: &RrSet) {
     let mut seen: Vec<Name> = Vec::new();
     for name in set.rdatas.iter().filter_map(|rdata| additional_target(owner, set.rtype, rdata)) {

@@ -172,7 +172,8 @@ impl TypeBitmaps {
 }
 
 impl DenialChain {
-    /// Builds the chain for the zone at `zone_index` from the tree nodes in `members`.
+    /// Builds the NSEC or NSEC3 chain for the zone at `zone_index`. `members` holds the tree indexes of the
+    /// zone's own names and of the apexes of child zones that we also serve.
     pub(super) fn new(
         tree: &NameTree,
         zone_index: u32,
@@ -336,8 +337,9 @@ pub(super) fn chain_members_by_zone(tree: &NameTree) -> Vec<Vec<u32>> {
     members
 }
 
-/// Returns the chain entry for one of the zone's own names. Returns `None` if a delegation or DNAME occludes
-/// it, or for an empty non-terminal with NSEC.
+/// Returns the name and types that represent `node`, one of the zone's own names with tree index `id`, in the
+/// NSEC or NSEC3 chain. Returns `None` if a delegation or DNAME occludes it, or for an empty non-terminal
+/// with NSEC.
 fn chain_name_for_node<'t>(
     tree: &'t NameTree,
     node: &'t TreeNode,
@@ -369,7 +371,8 @@ fn add_dnssec_types(mut types: BTreeSet<u16>, method: DenialMethod) -> BTreeSet<
     types
 }
 
-/// Returns the entry in the chain of `zone` for the delegation to a child zone that we also serve.
+/// Returns the entry in the NSEC or NSEC3 chain of `zone` for the delegation to `node`, the apex of a child
+/// zone that we also serve. Returns `None` if `zone` is not its parent, or if the delegation is occluded.
 fn chain_name_for_child_zone<'t>(
     tree: &NameTree,
     node: &'t TreeNode,

@@ -313,8 +313,9 @@ impl CompiledZones {
         }
     }
 
-    /// Reads the name and the template into the CPU cache. This is the last prefetch step. The result only
-    /// keeps the compiler from optimizing the reads away.
+    /// Reads a query's stored name and precompiled response, which `hint` refers to, into the CPU cache. This
+    /// is the last of three prefetch steps before its lookup. The result only keeps the compiler from
+    /// optimizing the reads away.
     #[inline]
     pub(crate) fn prefetch_answer(&self, hint: &PrefetchHint) -> u64 {
         let template = match hint.result {

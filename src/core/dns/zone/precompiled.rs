@@ -80,7 +80,8 @@ impl TemplateStore {
         &self.templates[id.0 as usize]
     }
 
-    /// Returns a template's wire data, valid for the query name that it was built for.
+    /// Returns the wire-format records of a precompiled response. Their compression pointers are valid for
+    /// the query name that it was built for.
     #[inline]
     pub fn body<'t>(&'t self, template: &'t ResponseTemplate) -> &'t [u8] {
         let end = usize::from(template.body_len);
@@ -90,8 +91,8 @@ impl TemplateStore {
         }
     }
 
-    /// Returns the offsets in the body, in ascending order, of the pointers that shift with a longer query
-    /// name.
+    /// Returns the offsets, in ascending order, of the compression pointers in a precompiled response's body
+    /// that must be adjusted if the query name is longer than the one it was built for.
     #[inline]
     pub fn fixups(&self, template: &ResponseTemplate) -> &[u16] {
         &self.fixups[template.fixups_start as usize..][..usize::from(template.fixup_count)]
@@ -206,7 +207,8 @@ impl<'t> TemplateBuilder<'t> {
         self.counts[self.section as usize] += 1;
     }
 
-    /// Assigns the answer to another zone, that of a CNAME's target.
+    /// Attributes the response being built to the zone with index `zone`. Used when a CNAME chain ends in
+    /// another zone.
     pub(crate) fn set_zone(&mut self, zone: u32) {
         self.zone = zone;
     }
@@ -335,7 +337,8 @@ impl OwnerPointer {
     pub(crate) const QUESTION: OwnerPointer =
         OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
 
-    /// Returns the pointer for a query name that is `delta` bytes longer.
+    /// Returns the two bytes of this compression pointer to a record's owner, adjusted for a query name that
+    /// is `delta` bytes longer than the one that the response was precompiled for.
     #[inline]
     pub(crate) fn shift_by(self, delta: u16) -> [u8; 2] {
         if self.needs_shift { (u16::from_be_bytes(self.bytes) + delta).to_be_bytes() } else { self.bytes }

@@ -239,8 +239,9 @@ impl NameTree {
         None
     }
 
-    /// Resolves a name at node `id`, which is the name itself if `is_exact`, and otherwise its closest
-    /// encloser.
+    /// Determines what answers a name: a node or wildcard, a delegation, a DNAME, or NXDOMAIN. Node `id` is
+    /// the name itself if `is_exact`, and otherwise its closest encloser. Names in dynamic zones count as out
+    /// of zone.
     fn resolve_at_node(&self, id: u32, is_exact: bool) -> TreeMatch {
         let node = &self.nodes[id as usize];
         if self.zones[node.zone as usize].dynamic.is_some() {
@@ -337,7 +338,8 @@ impl NameTree {
         self.zones[child as usize].origin == *apex && parent_zone() == Some(zone)
     }
 
-    /// Creates the closest ancestor in `zone` of a name that belongs to a deeper zone (RFC 4592 §2.2.2).
+    /// Makes sure that the closest ancestor of `name` within `zone` exists, as an empty non-terminal if
+    /// necessary (RFC 4592 §2.2.2). Used when `name` itself belongs to a deeper zone that we also serve.
     fn ensure_ancestor(&mut self, name: &Name, zone: u32) {
         let mut current = name.parent();
         while let Some(ancestor) = current {

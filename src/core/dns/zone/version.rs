@@ -86,9 +86,9 @@ impl ZoneVersion {
         }
     }
 
-    /// Continues from the checkpoint of a previous run. If that run published different records under this
-    /// serial or a newer one, it is unknown which records secondaries have, so the checkpoint's serial is
-    /// marked as tainted.
+    /// Takes into account the zone's serial and record digest that a previous run saved in `checkpoint`. If
+    /// that run published different records under this serial or a newer one, it is unknown which records
+    /// secondaries have, so the checkpoint's serial is marked as tainted: no IXFR diff starts from it.
     pub(crate) fn resume_from(self, checkpoint: ZoneCheckpoint) -> ZoneVersion {
         let conflicting = self.conflicts_with(checkpoint).then_some(checkpoint.serial);
         let tainted_serial = match (conflicting, checkpoint.tainted_serial) {
@@ -100,13 +100,15 @@ impl ZoneVersion {
         ZoneVersion { tainted_serial, ..self }
     }
 
-    /// Returns whether this version differs from a previous run's checkpoint without having a newer serial.
+    /// Returns whether this version's serial or records differ from those that a previous run saved in
+    /// `checkpoint`, although its serial is not newer. Secondaries would ignore such a version.
     pub fn conflicts_with(&self, checkpoint: ZoneCheckpoint) -> bool {
         !is_newer_serial(self.serial, checkpoint.serial)
             && (self.serial, self.checkpoint().digest) != (checkpoint.serial, checkpoint.digest)
     }
 
-    /// Returns the checkpoint to store for the next run.
+    /// Returns this version's serial and a digest of its records, to be stored so that the next run can tell
+    /// whether the zone has changed.
     pub fn checkpoint(&self) -> ZoneCheckpoint {
         let soa = transfer_data::encode_record(&with_serial(self.soa.clone(), 0));
         ZoneCheckpoint {
@@ -157,7 +159,8 @@ impl ZoneVersion {
         }
     }
 
-    /// Sets the version of the dynamic zone that the records came from.
+    /// Records which version of a dynamic zone (one changed by DNS UPDATE) the records came from, so that the
+    /// next zone version can be built from only the names changed since. `None` is for other zones.
     pub(crate) fn with_dynamic_version(self, dynamic_version: Option<u64>) -> ZoneVersion {
         ZoneVersion { dynamic_version, ..self }
     }
@@ -173,7 +176,8 @@ impl ZoneVersion {
         self.tainted_serial.filter(|tainted_serial| !is_newer_serial(self.serial, *tainted_serial))
     }
 
-    /// Returns the transfers of this or any earlier version of the zone.
+    /// Returns the log of outgoing zone transfers to each secondary, which this version shares with all
+    /// earlier versions of the zone.
     pub fn transfers(&self) -> &TransferLog {
         &self.transfers
     }

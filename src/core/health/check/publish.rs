@@ -33,7 +33,8 @@ pub struct StreamSuffix {
 }
 
 impl StreamSuffix {
-    /// Returns the probe's stream name: `publish` with the suffix inserted before its query, such as
+    /// Returns the name of the test stream that a health probe publishes: the configured name `publish`, with
+    /// this suffix (the probed target's ID and a probe number) inserted before its query string, such as
     /// `probe-3fa9c1d27b-017?key=…`.
     pub fn stream_name(&self, publish: &str) -> String {
         let (name, query) = publish.split_at(publish.find('?').unwrap_or(publish.len()));

@@ -27,8 +27,8 @@ impl CheckSecrets {
         self.key.as_ref().map_or_else(|| setting.into(), |key| setting.replace(KEY_PLACEHOLDER, key))
     }
 
-    /// Returns a server's `message` with the key replaced by [`KEY_PLACEHOLDER`]. Servers echo the name of a
-    /// stream that they reject.
+    /// Returns `message`, from a probed server, with the health check's secret key replaced by
+    /// [`KEY_PLACEHOLDER`]. Servers echo the name of a stream that they reject, which may contain the key.
     pub fn redact_key(&self, message: &str) -> String {
         self.key.as_ref().map_or_else(|| message.into(), |key| message.replace(&**key, KEY_PLACEHOLDER))
     }

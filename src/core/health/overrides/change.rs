@@ -45,7 +45,8 @@ impl OverrideChange {
 }
 
 impl ClearScope {
-    /// Returns whether this scope includes the override with this identity.
+    /// Returns whether a request to clear overrides with this scope (local, one fleet-wide override, or all)
+    /// covers the override with `identity`. Does not compare which nodes they select.
     pub fn includes(self, identity: OverrideIdentity<'_>) -> bool {
         match self {
             ClearScope::Local => !identity.is_fleet_wide,

@@ -28,7 +28,8 @@ pub struct OverrideEntry {
 }
 
 impl OverrideEntry {
-    /// Creates the entry for an override that is being set now.
+    /// Wraps an operator override that is being set now for storage. It starts out as scheduled if it has a
+    /// start time, and as active otherwise.
     pub(super) fn new(runtime: RuntimeOverride) -> OverrideEntry {
         let (stage, clock_lag) = match runtime.scheduled_start {
             Some(_) => (OverrideStage::Scheduled, Some(Duration::ZERO)),
@@ -131,8 +132,8 @@ impl OverrideStore {
         self.save_clock_expired(now);
     }
 
-    /// Saves a copy of each override that has just expired by the wall clock, since that clock may be ahead,
-    /// and sets its expiry time to `now`.
+    /// Saves a copy of each operator override that has just expired by the wall clock, so that it can be
+    /// reactivated if that clock turns out to be ahead. Sets the original's expiry time to `now`.
     fn save_clock_expired(&mut self, now: Instant) {
         let is_clock_expired =
             |entry: &&mut OverrideEntry| entry.clock_lag.is_some() && entry.runtime.is_expired(now);

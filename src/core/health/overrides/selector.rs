@@ -69,7 +69,8 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether the selector matches a target's node.
+    /// Returns whether the selector matches the node that `target` (an address under a health check) belongs
+    /// to.
     pub fn matches_target(&self, inventory: &Inventory, target: &ProbeTarget) -> bool {
         let cluster = inventory.cluster(target.cluster);
         cluster.nodes.get(usize::from(target.node)).is_some_and(|node| self.matches_node(cluster, node))
@@ -112,8 +113,8 @@ impl fmt::Display for NodeSelector {
     }
 }
 
-/// Returns whether `pattern` matches a cluster's key, or the key of the cluster that registered its nodes'
-/// addresses.
+/// Returns whether the glob `pattern` matches a cluster's key (its configured name). If the cluster's nodes
+/// were registered in a dynamic zone, the key of the cluster that registered them also matches.
 fn matches_cluster_name(pattern: &str, cluster: &Cluster) -> bool {
     glob_match(pattern, &cluster.key)
         || cluster.writer.as_ref().is_some_and(|writer| glob_match(pattern, writer))

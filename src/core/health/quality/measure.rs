@@ -54,8 +54,8 @@ pub struct PathQuality {
     pub rise_ms: f32,
 }
 
-/// Computes the path quality of each of `clusters`, by address family, from the recent statistics of their
-/// targets.
+/// Computes the latency and loss of the network path from this server to each of `clusters`, by address
+/// family, from the `recent` probe statistics of their addresses.
 pub fn compute_path_quality(
     recent: &[(Arc<ProbeSpec>, RecentPathStats)],
     clusters: &[Arc<str>],

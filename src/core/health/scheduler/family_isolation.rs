@@ -85,7 +85,8 @@ impl ProbeScheduler {
 }
 
 impl ScheduledTarget {
-    /// Returns the state machine's current verdict, ignoring any verdict frozen during isolation.
+    /// Returns the health verdict from this server's probes of the address, ignoring any verdict that was
+    /// frozen while the server was cut off from the network.
     fn tracked_verdict(&self) -> Verdict {
         self.timer.tracker().verdict()
     }

@@ -35,8 +35,9 @@ impl ProbeScheduler {
         self.evaluate_family_isolation(IpFamily::V6, with_fallback(v6, v4), now);
     }
 
-    /// Evaluates isolation for one address family, freezes or thaws its verdicts, and reports when isolation
-    /// begins or ends.
+    /// Evaluates whether this server has lost its own connectivity in `family`, freezes or releases that
+    /// family's health verdicts accordingly, and reports when the isolation begins or ends.
+    /// `failing_canaries` counts the reference addresses that do not respond.
     fn evaluate_family_isolation(
         &mut self,
         family: IpFamily,

@@ -396,7 +396,8 @@ fn reschedule_wakeup(wakeups: &mut BTreeSet<(Instant, u64)>, serial: u64, schedu
     }
 }
 
-/// Adds the target's ID and probe spec to an action of its timer, as the action requires.
+/// Converts an action of one probed address's timer (start, cancel or report a probe) to a scheduler action,
+/// by adding the address's serial number `target` or its `spec` as needed.
 fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAction) -> SchedulerAction {
     match timer_action {
         TimerAction::Start { probe, timeout } => {

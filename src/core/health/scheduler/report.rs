@@ -65,7 +65,8 @@ pub struct IsolationEvent {
 }
 
 impl HealthReport {
-    /// Returns whether there is nothing to report.
+    /// Returns whether the report has no status updates, verdict changes, isolation events or deferred
+    /// failures.
     pub(super) fn is_empty(&self) -> bool {
         self.statuses.is_empty()
             && self.verdict_changes.is_empty()
@@ -73,7 +74,8 @@ impl HealthReport {
             && self.deferred_failures.is_empty()
     }
 
-    /// Adds a verdict change, unless only the deadline of a suspect verdict changed.
+    /// Adds a change in a probed address's health verdict to the report, unless the address stays suspect
+    /// (failing, but not yet declared down) and only the deadline for that decision changed.
     pub(super) fn add_change(
         &mut self,
         spec: &Arc<ProbeSpec>,

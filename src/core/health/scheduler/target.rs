@@ -85,8 +85,9 @@ impl ScheduledTarget {
         min.max(check.interval * (check.rise + 1) + check.timeout)
     }
 
-    /// Expires stale state: a provisional verdict, a suspect verdict past its deadline, or a verdict without
-    /// recent results.
+    /// Expires this address's stale health verdicts: a provisional one that stood in until the first probe
+    /// result, a suspect one (an unconfirmed failure) well past its deadline, or any without recent probe
+    /// results.
     pub(super) fn expire_stale_state(&mut self, now: Instant, budget: &mut ReprobeBudget) {
         self.provisional = self.provisional.filter(|(_, until)| now < *until);
         if self.frozen.is_some() {

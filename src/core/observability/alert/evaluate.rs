@@ -296,7 +296,7 @@ fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> b
     down.any(|(group, _)| candidate_keys(snapshot, group).any(|key| key == pool.key()))
 }
 
-/// Builds the condition for a service group that has no healthy node in any cluster.
+/// Builds the `AllDown` alert condition for a group of services that has no healthy node in any cluster.
 fn all_down_condition(snapshot: &Snapshot, group: &ServiceGroup, since: Duration) -> AlertCondition {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();

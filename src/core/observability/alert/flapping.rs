@@ -133,13 +133,15 @@ fn flapping_condition(
     }
 }
 
-/// Returns the pools of the cluster with this key, or `None` if it is no longer configured.
+/// Returns the current health state of the nodes in the cluster named `cluster`, or `None` if it is no longer
+/// configured.
 fn find_cluster_pools<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s ClusterPools> {
     let index = snapshot.plan.inventory.clusters.iter().position(|other| *other.key == *cluster)?;
     snapshot.pools.get(index).map(|pools| &**pools)
 }
 
-/// Returns whether any target of the cluster is failing because of a drill.
+/// Returns whether any address of the cluster is failing its health check because of a drill (a simulated
+/// outage).
 fn is_in_drill(pools: &ClusterPools) -> bool {
     pools
         .targets

@@ -25,7 +25,8 @@ pub(super) fn isolation_condition(
     Some(AlertCondition::server_wide(AlertKind::VantageInDoubt, sanitize_line(&summary), since))
 }
 
-/// Describes why this server considers itself isolated. Isolation freezes the verdicts.
+/// Describes for an alert why this server considers itself cut off from the network, and that DNS responses
+/// keep using the health verdicts from before.
 fn describe_isolation(snapshot: &Snapshot) -> String {
     let effect = "answers keep using the verdicts from before";
     if let Some(reason) = &snapshot.connectivity_loss {
@@ -102,7 +103,7 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     Some((summary, since))
 }
 
-/// Iterates over the target states of every cluster's pools.
+/// Iterates over the health state of every probed node address under each of its checks, in all clusters.
 fn all_targets(snapshot: &Snapshot) -> impl Iterator<Item = &TargetState> {
     snapshot.pools.iter().flat_map(|pools| &pools.targets)
 }

@@ -25,7 +25,8 @@ impl LargeRemoval {
         }
     }
 
-    /// Formats a one-line warning for the reload response and the log.
+    /// Formats a one-line warning for the reload response and the log that says what a destructive
+    /// configuration change removed, and how to roll it back or confirm it.
     pub fn format_warning(&self) -> String {
         let rollback = self.rollback_command();
         format!(
@@ -41,8 +42,9 @@ const ROLLBACK_HINT: &str = "brings back what served before";
 /// The command that confirms that removals are intended.
 pub const CONFIRM_COMMAND: &str = "steerdns reload --accept-losses";
 
-/// Returns the conditions for a destructive change that was `applied` and for one that is `pending`
-/// confirmation. Each summary starts with the commands, because a long summary is truncated.
+/// Returns the alert conditions for a configuration change that removes many answers: one for a change that
+/// was `applied`, and one for a change that is `pending` confirmation. Each summary starts with the commands
+/// to confirm or roll it back, because a long summary is truncated.
 pub fn removal_conditions(
     applied: Option<&LargeRemoval>,
     pending: Option<&LargeRemoval>,

@@ -53,13 +53,15 @@ pub(super) struct PoolMember<'s> {
 }
 
 impl PoolMember<'_> {
-    /// Returns whether an override keeps the node out of rotation.
+    /// Returns whether an operator's `drain` or `down` override keeps this address's node out of DNS
+    /// responses.
     pub(super) fn is_withdrawn(&self) -> bool {
         self.active_override
             .is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns whether an override keeps the node in rotation.
+    /// Returns whether an operator's `up` override keeps this address's node in DNS responses regardless of
+    /// its health.
     pub(super) fn is_forced_up(&self) -> bool {
         self.active_override.is_some_and(|effective| effective.kind == OverrideKind::Up)
     }
@@ -86,7 +88,8 @@ fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
 }
 
 impl<'s> PoolEvaluation<'s> {
-    /// Returns one evaluation for each combination of cluster, check and family in a snapshot.
+    /// Returns a view of the nodes' health for each combination of cluster, health check and address family
+    /// in `snapshot`, from which alerts are derived.
     pub(super) fn evaluate_all(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
         let plan = &*snapshot.plan;
         let (used, mut evaluations) = (used_pool_keys(plan), Vec::new());
@@ -124,12 +127,12 @@ impl<'s> PoolEvaluation<'s> {
         evaluations
     }
 
-    /// Returns the cluster, check and family.
+    /// Returns the cluster, health check and address family that identify this evaluation.
     pub(super) fn key(&self) -> EvaluationKey {
         (self.id, self.check, self.family)
     }
 
-    /// Returns the check's key.
+    /// Returns the configured name of the health check under which this cluster's nodes are evaluated.
     pub(super) fn check_key(&self) -> &'s Arc<str> {
         &self.plan.checks[usize::from(self.check.0)].key
     }
@@ -185,7 +188,8 @@ impl<'s> PoolEvaluation<'s> {
         Some(combine_verdicts(several.min_up, layers?))
     }
 
-    /// Returns the states of all targets of the cluster.
+    /// Returns the health state of each of the cluster's addresses under each check, including checks and
+    /// families other than this evaluation's.
     pub(super) fn targets(&self) -> &'s [TargetState] {
         &self.pools.targets
     }

@@ -52,7 +52,8 @@ pub(super) fn overload_conditions(
     clusters.filter_map(condition).collect()
 }
 
-/// Returns the mean load of the nodes that report one.
+/// Returns the mean of the loads that a cluster's nodes report to health probes, where 1.0 is full, or `None`
+/// if none reports one.
 fn mean_reported_load(pools: &ClusterPools) -> Option<f64> {
     let loads: Vec<f64> = pools.targets.iter().filter_map(|state| state.self_report.load).collect();
     (!loads.is_empty()).then(|| loads.iter().sum::<f64>() / loads.len() as f64)

@@ -21,8 +21,8 @@ fn overrides_covering_group<'s>(
     pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect()
 }
 
-/// Returns the worst viewer impact among the services whose nodes are all overridden, at least one of them
-/// with `verdict` (`drain`, `down` or `up`).
+/// Returns the worst impact on viewers (end users) among the services whose nodes all have an operator
+/// override, at least one of which is `verdict` (`drain`, `down` or `up`).
 pub(super) fn override_impact(
     analyzer: &ViewerImpactAnalyzer<'_>,
     snapshot: &Snapshot,
@@ -71,7 +71,8 @@ pub(super) fn all_overridden_conditions(
     by_key.into_iter().map(condition).collect()
 }
 
-/// Formats the summary line for the overrides identified by `key`, which cover all nodes of `services`.
+/// Formats the alert summary for operator overrides that cover all nodes of `services`. `key` is the alert's
+/// key, whose labels say what is overridden and how.
 fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<ServiceId>) -> String {
     let label = |label| key.label(label).map_or("", |value| value);
     let (target, verdict) = (label(AlertLabel::Target), label(AlertLabel::Verdict));

@@ -99,8 +99,8 @@ impl RestoredSecondaryAlerts {
         RestoredSecondaryAlerts { conditions: matching.cloned().collect(), started_at: now }
     }
 
-    /// Discards the restored alerts that no longer apply, and returns the remaining ones that are not also in
-    /// `current`.
+    /// Returns the alert conditions about secondary nameservers that were restored after a restart and are
+    /// not also in `current`. First discards those that have timed out or no longer apply.
     pub fn active_conditions(
         &mut self,
         snapshot: &Snapshot,

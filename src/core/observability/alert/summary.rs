@@ -68,7 +68,8 @@ impl ActiveProblem {
         self.labels.get(label.name()).map_or("", |value| value)
     }
 
-    /// Merges another condition of the same problem into this one.
+    /// Merges in `other`, an alert about the same problem for another address, family or check. Keeps the
+    /// worse impact on end users, the earlier start time and both summaries, and is firing if either is.
     fn merge(&mut self, other: ActiveProblem) {
         self.viewers = self.viewers.max(other.viewers);
         if other.since < self.since {
@@ -81,8 +82,8 @@ impl ActiveProblem {
     }
 }
 
-/// Returns the key shared by all conditions of one problem: `key` without the family, address and check
-/// labels.
+/// Returns the alert key without its family, address and check labels, so that alerts that differ only in
+/// those are summarized as one problem.
 fn problem_key(key: &AlertKey) -> AlertKey {
     let is_common = |label| !matches!(label, AlertLabel::Family | AlertLabel::Address | AlertLabel::Check);
     let labels = key.labels.iter().filter(|(label, _)| is_common(*label)).cloned();
@@ -394,6 +395,8 @@ struct AffectedName {
 }
 
 impl AffectedName {
+    /// Creates an entry for a service or zone that a status summary names as affected, not limited to one
+    /// address family.
     fn new(name: String) -> AffectedName {
         AffectedName { name, only_family: None }
     }

@@ -11,8 +11,9 @@ use crate::health::verdict::Verdict;
 /// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
-/// Returns a condition for each check with targets that are still unknown after there was enough time to
-/// probe them. A target that is delegated to other fleet members counts only if they have no result either.
+/// Returns an alert condition for each health check with addresses whose health is still unknown after there
+/// was enough time to probe them. An address that other nameservers probe counts only if they have no result
+/// either.
 pub(super) fn unprobeable_check_conditions(
     snapshot: &Snapshot,
     now: Instant,

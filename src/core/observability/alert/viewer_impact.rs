@@ -165,7 +165,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         }
     }
 
-    /// Returns the impact on the viewers of each service group, computing it on first use.
+    /// Returns how current node failures affect the viewers (end users) of each service group, a set of
+    /// services that are always down together. Computes this on first use.
     fn group_impacts(&self) -> &[ViewerImpact] {
         let indices = 0..self.snapshot.plan.groups.len();
         self.group_impacts.get_or_init(|| {
@@ -173,7 +174,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         })
     }
 
-    /// Returns the impact on the viewers of one service group.
+    /// Returns how current node failures affect the viewers (end users) of the service group at
+    /// `group_index`, a set of services that are always down together.
     pub(super) fn group_impact(&self, group_index: usize) -> ViewerImpact {
         self.group_impacts()[group_index]
     }
@@ -335,7 +337,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         }
     }
 
-    /// Returns the impact on the viewers of a service in one address family. Both arguments are label values.
+    /// Returns how current node failures affect the viewers (end users) of a service in one address family.
+    /// Both arguments are given as they appear in an alert's labels.
     fn service_impact(&self, service: &str, family: &str) -> ViewerImpact {
         let plan = &self.snapshot.plan;
         let groups = plan.groups.iter().zip(self.group_impacts()).filter(|(group, _)| {
@@ -413,7 +416,8 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     })
 }
 
-/// Returns the impact on a group's viewers of nodes that are down but forced up by an override.
+/// Returns whether the viewers (end users) of a group of services are, or may be, sent to nodes that are down
+/// but kept in DNS responses by an operator's `up` override.
 fn forced_up_impact(snapshot: &Snapshot, group: &ServiceGroup) -> ViewerImpact {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let (mut has_failed, mut has_usable) = (false, false);

@@ -192,7 +192,8 @@ fn push_range(ranges: &mut Vec<ClientKeyRange>, (first, last): ClientKeyRange) {
     }
 }
 
-/// Converts the networks of one family to sorted, merged ranges.
+/// Converts those `networks` that belong to `family` to sorted, merged, inclusive address ranges. The bounds
+/// are the leading 64 bits of an address.
 fn prefixes_to_ranges(networks: &[Prefix], family: IpFamily) -> Vec<ClientKeyRange> {
     let range = |network: &Prefix| prefix_key_range(network.address(), network.prefix_len());
     let in_family = networks.iter().filter(|network| IpFamily::from_address(network.address()) == family);

@@ -73,7 +73,8 @@ pub fn evaluate_expectations(
     expectations.iter().zip(&client_sets).map(&mut evaluate).collect()
 }
 
-/// Converts the clients of an expectation to the matcher that a rule would use.
+/// Converts the clients named in an expectation (an operator's assertion about answers) to the matcher that a
+/// policy rule would use to select them.
 fn to_client_match(clients: &ExpectationClients) -> ClientMatch {
     match clients {
         ExpectationClients::Network(network) => {
@@ -153,7 +154,8 @@ impl ExpectationEvaluator<'_> {
         }
     }
 
-    /// Computes the answer for a single client subnet.
+    /// Computes which cluster the clients in the subnet `client` get for the service and address family of
+    /// `route`. `expectation` says whether the simulated query carries an ECS option.
     fn outcome_for_client(
         &self,
         expectation: &Expectation,
@@ -311,8 +313,8 @@ fn find_address_mismatch(
     Some((format!("{message}: {}", client_subnet_for(example)), example))
 }
 
-/// Returns the clients' network if it is no larger than one client subnet, or `None` if there are many
-/// clients.
+/// Returns the network that `clients` names if it fits within one ECS subnet (/24 or /56). Returns `None` for
+/// a larger network, or for clients selected by other criteria.
 fn single_client_subnet(clients: &ExpectationClients) -> Option<Prefix> {
     match clients {
         ExpectationClients::Network(network)
@@ -324,7 +326,7 @@ fn single_client_subnet(clients: &ExpectationClients) -> Option<Prefix> {
     }
 }
 
-/// Returns the client subnet that resolvers send for a client.
+/// Returns the ECS subnet that a resolver would send for `client`: its /24 or /56.
 fn client_subnet_for(client: IpAddr) -> Prefix {
     Prefix::new_masked(client, ecs_prefix_len(IpFamily::from_address(client)))
 }

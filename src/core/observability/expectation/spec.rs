@@ -54,7 +54,8 @@ impl Expectation {
     }
 }
 
-/// Returns whether a `from` clause has any criteria other than prefixes.
+/// Returns whether a `from` clause selects clients by continent, country, subdivision or ASN, rather than
+/// only by prefix.
 pub(super) fn has_geo_criteria(matcher: &ClientMatch) -> bool {
     let ClientMatch { continents, countries, subdivisions, asns, prefixes: _ } = matcher;
     !(continents.is_empty() && countries.is_empty() && subdivisions.is_empty() && asns.is_empty())

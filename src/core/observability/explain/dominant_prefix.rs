@@ -75,8 +75,9 @@ pub(super) fn find_dominant_part<'v>(
 /// The maximum number of parts to rank: as many as a /24 has addresses.
 const MAX_PARTS_RANKED: usize = 256;
 
-/// Splits a subnet wherever the location changes or a `dividing` prefix starts or ends. Pieces with the same
-/// location and the same innermost `dividing` prefix count as one part.
+/// Splits a client subnet wherever its location in `vicinity` (the geolocation data for the subnet) changes,
+/// or a `dividing` prefix starts or ends. Pieces with the same location and the same innermost `dividing`
+/// prefix count as one part.
 fn split_subnet<'v>(
     vicinity: &'v SubnetLocations,
     subnet: Prefix,

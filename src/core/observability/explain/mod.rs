@@ -95,7 +95,8 @@ pub struct ExplainContext<'b> {
     pub unix_time: Option<Duration>,
 }
 
-/// Explains the answer on `route` for a query from `peer` with the given client subnet.
+/// Explains how the answer is chosen for the service and address family of `route`, for a query from the
+/// resolver `peer` with the ECS option `subnet`.
 pub fn explain_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -274,7 +275,8 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     }
 }
 
-/// Describes the policy rule that produced a ranking, or says that none matched.
+/// Describes the policy rule that determined a client's cluster order in `ranking`, or says that none
+/// matched.
 fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
     let Some(index) = ranking.rule else { return "none: by nearness".into() };
     let (keyword, clusters) = match &policy.rules[index].order {

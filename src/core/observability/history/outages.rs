@@ -93,7 +93,8 @@ impl OutageTracker {
         snapshot: &Snapshot,
         time: ClockReading,
     ) -> Vec<TargetOutage> {
-        /// Iterates over the probe specs of the targets in every cluster's pools.
+        /// Iterates over the specifications of all health probes in `snapshot`: one for each node address and
+        /// check.
         fn probe_specs(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<ProbeSpec>> + Clone {
             snapshot.pools.iter().flat_map(|pools| &pools.targets).map(|state| &state.target.spec)
         }
@@ -167,8 +168,9 @@ impl TargetOutageTracker {
         self.outage.clone().filter(|_| self.outage != before)
     }
 
-    /// Creates the outage of a target that is now down. `is_same_verdict` says whether this server's own
-    /// verdict is unchanged since the last snapshot.
+    /// Creates the outage record of a probed address that is now down. `is_same_verdict` says whether this
+    /// server's own health verdict is unchanged since the last snapshot. If it was already down, the address
+    /// had stayed in DNS responses only because its cluster needed it.
     fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
         let TargetObservation { state, time, .. } = *observation;
         let (spec, local) = (&state.target.spec, &state.local_verdict);

@@ -65,6 +65,7 @@ impl ClockReading {
 pub struct WallTime(pub u64);
 
 impl Serialize for WallTime {
+    /// Serializes the time as an RFC 3339 string.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&format_rfc3339(Duration::from_millis(self.0)))
     }

@@ -319,8 +319,9 @@ fn collect_traffic_shifts(
     shifts
 }
 
-/// Returns the entries in the period for which `select` returns a value, in time order. Identical entries
-/// from several servers are merged into one.
+/// Returns the value that `select` extracts from each history entry within `period`, in time order, skipping
+/// entries for which it returns `None`. Identical entries that several servers logged at about the same time
+/// are merged into one.
 fn merge_entries<T: Serialize>(
     logs: &[ServerLog],
     period: ReportPeriod,

@@ -383,7 +383,8 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the table of all other events.
+    /// Builds the incident report's "What else happened" table, of the logged events that have no section of
+    /// their own.
     fn events_section(&self) -> ReportSection {
         let rows = self.report.events.iter().map(|entry| {
             self.build_row(

@@ -109,7 +109,8 @@ pub(super) struct ServerTimeline<'l> {
 }
 
 impl<'l> ServerTimeline<'l> {
-    /// Replays a server's log, and keeps what overlaps `period`.
+    /// Replays a server's history log into intervals of outages, traffic shifts and gaps in the log, and
+    /// keeps those that overlap `period`.
     pub(super) fn from_log(log: &'l ServerLog, period: ReportPeriod) -> ServerTimeline<'l> {
         let (outages, shifts, gaps) = Default::default();
         let mut timeline =
@@ -232,10 +233,11 @@ impl<'l> ServerTimeline<'l> {
         }
     }
 
-    /// Marks all ongoing outages and shifts as known only up to `ms`, unless a later entry mentions them
-    /// again.
+    /// Marks all ongoing outages and traffic shifts as known only up to Unix time `ms`, where the server's
+    /// log breaks off. A later entry that mentions one of them resumes it.
     fn truncate_ongoing(&mut self, ms: u64) {
-        /// Extends an unfinished interval to `ms`, unless it is already truncated, and marks it as truncated.
+        /// Marks an unfinished outage or traffic shift as cut off by a break in the log, and extends it to
+        /// Unix time `ms`. Does nothing if it is already marked.
         fn truncate_interval<T>(interval: &mut LoggedInterval<T>, ms: u64) {
             if !interval.has_ended && !std::mem::replace(&mut interval.is_truncated, true) {
                 interval.until_ms = interval.until_ms.max(ms);
@@ -245,7 +247,8 @@ impl<'l> ServerTimeline<'l> {
         self.shifts.values_mut().for_each(|shift| truncate_interval(shift, ms));
     }
 
-    /// Records the part of a gap that falls within the period.
+    /// Records a gap in the server's history log from `since_ms` to `until_ms`, with the reason `why`. Keeps
+    /// only the part within the report's period.
     fn record_gap(&mut self, since_ms: u64, until_ms: u64, why: String) {
         let (since, until) = (since_ms.max(self.period.since_ms), until_ms.min(self.period.until_ms));
         if since < until {

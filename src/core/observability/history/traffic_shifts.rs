@@ -139,7 +139,8 @@ impl TrafficShiftTracker {
         self.fail_open_pools = fail_open.collect();
     }
 
-    /// Returns the pools of the last snapshot whose nodes are served although they are down.
+    /// Returns the pools that are failing open in the last snapshot: their nodes are down but still in DNS
+    /// responses. A pool is a cluster's addresses in one family under one health check.
     pub fn fail_open_pools(&self) -> &FailOpenPools {
         &self.fail_open_pools
     }

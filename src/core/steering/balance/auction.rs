@@ -190,7 +190,8 @@ impl LoadAuction<'_> {
         }
     }
 
-    /// Sheds clients from one cluster until it is within its limit or no more may leave.
+    /// Moves clients from `cluster` to other clusters, starting with those whose cost rises least, until it
+    /// is within its load limit or no more may leave.
     fn shed_excess_load(&mut self, cluster: usize) {
         let price = self.prices_ms[cluster];
         if price >= PRICE_MAX_MS || self.state.load[cluster] <= self.load_limit(cluster, price) {

@@ -256,8 +256,9 @@ fn assumed_rates(input: &BalanceInput<'_>, config: &BalanceConfig) -> Vec<f64> {
     input.lists().iter().map(rate).collect()
 }
 
-/// Calls `visit(list, cluster, fraction)` for each cluster that currently serves a fraction of a list's
-/// clients. Skips lists without weight.
+/// Calls `visit(list, cluster, fraction)` for each cluster preference list and each cluster that currently
+/// serves a fraction of its clients, according to `placements`. Clients follow a move gradually over
+/// `follow_time`. Skips lists without clients.
 fn for_each_client_fraction(
     input: &BalanceInput<'_>,
     placements: &[Option<Box<SlotPlacement>>],

@@ -74,8 +74,8 @@ fn water_level(group: &DemandGroup, load: &[f64], capacity: &[f64], order: &mut 
     level
 }
 
-/// Returns the immovable load at each cluster, and the movable demand grouped by the set of clusters that it
-/// can reach.
+/// Splits the clients' demand into the load that must stay at each cluster, and movable demand grouped by the
+/// set of clusters that accept it. `movable_fraction` gives the part of a group of clients that may move.
 fn group_demand(
     input: &BalanceInput<'_>,
     state: &StepState,

@@ -67,7 +67,7 @@ impl<'a> BalanceInput<'a> {
         self.lists
     }
 
-    /// Returns the clusters.
+    /// Returns the capacity and load report of each cluster to be balanced, indexed by cluster ID.
     pub(crate) fn clusters(&self) -> &'a [ClusterCapacity<'a>] {
         self.clusters
     }
@@ -110,7 +110,8 @@ impl<'a> WeightedList<'a> {
         is_valid.then_some(WeightedList { costs_ms, order: Some(order), ..self })
     }
 
-    /// Returns the clusters in their static order, best first.
+    /// Returns the preference list's clusters, best first, in their static order, which ignores current cost
+    /// adjustments.
     pub(crate) fn clusters(&self) -> &'a [ClusterId] {
         self.clusters
     }
@@ -122,12 +123,14 @@ impl<'a> WeightedList<'a> {
         (0..self.clusters.len()).map(move |index| order.map_or(index as u8, |order| order[index]))
     }
 
-    /// Returns whether the list has its static costs, without current adjustments.
+    /// Returns whether the clusters in this preference list still have their static latency costs, because
+    /// `with_current_costs` has not replaced them.
     pub(super) fn has_static_costs(&self) -> bool {
         self.order.is_none()
     }
 
-    /// Returns the list's part of all clients, in a unit common to all lists.
+    /// Returns the relative number of clients that have this cluster preference list, in a unit common to all
+    /// lists.
     pub(crate) fn weight(&self) -> f64 {
         self.weight
     }
@@ -138,12 +141,12 @@ impl<'a> WeightedList<'a> {
         self.pool_kind
     }
 
-    /// Returns the index of the cluster at `rank`.
+    /// Returns the ID, as an index, of the cluster at position `rank` in this preference list.
     pub(super) fn cluster_at(&self, rank: u8) -> usize {
         usize::from(self.clusters[usize::from(rank)].0)
     }
 
-    /// Returns the cost of the cluster at `rank`, in ms.
+    /// Returns the latency cost in ms of the cluster at position `rank` in this preference list.
     pub(super) fn cost_at(&self, rank: u8) -> f64 {
         f64::from(self.costs_ms[usize::from(rank)])
     }

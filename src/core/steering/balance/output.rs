@@ -47,8 +47,9 @@ impl BalanceTable {
     }
 }
 
-/// Copies `ranks`, the position in a preference list at which each 64th of its clients starts, into an `Arc`.
-/// Returns `None` if all are 0, so that nothing needs to be stored.
+/// Copies `ranks` into an `Arc`, or returns `None` if all are 0, so that nothing needs to be stored. For each
+/// 64th of the clients, `ranks` holds the position in their cluster preference list at which cluster
+/// selection starts.
 pub(crate) fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
     let is_default = ranks.iter().all(|&rank| rank == 0);
     (!is_default).then(|| Arc::new(*ranks))

@@ -78,7 +78,8 @@ impl SlotPlacement {
         (0..SLOT_COUNT).filter(|&slot| self.ranks[slot] == rank).fold(0, |slots, slot| slots | 1 << slot)
     }
 
-    /// Returns the mask of slots that moved less than `hold` ago and must therefore stay.
+    /// Returns the mask of slots (64ths of the clients) that moved to another cluster less than `hold` ago
+    /// and therefore may not move again yet.
     pub(super) fn held_slots(&self, now_ms: u64, hold: Duration) -> u64 {
         let hold_ms = to_millis(hold);
         if now_ms.saturating_sub(self.last_move_ms) >= hold_ms {
@@ -135,13 +136,15 @@ pub(super) fn set_bit_positions(mut mask: u64) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Returns the `count` highest set bits of a mask. Slots leave in this order.
+/// Returns `mask` with only its `count` highest set bits kept. The balancer uses this order to pick the
+/// shares of clients that move to a less preferred cluster.
 pub(super) fn highest_set_bits(mask: u64, count: u32) -> u64 {
     let remaining = mask.count_ones().saturating_sub(count);
     mask & !lowest_set_bits(mask, remaining)
 }
 
-/// Returns the `count` lowest set bits of a mask. Slots return in this order.
+/// Returns `mask` with only its `count` lowest set bits kept. The balancer uses this order to pick the shares
+/// of clients that move back to a more preferred cluster.
 pub(super) fn lowest_set_bits(mask: u64, count: u32) -> u64 {
     let mut rest = mask;
     for _ in 0..count.min(64) {

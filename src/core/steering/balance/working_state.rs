@@ -192,7 +192,8 @@ impl StepState {
         }
     }
 
-    /// Sets how much each cluster may shed, given as `fractions` of its load.
+    /// Sets how much load each cluster may move to other clusters in this balancing step. `fractions` gives
+    /// that amount for each cluster, as a fraction of its current load.
     pub(super) fn set_shed_budgets(&mut self, fractions: &[f64]) {
         self.shed_budget.clear();
         self.shed_budget.extend(self.load.iter().zip(fractions).map(|(load, fraction)| load * fraction));
@@ -337,7 +338,8 @@ impl StepState {
     }
 }
 
-/// Returns how many of `slot_count` slots, each with `slot_demand`, fit into `capacity`.
+/// Returns how many of `slot_count` slots (equal shares of the clients) fit into `capacity` if each causes a
+/// load of `slot_demand`.
 pub(super) fn count_fitting_slots(slot_count: u32, capacity: f64, slot_demand: f64) -> u32 {
     match capacity / slot_demand {
         _ if slot_demand <= 0.0 => slot_count,

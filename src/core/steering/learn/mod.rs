@@ -60,7 +60,8 @@ pub struct LearnStats {
     pub dropped_rows: usize,
 }
 
-/// Learns an RTT table of at most `max_rows` rows from `samples`.
+/// Builds a table of the estimated RTT from each client region and carrier to each cluster, based on the
+/// measured `samples`. The table is cut off at `max_rows` rows.
 pub fn learn_rtt_table(
     samples: SampleCollector,
     locations: &LocationTable,

@@ -134,10 +134,12 @@ impl DelayEstimator<'_> {
         result
     }
 
-    /// Estimates the extra delay of one route from its samples. Returns `None` if there are too few.
+    /// Estimates how much slower than usual a `group` of networks (a country, grid cell or carrier) reaches
+    /// one cluster, from how far its RTT samples are above their networks' minimums. Returns `None` if there
+    /// are too few.
     ///
-    /// If the current window has too few samples, earlier ones also count. Clients that have left a cluster
-    /// rarely measure it, and would otherwise be sent back onto the detour.
+    /// If the current time window has too few samples, earlier ones also count. Clients that have left a
+    /// cluster rarely measure it, and would otherwise be sent back onto the slow route.
     fn route_delay(&self, group: NetworkGroup, newest_first: &[ExcessDelay]) -> Option<RttCorrection> {
         let quorum = self.residuals.min_networks(group);
         let mut networks: BTreeMap<u32, Vec<f32>> = BTreeMap::new();

@@ -175,7 +175,8 @@ impl ClientGrid {
     }
 }
 
-/// Computes the centroid of a cell's clients. Returns `None` if that is not a valid point.
+/// Summarizes a map grid cell as the centroid of its clients and their carriers. Returns `None` if the
+/// centroid is not a valid point.
 fn summarize_cell<'g>((cell, clients): (&RegionCell, &'g CellClients)) -> Option<PopulatedCell<'g>> {
     // Round to 0.01 degrees (about 1 km), so that a database update does not change every row.
     let mean = |sum: f64| (sum / clients.count * 100.0).round() / 100.0;

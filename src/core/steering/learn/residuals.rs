@@ -170,7 +170,7 @@ impl RttResiduals {
         )
     }
 
-    /// Returns the region of the network with this index.
+    /// Returns the country, grid cell and carrier of the measured client network with this index.
     pub(super) fn region(&self, network_index: u32) -> NetworkRegion {
         self.regions[network_index as usize]
     }
@@ -187,7 +187,8 @@ fn group_by_network(min_rtts: &[MinRtt]) -> impl Iterator<Item = &[MinRtt]> {
     min_rtts.chunk_by(|a, b| a.route.network() == b.route.network())
 }
 
-/// Returns a minimum RTT minus the estimate for a distance of `km`.
+/// Returns by how many ms a network's minimum measured RTT exceeds the RTT estimated for a distance of `km`.
+/// The result is negative if the network is faster.
 fn residual_ms(min_rtt: &MinRtt, km: f64) -> f32 {
     (micros_to_ms(min_rtt.rtt_micros) - estimate_rtt_ms(km)) as f32
 }

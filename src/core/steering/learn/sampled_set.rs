@@ -4,7 +4,8 @@ use crate::steering::slots::splitmix64;
 
 /// An item of a [`SampledSet`] set.
 pub(super) trait SampledItem: Copy + Ord {
-    /// Returns whether this item makes the item `greater`, which sorts after it, redundant.
+    /// Returns whether the item `greater`, which sorts after this one, is redundant and can be dropped from
+    /// the sample, such as a slower RTT for the same network and cluster.
     fn supersedes(&self, greater: &Self) -> bool;
 
     /// Returns the key whose hash decides whether the item is retained. Items with the same key are retained

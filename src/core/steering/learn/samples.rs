@@ -71,10 +71,12 @@ impl RouteKey {
         u64::from(self.high) << 32 | u64::from(self.low)
     }
 
+    /// Returns the client network (a /24 or /48) that is packed into the key's high bits.
     pub(super) fn network(self) -> SampleNetwork {
         SampleNetwork(self.to_u64() >> CLUSTER_BITS)
     }
 
+    /// Returns the cluster ID that is packed into the key's low bits.
     pub(super) fn cluster(self) -> ClusterId {
         ClusterId((self.to_u64() & ((1 << CLUSTER_BITS) - 1)) as u16)
     }
@@ -88,10 +90,14 @@ pub(super) struct MinRtt {
 }
 
 impl SampledItem for MinRtt {
+    /// Returns whether `slower` is for the same client network and cluster, so that it can be dropped in
+    /// favor of this lower RTT.
     fn supersedes(&self, slower: &MinRtt) -> bool {
         self.route == slower.route
     }
 
+    /// Returns the client network as the key, so that downsampling keeps or drops all of a network's RTTs
+    /// together.
     fn sampling_key(&self) -> u64 {
         self.route.network().0
     }
@@ -107,10 +113,12 @@ pub(super) struct TimedSample {
 }
 
 impl SampledItem for TimedSample {
+    /// Returns whether `other` is an exact duplicate of this sample, and can therefore be dropped.
     fn supersedes(&self, other: &TimedSample) -> bool {
         self == other
     }
 
+    /// Returns a hash of the whole sample, so that downsampling keeps or drops each sample independently.
     fn sampling_key(&self) -> u64 {
         splitmix64(self.route.to_u64()) ^ (u64::from(self.rtt_micros) << 32 | u64::from(self.timestamp))
     }
@@ -151,7 +159,8 @@ impl SampleCollector {
         SampleCollector::with_limits(window_secs, DEFAULT_LIMITS)
     }
 
-    /// Creates an empty collector with time windows of `window_secs` and sample sets bounded by `limits`.
+    /// Creates an empty collector of RTT samples that retains no more than `limits` allows. Samples from the
+    /// last `window_secs` seconds up to the newest one count as recent.
     fn with_limits(window_secs: u32, limits: SampleLimits) -> SampleCollector {
         let min_rtts = SampledSet::new(limits.pairs, limits.networks);
         let all_time = SampledSet::new(limits.timed_samples, limits.timed_samples);

@@ -113,7 +113,8 @@ fn group_by_length<A: Copy + Ord>(mut entries: Vec<(u8, A, u32)>) -> Vec<LengthB
 }
 
 impl<A: Copy + Into<IpAddr>> LengthBucket<A> {
-    /// Appends the entries that overlap the /24 or /56 of `address` to `out`.
+    /// Appends to `out` the geofeed entries of this prefix length that overlap the /24 or /56 of `address`.
+    /// `locations` resolves their location IDs.
     fn collect_overlapping(&self, address: IpAddr, locations: &[EntryLocation], out: &mut Vec<GeofeedEntry>) {
         let prefix = Prefix::new_masked(address, self.prefix_len.min(enclosing_subnet(address).prefix_len()));
         let start = self.addresses.partition_point(|first| (*first).into() < prefix.address());
@@ -121,7 +122,8 @@ impl<A: Copy + Into<IpAddr>> LengthBucket<A> {
         self.expand_entries(start..start + count, locations, out);
     }
 
-    /// Appends the entries at the given indexes to `out`.
+    /// Converts the compactly stored geofeed entries at `indexes`, which all have the same prefix length, to
+    /// full entries and appends them to `out`. `locations` resolves their location IDs.
     fn expand_entries(
         &self,
         indexes: Range<usize>,

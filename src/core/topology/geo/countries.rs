@@ -29,7 +29,8 @@ pub fn subdivision_point(subdivision: Subdivision) -> Option<GeoPoint> {
     subdivisions::find_point(subdivision)
 }
 
-/// Returns whether the table lists all subdivisions of the country and this is not one of them.
+/// Returns whether `subdivision` is known not to exist: the built-in ISO 3166-2 table lists all subdivisions
+/// of its country, and this is not one of them.
 pub fn is_invalid_subdivision(subdivision: Subdivision) -> bool {
     subdivisions::COVERED_COUNTRIES.contains(&subdivision.country().code())
         && subdivisions::find_point(subdivision).is_none()

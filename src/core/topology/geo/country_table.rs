@@ -15,7 +15,8 @@ use super::location::{Country, GeoLocation};
 use super::location_table::{LocationRange, LocationTable, push_range};
 use super::table_file::{decompress_next_frame, read_leb128, split_header};
 
-/// Decodes the table into the country of every address. Returns `None` if it is corrupt.
+/// Decodes the built-in GeoIP country table into the country of every address. Returns `None` if it is
+/// corrupt.
 pub(super) fn decode_table(table: &[u8]) -> Option<LocationTable> {
     let (_, mut frames) = split_header(table)?;
     let decompressed = decompress_next_frame(&mut frames)?;

@@ -103,7 +103,8 @@ impl GeoDatabase {
         })
     }
 
-    /// Builds a database from the records that `walk` visits. `walk` returns the IPv4 and the IPv6 result.
+    /// Builds a database from the parts of the .mmdb file `bytes` that `walk` visits. `walk` traverses the
+    /// file's search tree and returns the IPv4 and the IPv6 result. `name` identifies the file in messages.
     fn from_walk(
         name: &str,
         bytes: &[u8],
@@ -192,8 +193,9 @@ impl GeoDatabase {
     }
 }
 
-/// Converts the runs of a walk to the address ranges of one family. `location_id` resolves a leaf, and
-/// `start` converts a key to an address.
+/// Converts the networks found by a walk of an .mmdb search tree to the address ranges of one family, each
+/// with a location ID. `location_id` resolves a leaf of the tree, and `start` converts the leading 64 bits of
+/// an address to the family's address type.
 fn build_ranges<A>(
     walk: &TreeWalk,
     location_id: impl Fn(&TreeWalk, TreeLeaf) -> u32,
@@ -207,7 +209,8 @@ fn build_ranges<A>(
     ranges
 }
 
-/// Decodes records into locations, in parallel. Each record is identified by an address that resolves to it.
+/// Decodes the data records of an .mmdb file into locations, in parallel. Each entry of `records` is an IP
+/// address whose lookup leads to one record.
 fn decode_records(reader: &Reader<&[u8]>, records: &[IpAddr]) -> Result<Vec<GeoLocation>, MaxMindDbError> {
     let names = SubdivisionNames::new();
     let decode_one = |&address: &IpAddr| -> Result<GeoLocation, MaxMindDbError> {
@@ -236,7 +239,8 @@ struct RecordIndex {
 }
 
 impl RecordIndex {
-    /// Indexes the records that the IPv4 and IPv6 walks visited.
+    /// Numbers the distinct .mmdb data records that the IPv4 and IPv6 search tree walks found, in file order,
+    /// and keeps for each an IP address that leads to it.
     fn new(walks: [&TreeWalk; 2]) -> RecordIndex {
         let records = || walks.iter().flat_map(|walk| &walk.records);
         let last = records().map(|record| record.0).max().unwrap_or(0);
@@ -259,7 +263,8 @@ impl RecordIndex {
         record_index
     }
 
-    /// Returns the index of the record at `offset`, which must be the start of a record.
+    /// Returns the sequence number, in file order, of the .mmdb data record at byte `offset` of the data
+    /// section. `offset` must be the start of an indexed record.
     #[inline]
     fn index_at_offset(&self, offset: u32) -> usize {
         let (word, bit) = (offset as usize / 64, offset % 64);

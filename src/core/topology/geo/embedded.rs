@@ -68,8 +68,8 @@ impl BuiltinTable {
         self.bytes().len()
     }
 
-    /// Returns a value that identifies the table and its version, derived from the source date and the
-    /// compressed size.
+    /// Returns a value that identifies this built-in GeoIP table and its version, derived from the source
+    /// date and the compressed size.
     pub fn fingerprint(self) -> u64 {
         self.info().build_epoch << 24 ^ self.size() as u64
     }
@@ -84,7 +84,8 @@ impl BuiltinTable {
         self.decode(self.bytes()).expect("the table is compiled in, and a test reads it")
     }
 
-    /// Returns the table as a database. Decompresses the table on every call.
+    /// Returns this built-in GeoIP table in the same form as a loaded .mmdb file. Decompresses the table on
+    /// every call.
     pub fn load_database(self) -> GeoDatabase {
         let locations = self.load_locations();
         let info = database::DatabaseInfo {
@@ -116,7 +117,8 @@ impl BuiltinTable {
     }
 }
 
-/// Parses the `key: value` lines of a table's text header.
+/// Parses the `key: value` lines of a built-in GeoIP table's text header, which give its source, date and
+/// license.
 fn parse_header(table: &'static [u8]) -> Option<BuiltinTableInfo> {
     let (header, _) = split_header(table)?;
     let value = |key: &str| header.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));

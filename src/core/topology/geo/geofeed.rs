@@ -83,8 +83,8 @@ pub(super) fn apply_geofeeds(locations: &LocationTable, geofeeds: &[Geofeed]) ->
     })
 }
 
-/// Flattens the nested prefixes of one family into disjoint ranges of entry IDs, which count up from
-/// `first_id`. `entries` must be sorted by address, then widest first.
+/// Flattens the nested geofeed prefixes of one family into disjoint address ranges, each with the ID of its
+/// most specific entry. IDs count up from `first_id`. `entries` must be sorted by address, then widest first.
 fn flatten_prefixes<A: TryFrom<u128>>(
     mut builder: RangeBuilder<A>,
     entries: &[&GeofeedEntry],

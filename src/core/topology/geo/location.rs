@@ -112,7 +112,8 @@ impl Subdivision {
         [a, b, c, d, e]
     }
 
-    /// The inverse of [`Subdivision::to_bytes`].
+    /// Parses the output of [`Subdivision::to_bytes`]: an ISO 3166-2 code without the hyphen, padded with
+    /// zeros. Returns `None` if it is invalid.
     pub(super) fn from_bytes([a, b, part @ ..]: [u8; 5]) -> Option<Subdivision> {
         let len = part.iter().position(|byte| *byte == 0).unwrap_or(part.len());
         let text = std::str::from_utf8(&part[..len]).ok()?;

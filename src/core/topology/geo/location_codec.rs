@@ -119,7 +119,8 @@ fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocation> {
     Some(location)
 }
 
-/// Encodes the `(start, location ID)` ranges of one family. All IDs are below `location_count`.
+/// Serializes one IP family's address ranges, given as `(start, location ID)`: a header, the distances
+/// between consecutive starts, then the IDs. All IDs are below `location_count`.
 fn encode_ranges(
     ranges: impl Iterator<Item = (u64, u32)> + Clone,
     location_count: usize,
@@ -139,7 +140,8 @@ fn encode_ranges(
     ranges.for_each(|(_, location_id)| writer.write_bytes(&location_id.to_le_bytes()[..width]));
 }
 
-/// Returns the number of bytes per location ID.
+/// Returns how many bytes (2 to 4) each location ID takes in a serialized table of `location_count`
+/// locations.
 fn id_width(location_count: usize) -> usize {
     if location_count <= 1 << 16 {
         2
@@ -150,7 +152,8 @@ fn id_width(location_count: usize) -> usize {
     }
 }
 
-/// Encodes a nonzero delta, usually the size of a network.
+/// Encodes the nonzero distance between the starts of two consecutive address ranges, usually the size of a
+/// network, as a variable-length integer.
 ///
 /// The first byte holds the number of trailing zeros (6 bits) and the bit above the lowest set bit. Each
 /// further byte holds the next 7 bits. The top bit of each byte is the continuation flag.
@@ -167,7 +170,8 @@ fn encode_delta(delta: u64, writer: &mut BinaryWriter) {
     writer.write_u8(byte);
 }
 
-/// Decodes the next delta. Invalid input yields a wrong value or 0, which the caller rejects.
+/// Reads the distance from one address range's start to the next, as written by `encode_delta`. Invalid input
+/// yields a wrong value or 0, which the caller rejects.
 #[inline]
 fn decode_delta(bytes: &mut std::slice::Iter<'_, u8>) -> Option<u64> {
     let first = u64::from(*bytes.next()?);
@@ -190,7 +194,8 @@ struct RangeColumns<'o> {
 }
 
 impl<'o> RangeColumns<'o> {
-    /// Reads the header and borrows both columns without decoding them. Returns `None` if truncated.
+    /// Reads the header of one IP family's serialized address ranges, and borrows their two columns
+    /// (distances between range starts, and location IDs) without decoding them. Returns `None` if truncated.
     fn parse(reader: &mut BinaryReader<'o>) -> Option<RangeColumns<'o>> {
         let (count, id_width) = (reader.read_u32()? as usize, usize::from(reader.read_u8()?));
         let deltas = usize::try_from(reader.read_u64()?).ok()?;
@@ -203,7 +208,9 @@ impl<'o> RangeColumns<'o> {
         })
     }
 
-    /// Decodes and validates the ranges. `start` converts a key to the family's address type.
+    /// Decodes one IP family's serialized address ranges and their location IDs. `start` converts a range's
+    /// numeric start to the family's address type. Returns `None` if the data is invalid, such as an ID that
+    /// is not below `location_count`.
     fn decode_ranges<A>(
         self,
         location_count: usize,
@@ -217,7 +224,9 @@ impl<'o> RangeColumns<'o> {
         }
     }
 
-    /// Decodes and validates ranges whose location IDs are `N` bytes wide.
+    /// Decodes and validates one IP family's serialized address ranges, whose location IDs are `N` bytes wide
+    /// and must be below `location_count`. `start` converts a range's numeric start to the family's address
+    /// type.
     fn decode_with_id_width<const N: usize, A>(
         self,
         location_count: usize,

@@ -82,7 +82,7 @@ pub(super) struct TreeWalk {
 }
 
 impl TreeWalk {
-    /// Creates a result in which no address has a record.
+    /// Creates the result of walking an .mmdb search tree in which no address has a data record.
     pub(super) fn new_empty() -> TreeWalk {
         TreeWalk { runs: vec![(0, TreeLeaf::Empty)], ..TreeWalk::default() }
     }
@@ -171,7 +171,8 @@ impl<'a> SearchTree<'a> {
         (self.is_ipv6 && node < self.node_count).then_some(node)
     }
 
-    /// Returns the two records of a node, or `None` if `node` is not a node index.
+    /// Returns the two records of an .mmdb search tree node, for the next address bit being 0 and 1. Each
+    /// points to another node, to data, or to nothing. Returns `None` if `node` is not a node index.
     #[inline]
     fn children(&self, node: u32) -> Option<[u32; 2]> {
         if node >= self.node_count {
@@ -194,7 +195,8 @@ impl<'a> SearchTree<'a> {
         })
     }
 
-    /// Decodes a record that is not a node index.
+    /// Decodes an .mmdb search tree record that is not a node index: it means either no data or an offset
+    /// into the data section. Fails if the offset is out of bounds.
     fn decode_leaf(&self, record: u32) -> Result<TreeLeaf, SearchTreeError> {
         if record == self.node_count {
             return Ok(TreeLeaf::Empty);
@@ -229,7 +231,8 @@ struct TreeWalker<'t> {
 }
 
 impl<'t> TreeWalker<'t> {
-    /// Prepares a walk that skips `skipped_node`, with a leaf budget proportional to the tree's node count.
+    /// Prepares to walk an .mmdb search tree, except for the subtree at `skipped_node`. Limits the number of
+    /// leaves to visit in proportion to the node count, so that a corrupt tree cannot keep the walk going.
     fn new(tree: &'t SearchTree<'t>, skipped_node: Option<u32>) -> TreeWalker<'t> {
         let visited = vec![0; tree.data_len as usize / 64 + 1];
         let leaf_budget = u64::from(tree.node_count) * LEAVES_PER_NODE + 1;
@@ -294,8 +297,9 @@ impl<'t> TreeWalker<'t> {
         Ok(())
     }
 
-    /// Decodes a record that the walk does not descend into. Counts it against the limit on visited networks,
-    /// and stores `address()` for a data record on its first visit.
+    /// Decodes an .mmdb search tree record that the walk does not descend into, and counts it against the
+    /// limit on visited networks. On the first visit to a data record, stores `address()` so that the data
+    /// can be looked up later.
     #[inline]
     fn visit_leaf(
         &mut self,
@@ -318,7 +322,8 @@ impl<'t> TreeWalker<'t> {
         Ok(leaf)
     }
 
-    /// Starts a run of `leaf` at `key`, unless the last run has the same leaf.
+    /// Records that the addresses from `key` (their leading 64 bits) on resolve to `leaf` in the .mmdb search
+    /// tree, unless the preceding addresses already do.
     #[inline]
     fn push_run(&mut self, key: u64, leaf: TreeLeaf) {
         if self.result.runs.last().is_none_or(|last| last.1 != leaf) {

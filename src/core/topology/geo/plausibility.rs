@@ -13,7 +13,8 @@ const DEGREE_KM: f64 = 111.0;
 pub struct LandPoints(Vec<(GeoPoint, Country)>);
 
 impl LandPoints {
-    /// Builds the points from the built-in grid, country and city data.
+    /// Collects coordinates known to be on land, each with its country, from the built-in world grid, country
+    /// and city data. They are used to check whether coordinates are plausible.
     pub fn from_builtin_data() -> LandPoints {
         let cells = grid::land_cells().into_iter().filter_map(|(cell, country)| {
             let [west, north, east, south] = cell.bounds();

@@ -44,12 +44,14 @@ pub struct PrefixMap {
 struct RootEntry(u32);
 
 impl RootEntry {
-    /// Packs `value` into the upper 24 bits and `prefix_len` into the low byte.
+    /// Creates an entry of the prefix trie's root table that holds a lookup result directly: `value` in the
+    /// upper 24 bits and `prefix_len` in the low byte.
     fn new_leaf(value: u32, prefix_len: u8) -> RootEntry {
         RootEntry(value << 8 | u32::from(prefix_len))
     }
 
-    /// Creates an entry that points to a node, marked by bit 7. Panics if `index` exceeds 31 bits.
+    /// Creates an entry of the prefix trie's root table that points to the trie node at `index`, marked by
+    /// bit 7. Panics if `index` exceeds 31 bits.
     fn from_node_index(index: usize) -> RootEntry {
         let index = u32::try_from(index).ok().filter(|index| index >> 31 == 0);
         let index = index.expect("fewer than 2^31 nodes: a map of 86 GB");
@@ -100,7 +102,8 @@ const NARROW_NODE_FLAG: u16 = 1 << 15;
 const WIDE_NODE_FLAG: u32 = 1 << 31;
 
 impl RunTable {
-    /// Decodes the run at `index` into a value or a child node.
+    /// Returns what the prefix trie stores for the run (adjacent subnetworks with the same entry) at `index`:
+    /// a value or a child node.
     #[inline]
     fn get_entry(&self, index: usize) -> RunEntry {
         match self {
@@ -113,7 +116,8 @@ impl RunTable {
         }
     }
 
-    /// Packs `runs` into 16 bits each if all of them fit, or else into 32 bits.
+    /// Packs the entries of a prefix trie, each a value or a child node, into 16 bits each if all of them
+    /// fit, or else into 32 bits.
     fn new(runs: &[RunEntry]) -> RunTable {
         let narrow = |run: &RunEntry| match *run {
             RunEntry::Value(value) => u16::try_from(value).ok().filter(|value| value & NARROW_NODE_FLAG == 0),
@@ -130,7 +134,7 @@ impl RunTable {
         }
     }
 
-    /// Returns the heap memory that the runs occupy.
+    /// Returns the heap memory, in bytes, that this table of prefix trie entries occupies.
     fn size_bytes(&self) -> usize {
         match self {
             RunTable::Narrow(runs) => size_of_val(&**runs),
@@ -140,7 +144,8 @@ impl RunTable {
 }
 
 impl TrieNode {
-    /// Returns one 64-bit word of the `run_starts` bitmap.
+    /// Returns one 64-bit word of the `run_starts` bitmap, which has a bit for each of the node's
+    /// subnetworks, set where a run of equal entries starts.
     #[inline]
     fn bitmap_word(&self, index: usize) -> u64 {
         let [low, high] = self.run_starts[index];
@@ -331,7 +336,8 @@ impl fmt::Debug for PrefixMap {
     }
 }
 
-/// Returns the last key of the prefix that starts at `key`.
+/// Returns the last address of the prefix that starts at `key`. Both addresses are given as their leading 64
+/// bits.
 fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
     key | u64::MAX.checked_shr(u32::from(prefix_len)).unwrap_or(0)
 }
@@ -372,8 +378,8 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Adds the run `from..=last` as the largest possible aligned prefixes. These are maximal because
-    /// adjacent runs have different values.
+    /// Maps the addresses `from..=last`, given as their leading 64 bits, to `value` by adding the largest
+    /// possible aligned prefixes. These are maximal because adjacent ranges have different values.
     fn add_run(&mut self, mut from: u64, last: u64, value: u32) {
         loop {
             // The largest network that is aligned at `from` and does not extend past `last`.
@@ -388,7 +394,8 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Appends one prefix, and closes every node that it completes.
+    /// Maps the next prefix in address order to `value`, and finishes every trie node that it fills up. `key`
+    /// is the leading 64 bits of the prefix's first address.
     fn add_prefix(&mut self, key: u64, prefix_len: u8, value: u32) {
         self.prefix_count += 1;
         // Number of nodes above the prefix: the smallest depth whose networks are no wider than the prefix.
@@ -407,7 +414,8 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Adds a finished node to its parent as the parent's next network.
+    /// Stores a trie node whose subnetworks are all assigned, and links it as the next entry of its parent
+    /// node or of the root table.
     fn close_node(&mut self, mut full: PartialNode) {
         let to_index = |len: usize| u32::try_from(len).expect("fewer than 2^32 entries and nodes");
         let (first_run, first_child) = (to_index(self.runs.len()), to_index(self.nodes.len()));
@@ -435,7 +443,7 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Builds the map. Panics unless the runs added so far cover the entire address space.
+    /// Builds the map. Panics unless the address ranges added so far cover the entire address space.
     fn finish(self) -> PrefixMap {
         assert!(self.open.is_empty() && self.root.len() == 1 << ROOT_BITS, "the runs cover the space");
         let entries = RunTable::new(&self.runs);

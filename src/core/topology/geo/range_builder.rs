@@ -62,7 +62,8 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         self.ranges
     }
 
-    /// Assigns `location_id` to `first..=last`. `first` must be `self.next`.
+    /// Assigns `location_id` to the addresses `first..=last`. `first` must be `self.next`, the first address
+    /// that has no location yet.
     fn append_run(&mut self, first: u128, last: u128, location_id: u32) {
         let last = last.min(self.max_address);
         let low_mask = (1 << self.ignored_bits) - 1;
@@ -89,7 +90,8 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         self.add_partial_unit(location_id, first, last);
     }
 
-    /// Adds part of a /64, and emits the /64 once it is complete.
+    /// Records the location of the addresses `first..=last`, which are only part of an IPv6 /64. Once the /64
+    /// is complete, assigns all of it the location that covers most of its addresses.
     fn add_partial_unit(&mut self, location_id: u32, first: u128, last: u128) {
         self.pieces.push((location_id, last - first + 1));
         self.next = last.checked_add(1).filter(|next| *next <= self.max_address);

@@ -38,7 +38,8 @@ const REGION_BYTES: usize = 10;
 /// The bits of a [`LocationRange::start`] within one unit, in both families.
 const HOST_BITS: u32 = 8;
 
-/// Decodes the table into the region of every address. Returns `None` if it is corrupt.
+/// Decodes the built-in GeoIP region table into the region (country or subdivision, with coordinates) of
+/// every address. Returns `None` if it is corrupt.
 pub fn decode_table(table: &[u8]) -> Option<LocationTable> {
     let (_, mut frames) = split_header(table).filter(|(header, _)| header.lines().next() == Some(FORMAT))?;
     let mut locations = vec![GeoLocation::default()];

@@ -23,7 +23,8 @@ struct SubdivisionRow {
     population: f64,
 }
 
-/// Returns the coordinates of a subdivision, or `None` if it is not in the table.
+/// Returns the coordinates of the most populous city of a subdivision (state or province), or `None` if the
+/// built-in table does not list it.
 pub(super) fn find_point(subdivision: Subdivision) -> Option<GeoPoint> {
     let row = TABLE.iter().find(|row| Subdivision::parse(row.code) == Some(subdivision))?;
     GeoPoint::new(row.lat, row.lon)
@@ -46,7 +47,8 @@ pub(super) struct SubdivisionNames {
 }
 
 impl SubdivisionNames {
-    /// Indexes all names in the table.
+    /// Builds an index from the normalized names of all states and provinces in the built-in table to their
+    /// ISO 3166-2 codes.
     pub(super) fn new() -> SubdivisionNames {
         let parsed = TABLE.iter().filter_map(|row| Some((Subdivision::parse(row.code)?, row.names)));
         let named = parsed.flat_map(|(subdivision, names)| {

@@ -12,7 +12,7 @@ use steerdns_core::observability::status::{ClusterStatus, NodeStatus, ServerStat
 /// The utilization above which a cluster is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;
 
-/// Returns the name of the icon for a state.
+/// Returns the name of the dashboard icon for the health state of a node or cluster.
 pub(super) fn state_icon(state: DisplayState) -> &'static str {
     match state {
         DisplayState::Up => "up",
@@ -49,7 +49,8 @@ impl ClusterUtilization {
         })
     }
 
-    /// Formats the utilization for display.
+    /// Formats how much of the cluster's capacity is in use for the dashboard, marking estimates as assumed.
+    /// Returns a dash if it has no capacity.
     pub(super) fn to_label(self) -> String {
         match self {
             ClusterUtilization::Reported(fraction) => format!("{} full", format_percent(fraction)),
@@ -145,7 +146,8 @@ fn distinct_values<'t>(
     values
 }
 
-/// Returns the targets that have a problem, grouped by problem.
+/// Returns the health check results in `targets` (one per node address and check) that are not up or report a
+/// failure. Groups them by state, cause, and whether they are held down for flapping.
 fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
     let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
     let problem =
@@ -160,7 +162,8 @@ fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatu
     groups
 }
 
-/// Returns whether a target stays in rotation although it is flapping or partially failing.
+/// Returns whether a node address stays in DNS answers although its health check is flapping or partially
+/// failing.
 fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
     let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
     (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down

@@ -33,8 +33,8 @@ const REDUNDANT_ALERTS: [&str; 11] = [
     "CommitPinned",
 ];
 
-/// Returns whether an event is a verdict change between `up`, `suspect` and `unknown`, which usually has no
-/// effect.
+/// Returns whether an event reports a change of a node's health between `up`, `suspect` and `unknown`, which
+/// usually has no effect on answers.
 pub fn is_minor_verdict_change(event: &Value) -> bool {
     let is_minor = |verdict: &Value| ["up", "suspect", "unknown"].contains(&json_str(verdict));
     event["kind"] == "verdict" && is_minor(&event["from"]) && is_minor(&event["to"])
@@ -56,7 +56,8 @@ pub fn strip_digits(cause: &str) -> String {
     cause.chars().filter(|c| !c.is_ascii_digit()).collect()
 }
 
-/// Groups events into display rows, newest first. Omits minor verdict changes and redundant alerts.
+/// Groups server events into dashboard rows, newest first, so that similar health changes in one cluster
+/// share a row. Omits redundant alerts and health changes between `up`, `suspect` and `unknown`.
 fn group_events(events: &[Value]) -> Vec<Vec<&Value>> {
     let mut groups: Vec<Vec<&Value>> = Vec::new();
     let is_redundant =
@@ -71,7 +72,8 @@ fn group_events(events: &[Value]) -> Vec<Vec<&Value>> {
     groups
 }
 
-/// Returns the text of a row. For an override, it includes who set it and why.
+/// Returns the text of the dashboard row for `group`, which is one event or several similar health changes.
+/// For an operator's override, it includes who set it and why.
 fn describe_group(group: &[&Value]) -> String {
     let event = group[0];
     if group.len() > 1 {
@@ -85,8 +87,8 @@ fn describe_group(group: &[&Value]) -> String {
     }
 }
 
-/// Summarizes verdict changes in one cluster, such as `sin-1, sin-2 and sin-3 of sin are down: connect:
-/// refused`.
+/// Summarizes a group of similar node health events in one cluster, such as `sin-1, sin-2 and sin-3 of sin
+/// are down: connect: refused`.
 fn describe_verdict_changes(group: &[&Value]) -> String {
     let mut nodes: Vec<&str> = group.iter().map(|event| json_str(&event["node"])).collect();
     nodes.sort_unstable();
@@ -151,7 +153,8 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
     }
 }
 
-/// Renders the running or most recent drill.
+/// Renders the running or most recent drill (a failover test that makes chosen nodes fail), with how long
+/// each address took to leave the answers and to return.
 pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
     let format_seconds =
         |seconds: Option<f64>| seconds.map_or("not yet".into(), |seconds| format!("{seconds:.1} s"));

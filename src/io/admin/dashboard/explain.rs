@@ -27,7 +27,8 @@ fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Renders the explanation, or the error if the lookup failed.
+/// Renders the dashboard's explanation of why a client gets its DNS answer, or the error if the lookup
+/// failed. Renders nothing for `None`.
 pub(super) fn render_explanation(
     explanation: Option<&Result<Value, String>>,
     params: &DashboardParams,
@@ -45,7 +46,7 @@ pub(super) fn render_explanation(
     }
 }
 
-/// Renders the answer and the reason for it.
+/// Renders which cluster and addresses a client gets and why, from the `/explain` JSON in `explanation`.
 fn render_answer(explanation: &Value) -> Markup {
     let reason = json_str(&explanation["reason"]);
     html! {
@@ -81,7 +82,8 @@ fn describe_skipped_best(explanation: &Value) -> String {
     format!("{}, the best, {reason}; ", json_str(&best["cluster"]))
 }
 
-/// Returns the description of a reason code. The code itself is the same in `explain`, dig, metrics and logs.
+/// Returns the dashboard's description of a code for why a cluster was chosen for an answer, such as `first`
+/// or `fallback`. The code itself is the same in `explain`, dig, metrics and logs.
 fn describe_reason(reason: &str) -> &'static str {
     match reason {
         "first" => "the best on the client’s list",
@@ -97,7 +99,9 @@ fn describe_reason(reason: &str) -> &'static str {
     }
 }
 
-/// Renders the inputs and results of the decision: client, location, rule, costs, slot, scope and TTL.
+/// Renders the details behind a DNS answer from its `/explain` JSON: the client, its location, the matching
+/// rule, the basis of the RTTs, the client's slot (one of 64 equal shares of the clients), the ECS scope and
+/// the TTL.
 fn render_details(explanation: &Value) -> Markup {
     let field = |key: &str| Some(json_str(&explanation[key])).filter(|field| !field.is_empty());
     html! {
@@ -121,7 +125,8 @@ fn render_details(explanation: &Value) -> Markup {
 /// How many clusters of the ranked list are displayed after the chosen one.
 const RUNNERS_UP: usize = 3;
 
-/// Renders the ranked list, with the reasons why clusters are unavailable.
+/// Renders the clusters in a client's order of preference, with the reasons why any are unavailable, from the
+/// `/explain` JSON in `explanation`.
 fn render_ranked_list(explanation: &Value) -> Markup {
     let entries: Vec<&Value> = json_items(&explanation["list"]).collect();
     let chosen = entries.iter().position(|entry| entry["cluster"] == explanation["cluster"]).unwrap_or(0);
@@ -138,13 +143,14 @@ fn render_ranked_list(explanation: &Value) -> Markup {
     }
 }
 
-/// Returns a cluster's cost for this client, falling back to its cost for all clients that share the ranked
-/// list.
+/// Returns the cost (RTT in ms) by which a cluster is ranked, from its `entry` in the `/explain` JSON. Uses
+/// this client's own cost, or else the cost for all clients with the same cluster preference list.
 fn cost_ms(entry: &Value) -> f64 {
     entry["client_ms"].as_f64().or(entry["cost_ms"].as_f64()).unwrap_or(0.0)
 }
 
-/// Renders ranked list entries as list items, and highlights the chosen cluster.
+/// Renders `entries`, the clusters in a client's order of preference, as HTML list items, and highlights the
+/// one that `explanation` says was chosen. `show_costs` adds the RTT by which each is ranked.
 fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bool) -> Markup {
     html! {
             @for entry in entries {
@@ -167,7 +173,8 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
     }
 }
 
-/// Returns the name of the icon for a pool status.
+/// Returns the name of the dashboard icon for a cluster's availability in the `/explain` JSON, such as `up`,
+/// `short` (too few nodes) or `drained`.
 fn pool_status_icon(pool_status: &str) -> &'static str {
     match pool_status {
         "up" => "up",

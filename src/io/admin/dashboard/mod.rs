@@ -82,7 +82,8 @@ pub struct DashboardParams {
 }
 
 impl DashboardParams {
-    /// Returns the query string for `/explain`.
+    /// Returns the query string that asks `/explain` about the name, record type and client entered on the
+    /// dashboard.
     pub(crate) fn explain_query(&self) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         query
@@ -92,7 +93,7 @@ impl DashboardParams {
         query.finish()
     }
 
-    /// Returns the request for the selected map.
+    /// Returns the request for the world map of the service and record type selected on the dashboard.
     pub(crate) fn map_request(&self) -> MapRequest {
         let parts = self.map.split_once(' ');
         let (service, rtype) = parts.map(|(service, rtype)| (service.to_owned(), rtype.to_owned())).unzip();
@@ -203,7 +204,8 @@ fn render_icon_definitions() -> Markup {
     }
 }
 
-/// Renders a state as an icon followed by a label.
+/// Renders a status indicator for the dashboard: the icon named `state`, such as `up` or `down`, followed by
+/// `label`.
 fn render_state(state: &str, label: &str) -> Markup {
     html! { span class={ "state " (state) } { svg aria-hidden="true" { use href={ "#s-" (state) } {} } (label) } }
 }

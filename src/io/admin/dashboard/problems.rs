@@ -52,8 +52,8 @@ pub(super) fn render_problems(status: &ServerStatus, map: Option<&CoverageMap>) 
     }
 }
 
-/// Renders the share of the mapped service's clients that get no answer or get nodes that are down. If there
-/// are none, `confirm_healthy` adds a line that says so.
+/// Renders the share of clients that get no answer or get nodes that are down, for the service that the world
+/// map `map` shows. If there are none, `confirm_healthy` adds a line that says so.
 fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
     let service = format!("{} {}", super::format::strip_trailing_dot(&map.service), map.family);
     html! {

@@ -49,7 +49,8 @@ pub fn render_report_html(document: &ReportDocument) -> String {
     page.into_string() + "\n"
 }
 
-/// Renders a section of a report. `timeline_ms` is the start and end of the shared timeline.
+/// Renders a section of an incident report as an HTML table and remarks. `timeline_ms` is the start and end
+/// of the timeline on which all sections draw their rows' time spans.
 fn render_section(section: &ReportSection, timeline_ms: (u64, u64)) -> Markup {
     let has_timeline = section.rows.iter().any(|row| row.span.is_some());
     html! {

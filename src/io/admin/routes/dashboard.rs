@@ -36,7 +36,8 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         .route("/map", get(move |access, backend, query| get_map(access, backend, query, map_permits)))
 }
 
-/// Handles `GET /map`.
+/// Handles `GET /map`: returns which cluster serves which parts of the world, for the service and record type
+/// in the query.
 async fn get_map(
     _: ReadAccess,
     State(backend): State<SharedBackend>,

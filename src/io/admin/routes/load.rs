@@ -79,7 +79,8 @@ async fn post_srs_heartbeat(
     submit_load(&backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
 }
 
-/// Deserializes a JSON object. Any other body gives the default, which reports no load.
+/// Deserializes the JSON object in the body of a node's load report. Any other body gives `T::default()`,
+/// which contains no load value.
 fn parse_body<T: DeserializeOwned + Default>(body: &str) -> T {
     let object = serde_json::from_str::<Map<String, Value>>(body);
     object.and_then(|object| serde_json::from_value(object.into())).unwrap_or_default()
@@ -95,7 +96,8 @@ fn authorize_push(backend: &SharedBackend, peer: &AdminPeer, token: Option<&str>
     }
 }
 
-/// Passes a load report to the backend.
+/// Passes a node's load report to the backend. `utilization` is the fraction of the node's capacity in use,
+/// or a message with which to reject the request as invalid.
 fn submit_load(
     backend: &SharedBackend,
     reporter: LoadReporter,

@@ -92,6 +92,7 @@ fn serialize_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }
 
+/// Handles `GET /metrics`: returns all metrics as text. Concurrent requests share one response.
 async fn get_metrics(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -101,6 +102,7 @@ async fn get_metrics(
     Ok(([(header::CONTENT_TYPE, Exposition::MEDIA_TYPE)], Body::from(text)).into_response())
 }
 
+/// Handles `GET /status`: returns the full server state as JSON. Concurrent requests share one response.
 async fn get_status(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -109,6 +111,7 @@ async fn get_status(
     coalescer.get_or_build("status", move || serialize_json(&backend.status())).await.map(json_response)
 }
 
+/// Handles `GET /plan`: returns the compiled configuration as JSON. Concurrent requests share one response.
 async fn get_plan(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -126,6 +129,7 @@ async fn get_readiness(State(backend): State<SharedBackend>) -> Result<&'static 
         .map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.message))
 }
 
+/// Handles `GET /nodes`: returns the health of all nodes, or of those that the `target` parameter selects.
 async fn get_nodes(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -139,6 +143,7 @@ async fn get_nodes(
     body.map(json_response).map_err(ApiError::from)
 }
 
+/// Handles `GET /overrides`: lists the overrides (drain, down or up) that operators set on nodes at run time.
 async fn get_overrides(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -147,6 +152,8 @@ async fn get_overrides(
     coalescer.build_unshared(move || serialize_json(&backend.overrides())).await.map(json_response)
 }
 
+/// Handles `GET /drill`: returns the status of the drill (failover test) given by the `id` parameter, or of
+/// the latest one.
 async fn get_drill(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -160,6 +167,7 @@ async fn get_drill(
         .map_err(|error| ApiError::new(StatusCode::NOT_FOUND, error.message))
 }
 
+/// Handles `GET /explain`: explains which DNS answer a client gets and why, as JSON or text.
 async fn get_explanation(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -175,6 +183,7 @@ async fn get_explanation(
     Ok(if is_json { json_response(body) } else { body.into_response() })
 }
 
+/// Returns the newest audit log entries as JSON. The `last` query parameter says how many.
 async fn get_audit_log(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -189,6 +198,7 @@ async fn get_audit_log(
     .map(Json)
 }
 
+/// Handles `GET /records`: lists the records added at run time that match the query parameters.
 async fn get_dynamic_records(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -201,6 +211,8 @@ async fn get_dynamic_records(
         .map(json_response)
 }
 
+/// Returns a page of the recorded history of this server, or of the fleet member in the `server` query
+/// parameter. `since` and `until` are RFC 3339 times, and `from` is the page cursor.
 async fn get_history(
     _: ReadAccess,
     State(backend): State<SharedBackend>,

@@ -39,14 +39,16 @@ pub(super) fn routes() -> Router<SharedBackend> {
         .route("/drill", post_change(parse_start_drill).merge(delete_change(parse_stop_drill)))
 }
 
-/// Returns a POST route that takes its parameters from the JSON body.
+/// Returns a POST route that applies an operator's change. `parse` converts the JSON body to the change
+/// request.
 fn post_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     post(move |operator: OperatorAccess, backend, JsonParams(params)| {
         handle_change(parse, operator, backend, params)
     })
 }
 
-/// Returns a DELETE route that takes its parameters from the query string.
+/// Returns a DELETE route that applies an operator's change. `parse` converts the query parameters to the
+/// change request.
 fn delete_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     delete(move |operator: OperatorAccess, backend, query| {
         handle_change(parse, operator, backend, parse_query_params(query))
@@ -75,10 +77,13 @@ async fn handle_change(
     }
 }
 
+/// Parses the body of `POST /reload` into a request to reload the configuration.
 fn parse_reload(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "a reload", Some("reload")).map(ChangeRequest::Reload)
 }
 
+/// Parses the body of `POST /overrides` into a request to drain nodes, force them up or down, or clear such
+/// an override.
 fn parse_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "an override", Some("override")).map(ChangeRequest::Override)
 }
@@ -92,38 +97,49 @@ fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRe
     parse_override(params)
 }
 
+/// Parses the parameters of `/challenges` into a request to publish or remove an ACME challenge.
 fn parse_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "a change of a challenge", None).map(ChangeRequest::Challenge)
 }
 
+/// Parses the query of `DELETE /challenges` into a request to remove an ACME challenge. Sets `stands`
+/// (whether to publish it) to false in `params`.
 fn parse_remove_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     params["stands"] = false.into();
     parse_challenge(params)
 }
 
+/// Parses the body of `POST /rollback` into a request to serve an earlier Git commit, or to resume following
+/// the branch.
 fn parse_rollback(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "a rollback", Some("rollback")).map(ChangeRequest::Rollback)
 }
 
+/// Parses the query of `DELETE /records` into a request to delete the matching dynamic records.
 fn parse_delete_records(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "a record query", None).map(ChangeRequest::DeleteRecords)
 }
 
+/// Parses the body of `POST /fleet/remove` into a request to remove a nameserver from the fleet.
 fn parse_remove_server(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "a server removal", Some("fleet")).map(ChangeRequest::RemoveServer)
 }
 
+/// Parses the body of `POST /drill` into a request to start a drill (a failover test that makes chosen nodes
+/// fail).
 fn parse_start_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     // A dry run is never audited.
     let audit_action = (params["dry"] != true).then_some("drill");
     deserialize(params, "a drill", audit_action).map(ChangeRequest::StartDrill)
 }
 
+/// Parses the query of `DELETE /drill` into a request to stop a drill (failover test).
 fn parse_stop_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "a drill", Some("drill")).map(ChangeRequest::StopDrill)
 }
 
-/// Deserializes `params`. `expected` names the request in the error message.
+/// Deserializes the parameters of an operator's change request. On failure, `expected` names the request in
+/// the error message, and `audit_action`, if given, is the action under which the audit log records it.
 fn deserialize<T: DeserializeOwned>(
     params: &Value,
     expected: &str,
@@ -147,6 +163,7 @@ struct JsonParams(Map<String, Value>);
 impl<S: Send + Sync> FromRequest<S> for JsonParams {
     type Rejection = ApiError;
 
+    /// Parses the request body as a JSON object. An empty body counts as an empty object.
     async fn from_request(request: Request, state: &S) -> Result<JsonParams, ApiError> {
         let TextBody(text) = TextBody::from_request(request, state).await?;
         if text.trim().is_empty() {

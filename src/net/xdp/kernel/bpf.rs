@@ -51,7 +51,7 @@ impl BpfMap<4> {
 }
 
 impl<const KEY: usize> BpfMap<KEY> {
-    /// Creates a hash map.
+    /// Creates a BPF hash map in the kernel with room for `max_entries` entries.
     pub(crate) fn new_hash_map(max_entries: u32) -> io::Result<BpfMap<KEY>> {
         BpfMap::new(MAP_TYPE_HASH, max_entries)
     }

@@ -35,8 +35,8 @@ pub fn missing_for_xdp() -> Vec<&'static str> {
     needed.into_iter().filter(|(_, mask)| effective & mask == 0).map(|(name, _)| name).collect()
 }
 
-/// Removes [`XDP_ONLY`] from the inheritable set, and thus from the ambient set. Programs started by this
-/// thread, or by threads that it spawns later, do not inherit them.
+/// Removes the capabilities that only XDP needs ([`XDP_ONLY`]) from the inheritable set, and thus from the
+/// ambient set. Programs started by this thread, or by threads that it spawns later, do not inherit them.
 pub fn prevent_inheritance() -> io::Result<()> {
     let [effective, permitted, inheritable] = get_thread_capabilities()?;
     set_thread_capabilities([effective, permitted, inheritable & !XDP_ONLY])

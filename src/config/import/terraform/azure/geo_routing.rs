@@ -91,8 +91,8 @@ pub(super) fn convert_subnet_routing(
     combined
 }
 
-/// Returns the prefixes that cover a `subnet` block: the range from `first` to `last`, or `first` with the
-/// prefix length `scope`.
+/// Returns the IP prefixes that cover the `subnet` block of an Azure Traffic Manager endpoint: the address
+/// range from `first` to `last`, or `first` with the prefix length `scope`.
 fn subnet_to_prefixes(subnet: &SourceValue) -> Option<Vec<Prefix>> {
     let first: IpAddr = string_attr(subnet, "first")?.parse().ok()?;
     let address_bits: u8 = if first.is_ipv4() { 32 } else { 128 };

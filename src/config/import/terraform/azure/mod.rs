@@ -83,7 +83,7 @@ pub(super) fn import_record_set(
     }
 }
 
-/// Returns the data of each record in a set, in master file syntax.
+/// Returns the RDATA of each record in an Azure DNS record set's Terraform attributes, in master file syntax.
 fn format_rdatas(record_type: &str, value: &SourceValue) -> Vec<String> {
     let format_record = |record: &SourceValue| {
         let field = |key: &str| record.get_str(key).unwrap_or_default();

@@ -46,7 +46,8 @@ pub(in crate::import::terraform) struct TrafficManagers<'s> {
     profiles_followed: usize,
 }
 
-/// Returns a profile's name under `trafficmanager.net`, in lowercase and without the trailing dot.
+/// Returns an Azure Traffic Manager profile's DNS name under `trafficmanager.net`, in lowercase and without
+/// the trailing dot.
 fn profile_fqdn(profile: &TerraformResource) -> Option<String> {
     let relative = string_attr(nested_blocks(&profile.value, "dns_config").first()?, "relative_name")?;
     Some(format!("{}.{TRAFFIC_MANAGER_DOMAIN}", relative.to_ascii_lowercase()))
@@ -73,7 +74,7 @@ impl<'s> TrafficManagers<'s> {
         TrafficManagers { state, by_name, endpoints, used: BTreeSet::new(), profiles_followed: 0 }
     }
 
-    /// Returns the profile whose DNS name or ID is `target`.
+    /// Returns the Azure Traffic Manager profile whose DNS name or resource ID is `target`.
     fn find_profile(&self, target: &str) -> Option<&'s TerraformResource> {
         let named = self.by_name.get(&target.trim_end_matches('.').to_ascii_lowercase()).copied();
         named.or_else(|| {
@@ -83,8 +84,8 @@ impl<'s> TrafficManagers<'s> {
         })
     }
 
-    /// Adds a service for `owner` if `target`, the name or ID that its `record` points to, is a known
-    /// profile. Returns whether it is.
+    /// Adds a service (steered name) for `owner` to `zone` if `target`, the name or ID that its `record`
+    /// points to, is a known Azure Traffic Manager profile. Returns whether it is.
     pub(in crate::import::terraform) fn try_add_service(
         &mut self,
         zone: &mut ImportedZoneBuilder,
@@ -110,8 +111,8 @@ impl<'s> TrafficManagers<'s> {
         true
     }
 
-    /// Adds a service for each profile that no record points to, in `default_zone` or else in Azure's own
-    /// zone.
+    /// Adds a service (steered name) for each Azure Traffic Manager profile that no DNS record points to, in
+    /// `default_zone` or else in `trafficmanager.net`.
     pub(in crate::import::terraform) fn add_unreferenced_profiles(
         mut self,
         zones: &mut TerraformZones<'_>,
@@ -167,7 +168,7 @@ impl<'s> TrafficManagers<'s> {
         }
     }
 
-    /// Returns the profile that `endpoint` points to, if any.
+    /// Returns the child Azure Traffic Manager profile that `endpoint` points to by ID or DNS name, if any.
     fn nested_profile(&self, endpoint: &SourceValue) -> Option<&'s TerraformResource> {
         ["target_resource_id", "target"]
             .into_iter()
@@ -347,7 +348,8 @@ impl<'s> TrafficManagers<'s> {
     }
 }
 
-/// Converts a profile's `monitor_config` into a probe, adding the headers of `endpoint`.
+/// Converts an Azure Traffic Manager profile's `monitor_config` into a health check, adding the custom HTTP
+/// headers of `endpoint`.
 fn convert_monitor(
     monitor: &SourceValue,
     endpoint: &SourceValue,

@@ -45,7 +45,8 @@ impl<'a> BalancerPools<'a> {
     }
 }
 
-/// Builds the service for a load balancer. Returns `None`, with a warning, if it is disabled.
+/// Converts a Cloudflare load balancer into a service (steered name) at `owner`. Returns `None`, with a
+/// warning, if it is disabled.
 pub(super) fn build_service(
     owner: Name,
     balancer: &SourceValue,
@@ -136,8 +137,9 @@ pub(super) fn build_service(
     })
 }
 
-/// Returns the pool IDs under `key` by country or region code. They are blocks with a `code_key` attribute
-/// or, since version 5, a map. Skips lists whose pools are unknown in a plan.
+/// Returns the (country or region code, pool IDs) pairs in the attribute `key` of a Cloudflare load balancer.
+/// They are blocks with the code in `code_key` or, since Terraform provider version 5, a map. Skips lists
+/// whose pools are unknown in a plan.
 fn pool_lists<'v>(balancer: &'v SourceValue, key: &str, code_key: &str) -> Vec<(&'v str, Vec<&'v str>)> {
     let mut lists = Vec::new();
     for block in nested_blocks(balancer, key) {

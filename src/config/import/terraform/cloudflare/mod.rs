@@ -64,7 +64,8 @@ pub(super) fn import_resource(
     }
 }
 
-/// Returns a record's data in master file syntax, from the fields of `data` or from `content`.
+/// Returns the RDATA of a Cloudflare record in master file syntax, built from the fields of its Terraform
+/// `data` block or from its `content` attribute.
 fn format_rdata(record_type: &str, value: &SourceValue) -> Option<String> {
     let keys = match record_type {
         "SRV" => "priority weight port target",

@@ -86,8 +86,8 @@ pub(super) fn convert_pool(
     site
 }
 
-/// Returns the headers of a monitor or an origin: blocks with `header` and `values` or, since version 5, a
-/// map of lists.
+/// Returns the name and first value of each HTTP header of a Cloudflare health monitor or origin server.
+/// Headers are blocks with `header` and `values` or, since Terraform provider version 5, a map of lists.
 fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
     let mut headers = Vec::new();
     for block in nested_blocks(parent, "header") {
@@ -106,8 +106,8 @@ fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
     headers
 }
 
-/// Converts a monitor into a probe. `host` overrides its Host header. Returns `None`, with a warning, if its
-/// type is unsupported.
+/// Converts a Cloudflare load balancer monitor into a health check. `host` overrides its Host header. Returns
+/// `None`, with a warning, if its type is unsupported.
 fn convert_monitor(
     monitor: &SourceValue,
     host: Option<&str>,

@@ -22,8 +22,8 @@ use crate::topology::geo::location_table::{LocationRange, LocationTable};
 /// Maximum number of countries, and of autonomous systems, listed for a move.
 const ORIGINS_MAX: usize = 5;
 
-/// Computes the client moves of all services that exist in both plans. Services with the same answers are
-/// grouped.
+/// Computes which clients a configuration change moves to another cluster, for all services that exist both
+/// `before` and `after` it. Services with the same answers are grouped.
 pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ServiceMoves> {
     let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
     let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
@@ -92,7 +92,8 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
     moves.collect()
 }
 
-/// Returns a message if the two maps are based on different RTT tables.
+/// Returns a message if the old and new client-to-cluster maps in `sides` are based on different tables of
+/// measured round-trip times.
 fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<String> {
     let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
     let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
@@ -116,7 +117,8 @@ impl DiffSide<'_> {
         policies.find(|policy| policy.key == map.policy).expect("a map is of a policy")
     }
 
-    /// Returns the path cost model for the clusters of `map`.
+    /// Returns a calculator for the latency from clients to the clusters of `map`, under its policy in this
+    /// (old or new) configuration.
     fn path_costs<'m>(&'m self, map: &'m RoutingMap) -> PathCosts<'m> {
         let plan = &*self.snapshot.plan;
         PathCosts::new(self.policy(map), &map.candidates, &plan.inventory)
@@ -134,7 +136,8 @@ struct MoveGroupKey {
 /// A representative route of a group, and the record types of each service by name.
 type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>>);
 
-/// Returns all routes that choose a cluster, by name and family.
+/// Returns all routes (the steering settings of one service and address family) that choose a cluster for
+/// clients, by service name and family.
 pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
     let named = plan.routes.iter().filter_map(|route| {
         let service = &plan.services[route.service.0 as usize];
@@ -164,7 +167,8 @@ struct DiffAssigner<'s> {
 }
 
 impl<'s> DiffAssigner<'s> {
-    /// Numbers the clusters of both sides by key, so that a cluster has the same index in both plans.
+    /// Creates an assigner for comparing the old and new configurations in `sides`. Numbers their clusters by
+    /// name, so that a cluster has the same index in both plans.
     fn new(sides: [&'s DiffSide<'s>; 2]) -> DiffAssigner<'s> {
         let mut keys: Vec<Arc<str>> = Vec::new();
         let key_indexes = sides.map(|side| {
@@ -204,8 +208,8 @@ impl<'s> DiffAssigner<'s> {
         assignment.cluster().map(|index| self.keys[usize::from(index)].to_string())
     }
 
-    /// Converts an assignment to the cluster IDs of one plan. Returns `ServFail` if that plan does not have
-    /// the cluster.
+    /// Converts a cluster assignment from the numbering shared by both compared plans to the cluster IDs of
+    /// the old (`side` 0) or new (1) plan. Returns `ServFail` if that plan does not have the cluster.
     fn resolve_in_plan(&self, side: usize, assignment: KeyedAssignment) -> ClientAssignment {
         let id = |key_index| {
             self.key_indexes[side]
@@ -228,8 +232,9 @@ impl<'s> DiffAssigner<'s> {
         location(0) == location(1)
     }
 
-    /// Returns the share of a map's clients at each cluster, by key. The shares add up to 1 unless some
-    /// clients get no answer.
+    /// Returns the share of `map`'s clients that each cluster serves, by cluster name. `assignments` has the
+    /// cluster for each of the map's preference lists. The shares add up to 1 unless some clients get no
+    /// answer.
     fn cluster_shares(&self, map: &RoutingMap, assignments: &[KeyedAssignment]) -> BTreeMap<String, f64> {
         let mut shares = BTreeMap::new();
         for (list, assignment) in assignments.iter().enumerate() {

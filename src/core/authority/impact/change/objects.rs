@@ -53,7 +53,7 @@ fn clear_serial(record: &Record) -> Record {
     record
 }
 
-/// Looks up the zone with this origin in one side's plan.
+/// Looks up the zone with this origin in `side`, the old or the new configuration of a comparison.
 fn find_served_zone<'s>(side: &DiffSide<'s>, origin: &Name) -> Option<&'s ServedZone> {
     let plan = &side.snapshot.plan;
     plan.apexes.get(origin).map(|zone| &plan.served_zones[*zone as usize])
@@ -255,8 +255,9 @@ fn find_keyword<T: Copy + PartialEq>(keywords: &[(&'static str, T)], value: T) -
     keywords.iter().find(|(_, candidate)| *candidate == value).map_or("", |(keyword, _)| keyword)
 }
 
-/// Compares the detail lists of objects by key and returns only the differences. `label` formats a key for
-/// display.
+/// Compares old and new configuration objects, each given as a key and a list of its settings as strings.
+/// Returns the added, removed and modified objects with only the strings that differ. `label` formats a key
+/// for display.
 fn diff_details<K: Ord>(
     old: &BTreeMap<K, Vec<String>>,
     new: &BTreeMap<K, Vec<String>>,

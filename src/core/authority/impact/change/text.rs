@@ -230,7 +230,8 @@ fn format_origins(movement: &ConfigMove) -> String {
     lists.into_iter().filter(|list| !list.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// Formats a change as one line: `~ www.live.example.com. CNAME: 3600 play -> 3600 watch`.
+/// Formats a configuration change to one object, such as an RRset or a cluster, as one line: `~
+/// www.live.example.com. CNAME: 3600 play -> 3600 watch`.
 fn format_change_line(change: &ObjectChange) -> String {
     let [removed, added] = [&change.removed, &change.added].map(|details| details.join(", "));
     match (change.kind, removed.is_empty(), added.is_empty()) {

@@ -71,7 +71,8 @@ enum PreviousToken {
     Unrepeatable,
 }
 
-/// Counts the groups in an expression. Returns `None` if it is invalid.
+/// Counts the parenthesized groups in the POSIX regular expression of a NAPTR record. Returns `None` if the
+/// expression is invalid.
 fn count_groups(mut text: &[u8]) -> Option<u8> {
     use PreviousToken::{Atom, GroupStart, Nothing, Unrepeatable};
     let (mut groups, mut open, mut previous) = (0u8, 0u8, Nothing);
@@ -108,7 +109,8 @@ fn count_groups(mut text: &[u8]) -> Option<u8> {
     (open == 0 && previous != Nothing).then_some(groups)
 }
 
-/// Skips `m}`, `m,}` or `m,n}`.
+/// Skips a repetition count in a regular expression; `text` starts after the `{`, with `m}`, `m,}` or `m,n}`.
+/// Returns the text after the `}`, or `None` if the count is invalid.
 fn skip_bound(text: &[u8]) -> Option<&[u8]> {
     let end = text.iter().position(|byte| *byte == b'}')?;
     let bound = std::str::from_utf8(&text[..end]).ok().filter(|bound| !bound.contains('+'))?;
@@ -117,7 +119,8 @@ fn skip_bound(text: &[u8]) -> Option<&[u8]> {
     (high.is_empty() || high.parse::<u8>().ok()? >= low).then_some(&text[end + 1..])
 }
 
-/// Skips a bracket expression; `text` starts after the `[`.
+/// Skips a bracket expression, such as `[a-z]`, in a regular expression; `text` starts after the `[`. Returns
+/// the text after the `]`, or `None` if the expression is invalid.
 fn skip_brackets(text: &[u8]) -> Option<&[u8]> {
     let mut text = text.strip_prefix(b"^").unwrap_or(text);
     let (mut is_first, mut is_after_range) = (true, false);

@@ -17,7 +17,8 @@ pub(crate) fn is_service_binding(rtype: u16) -> bool {
     matches!(rtype, 64 | 65)
 }
 
-/// Returns the TargetName. The root means the record's owner.
+/// Returns the TargetName of SVCB or HTTPS RDATA, or `None` if it is malformed. The root means the record's
+/// owner.
 pub(crate) fn target_name(rdata: &[u8]) -> Option<Name> {
     Name::from_wire(rdata.get(2..)?)
 }
@@ -43,8 +44,8 @@ pub fn parameters(rdata: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// Returns whether a record has all parameters that its other parameters require (RFC 9460 §2.4.3), and
-/// whether any `dohpath` is valid.
+/// Returns whether SVCB or HTTPS RDATA has all parameters that its other parameters require (RFC 9460
+/// §2.4.3), and whether any `dohpath` is valid.
 pub(super) fn is_self_consistent(rdata: &[u8]) -> bool {
     // Keys are in ascending order in a record with a valid layout.
     let keys: Vec<u16> = parameters(rdata).map(|(key, _)| key).collect();
