@@ -86,8 +86,12 @@ async function main() {
     }));
     assert.deepEqual(rejected, []);
     for (const [token, received] of manifestLog.entries()) {
-      assert.ok(received.length > 2, `${players[token]} is led on`);
-      received.reduce((before, next) => (assert.ok(next.receivedAt - before.sentAt >= before.ttl - 20, `${players[token]} asks too early`), next));
+      assert.ok(received.length > 2, `${players[token]} keeps reloading the steering manifest`);
+      const early = received.slice(1).map((next, index) => next.receivedAt - received[index].sentAt < received[index].ttl - 20);
+      // A fatal error makes hls.js abort a request in flight and repeat it a second later. The proxy cannot see that
+      // the response was discarded, so only consecutive early requests show that hls.js ignores the TTL.
+      const ignoresTtl = players[token] === "hls.js" ? early.some((isEarly, index) => isEarly && early[index + 1]) : early.includes(true);
+      assert.ok(!ignoresTtl, `${players[token]} waits for the TTL of the steering manifest`);
     }
   } finally {
     await browser.close();
@@ -95,4 +99,4 @@ async function main() {
   }
 }
 
-main().then(() => process.exit(0), (error) => (console.error(error, manifestLog), process.exit(1)));
+main().then(() => process.exit(0), (error) => (console.error(manifestLog, error), process.exit(1)));
