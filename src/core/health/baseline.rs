@@ -187,7 +187,7 @@ mod tests {
         let mut baseline = PathBaseline::default();
         let now_secs = record_probes(&mut baseline, 0, HOUR_SECS, 10.0);
         record_probes(&mut baseline, now_secs + 2 * MAX_BUCKET_AGE_SECS, 700, 50.0);
-        assert_eq!(baseline.stats().latency_ms, 50.0, "two days later nothing of before counts");
+        assert_eq!(baseline.stats().latency_ms, 50.0, "two-day-old buckets no longer count");
         assert_eq!(baseline.bucket_count_and_last_start().unwrap().0, 2);
     }
 
@@ -211,7 +211,7 @@ mod tests {
             (stats, Some((12, -20 * HOUR_SECS)))
         );
         let now_secs = record_probes(&mut baseline, 0, HOUR_SECS - 600, 50.0);
-        assert_eq!(baseline.stats(), stats, "not yet half of what is known");
+        assert_eq!(baseline.stats(), stats, "new buckets are still fewer than half of all buckets");
         record_probes(&mut baseline, now_secs, 5 * HOUR_SECS, 50.0);
         assert_eq!((baseline.stats().latency_ms, baseline.stats().loss), (50.0, 0.0));
         assert!(baseline.buckets.iter().all(|bucket| bucket.start_secs >= 0));

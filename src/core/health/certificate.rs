@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(
             daily_changes(&[0, 0, 0]),
             [Some(CertificateChange::ExpiringSoon), None, None],
-            "one that has ended goes on having ended"
+            "an expired certificate is reported only once"
         );
     }
 

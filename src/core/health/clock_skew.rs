@@ -136,10 +136,10 @@ mod tests {
         };
         let soon = Duration::from_secs(60);
         assert_eq!([skew(&[], soon), skew(&[9000], soon), skew(&[0, 9000], soon)], [None; 3]);
-        assert_eq!(skew(&[0, 2, 9000], soon), None, "that node is wrong");
-        assert_eq!(skew(&[-9000, 9000], soon), None, "both are");
+        assert_eq!(skew(&[0, 2, 9000], soon), None, "only one node's clock is wrong");
+        assert_eq!(skew(&[-9000, 9000], soon), None, "both nodes' clocks are wrong");
         assert_eq!([skew(&[9000, 9001], soon), skew(&[1, -3600, -3599], soon)], [Some(9000), Some(-3599)]);
-        assert_eq!(skew(&[9000, 9001], OFFSET_LIFETIME), None, "that was long ago");
+        assert_eq!(skew(&[9000, 9001], OFFSET_LIFETIME), None, "the offsets have expired");
     }
     const DAY: Duration = Duration::from_secs(86_400);
 
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn clock_lags_files_of_previous_runs_until_it_is_set() {
         assert_eq!(lag_after(20, 5, Duration::ZERO), DAY * 15);
-        assert_eq!(lag_after(20, 5, DAY), DAY * 15, "it goes on at the same pace");
+        assert_eq!(lag_after(20, 5, DAY), DAY * 15, "the lag stays constant");
         assert_eq!(lag_after(20, 20, DAY), Duration::ZERO);
         assert_eq!(lag_after(5, 20, Duration::ZERO), Duration::ZERO, "the server was off for a while");
         let started_at = Instant::now();
@@ -164,20 +164,20 @@ mod tests {
         assert_eq!(
             detector.lag_behind_files(started_at, DAY),
             EARLIEST_PLAUSIBLE_TIME + DAY * 3999,
-            "the clock began in 1970"
+            "the clock started in 1970"
         );
         assert_eq!(
             detector.lag_behind_files(started_at + DAY, EARLIEST_PLAUSIBLE_TIME + DAY * 4001),
             Duration::ZERO,
-            "it was set"
+            "the clock was corrected"
         );
     }
 
     #[test]
     fn future_file_timestamps_do_not_cause_a_permanent_alert() {
-        assert_eq!(lag_after(400, 0, Duration::ZERO), Duration::ZERO, "no clock is behind by a year");
+        assert_eq!(lag_after(400, 0, Duration::ZERO), Duration::ZERO, "a lag of over a year is implausible");
         assert_eq!(lag_after(30, 0, DAY * 6), DAY * 30);
-        assert_eq!(lag_after(30, 0, DAY * 7), Duration::ZERO, "nobody has set the clock");
+        assert_eq!(lag_after(30, 0, DAY * 7), Duration::ZERO, "file timestamps are no longer trusted after a week");
         let started_at = Instant::now();
         let mut detector = ClockSkewDetector::new(started_at);
         detector.set_newest_file_time(EARLIEST_PLAUSIBLE_TIME + DAY * 30, started_at);
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(
             detector.lag_behind_files(started_at, EARLIEST_PLAUSIBLE_TIME),
             Duration::ZERO,
-            "the nodes say that it is right"
+            "the nodes confirm the local clock"
         );
         let mut detector = ClockSkewDetector::new(started_at);
         detector.set_newest_file_time(EARLIEST_PLAUSIBLE_TIME + DAY * 30, started_at);
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(
             detector.lag_behind_files(started_at, EARLIEST_PLAUSIBLE_TIME),
             Duration::ZERO,
-            "a time service has looked at it"
+            "a time service has set the clock"
         );
     }
 }

@@ -62,7 +62,7 @@ mod tests {
             check: "edge".into(),
         };
         let nodes = BTreeSet::from([(Arc::from("sin"), Arc::from("sin-1"))]);
-        let drilled = DrilledNodes::new(nodes, now + DRILL_POLL_TIMEOUT, "a drill by ana");
+        let drilled = DrilledNodes::new(nodes, now + DRILL_POLL_TIMEOUT, "simulated by ana");
         let just_before = now + DRILL_POLL_TIMEOUT - Duration::from_millis(1);
         assert!(
             drilled.affects_target(&key("sin-1"), just_before) && !drilled.affects_target(&key("sin-2"), now)
@@ -73,7 +73,7 @@ mod tests {
                 .with_end_time(now + MAX_DRILL_DURATION)
                 .affects_target(&key("sin-1"), now + DRILL_POLL_TIMEOUT)
         );
-        let ProbeResult::Failed(cause) = drilled.probe_result() else { panic!("it fails") };
-        assert_eq!(cause.to_string(), "drill: a drill by ana");
+        let ProbeResult::Failed(cause) = drilled.probe_result() else { panic!("expected a failed probe") };
+        assert_eq!(cause.to_string(), "drill: simulated by ana");
     }
 }

@@ -108,7 +108,7 @@ impl fmt::Display for ConnectivityLoss {
         let over = self.only_family.map(|family| format!(" over {}", family.name())).unwrap_or_default();
         write!(
             f,
-            "this nameserver cannot reach anything{over}: its probes cannot be sent ({})",
+            "this nameserver has no connectivity{over}: probes cannot be sent ({})",
             self.last_error
         )
     }
@@ -232,12 +232,12 @@ mod tests {
         assert_eq!(
             evaluate(fraction(51, 100), fraction(1, 3)),
             FreezeAction::NoChange,
-            "the targets really fail"
+            "most canaries respond, so the failures are real"
         );
         assert_eq!(
             evaluate(fraction(50, 100), fraction(3, 3)),
             FreezeAction::NoChange,
-            "only half of the targets fall"
+            "only half of the targets failed"
         );
         assert_eq!(evaluate(fraction(100, 100), fraction(0, 0)), FreezeAction::NoChange, "without canaries");
         assert_eq!(evaluate(fraction(0, 0), fraction(3, 3)), FreezeAction::NoChange);
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(
             [evaluate(5), evaluate(6), evaluate(5)],
             [FreezeAction::NoChange, FreezeAction::Freeze, FreezeAction::Thaw(Duration::ZERO)],
-            "without canaries, too"
+            "no canaries are needed"
         );
     }
 
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(
             evaluate(60, 0, 9, 3),
             FreezeAction::Freeze,
-            "as long as it lasts, it does not matter when they fell"
+            "during isolation, it does not matter when the targets failed"
         );
         assert_eq!(evaluate(61, 0, 9, 1), thaw(0));
         assert_eq!(evaluate(80, 0, 6, 2), FreezeAction::Freeze, "the canaries fail again");

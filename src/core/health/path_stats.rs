@@ -244,7 +244,7 @@ mod tests {
         }
 
         fn record_failure(&mut self, started_ms: u64, after_ms: u64) {
-            let cause = FailureCause::new("connect", "what was seen");
+            let cause = FailureCause::new("connect", "test failure");
             self.record_result(started_ms, started_ms + after_ms, ProbeResult::Failed(cause));
         }
 
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(
             fixture.path.recent_stats(60 + MAX_LATENCY_AGE_SECS),
             None,
-            "no probe can be made here any more"
+            "all latency samples have expired"
         );
     }
 

@@ -62,8 +62,8 @@ mod tests {
         lag.record_report(at(2000), Duration::from_millis(3), at(2700));
         lag.record_report(at(3000), Duration::from_millis(40), at(3001));
         let worst = |lag: &ProbeLag, ms| lag.max_recent_delay(at(ms)).as_millis();
-        assert_eq!(worst(&lag, 3001), 700, "the way to the publisher counts");
-        assert_eq!(worst(&lag, 9501), 5000, "nothing was heard for 6.5 s");
+        assert_eq!(worst(&lag, 3001), 700, "the report's transit time counts");
+        assert_eq!(worst(&lag, 9501), 5000, "no report arrived for 6.5 s");
         lag.record_report(at(12_700), Duration::ZERO, at(12_700));
         assert_eq!(worst(&lag, 12_701), 40);
         lag.record_report(at(13_700), Duration::ZERO, at(13_700));

@@ -421,7 +421,7 @@ mod tests {
     fn most_regions_decide_and_a_tie_means_up() {
         assert!(tally_text("0d 1d 2u").is_down);
         assert!(!tally_text("0d 1u").is_down);
-        assert!(tally_text("0d").is_down, "a vantage that is alone has its own view");
+        assert!(tally_text("0d").is_down, "a single vote decides");
         assert_eq!(tally_votes(parse_votes("0n 1n").into_iter()), None);
     }
 
@@ -439,7 +439,7 @@ mod tests {
             QuorumResult { is_split: true, dissenting_regions: 0b001, ..QuorumResult::default() }
         );
         let cut_off = tally_text("0d 1d 2u");
-        assert_eq!((cut_off.is_down, cut_off.dissenting_regions), (true, 0b100), "it lives for somebody");
+        assert_eq!((cut_off.is_down, cut_off.dissenting_regions), (true, 0b100), "one region still sees the target as up");
         assert_eq!(tally_text("0u 1u").dissenting_regions, 0);
     }
 

@@ -383,7 +383,7 @@ impl VerdictTracker {
             return;
         }
         let waited = timed.timestamp.saturating_duration_since(timed.started).as_millis();
-        let message = format!("no answer after {waited} ms");
+        let message = format!("no response after {waited} ms");
         self.raw = DatedVerdict {
             verdict: Verdict::Suspect { until: timed.decision_deadline },
             since: timed.timestamp,

@@ -118,7 +118,7 @@ impl HealthTable {
         let mut table = HealthTable::default();
         for target in targets {
             let id = TargetId(
-                u32::try_from(table.entries.len()).expect("clusters x addresses x checks of a Plan"),
+                u32::try_from(table.entries.len()).expect("a plan's target count fits in u32"),
             );
             let entry = match self.matching_targets(&target.spec).next() {
                 Some(old_id) => HealthTableEntry { target, ..self.entry(old_id).clone() },
@@ -182,7 +182,7 @@ impl HealthTable {
 
     /// Returns the IDs of all targets.
     pub fn target_ids(&self) -> impl Iterator<Item = TargetId> + use<> {
-        (0..u32::try_from(self.entries.len()).expect("as many as carried counted")).map(TargetId)
+        (0..u32::try_from(self.entries.len()).expect("`rebuild_for_targets` checked the target count")).map(TargetId)
     }
 
     /// Returns the target with this ID.

@@ -147,14 +147,15 @@ impl HealthStats {
     /// Writes the metrics in the Prometheus text format.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let clusters = lock_ignore_poison(&self.clusters).clone();
-        let help = "Outcomes of probes: `late` is a probe that is still running, `local` one that this server could not make.";
+        let help = "Probe results by outcome. `late` means that the probe is slow but still running; `local` \
+                    means that this nameserver could not run it.";
         let mut probes = exposition.family("steerdns_probes_total", MetricKind::Counter, help);
         for (cluster, metrics) in &clusters {
             for (label, count) in RESULT_LABELS.into_iter().zip(&metrics.probes) {
                 probes.add_sample(&[("cluster", cluster), ("outcome", label)], count.count());
             }
         }
-        let help = "The duration of successful probes.";
+        let help = "Duration of successful probes.";
         for (cluster, metrics) in &clusters {
             exposition.write_histogram(
                 "steerdns_probe_duration_seconds",
@@ -163,7 +164,7 @@ impl HealthStats {
                 &metrics.durations,
             );
         }
-        let help = "Changed verdicts on addresses, by the new verdict.";
+        let help = "Health status changes of node addresses, by new status.";
         let mut transitions =
             exposition.family("steerdns_health_transitions_total", MetricKind::Counter, help);
         for (cluster, metrics) in &clusters {
@@ -171,16 +172,18 @@ impl HealthStats {
                 transitions.add_sample(&[("cluster", cluster), ("to", label)], count.count());
             }
         }
-        let help = "Time from the start of the first failed probe of a dead address until the answers were without it.";
+        let help = "Time from the start of an address's first failed probe to its removal from rotation.";
         exposition.write_histogram("steerdns_removal_seconds", help, &[], &self.first_failure_to_removal);
-        let help = "Time from the last successful probe of a dead address until the answers were without it: it died in between.";
+        let help = "Time from a failed address's last successful probe to its removal from rotation. The \
+                    failure occurred within this period.";
         exposition.write_histogram(
             "steerdns_death_to_removal_seconds",
             help,
             &[],
             &self.last_success_to_removal,
         );
-        let help = "Dead addresses that stayed in answers for longer than the TTL of a service, or its `detect_within`.";
+        let help = "Failed addresses that stayed in rotation for longer than the service's TTL or \
+                    `detect_within`.";
         exposition
             .family("steerdns_promises_broken_total", MetricKind::Counter, help)
             .add_sample(&[], self.deadlines_missed.count());

@@ -162,7 +162,7 @@ pub const PARTIAL_LAYER: &str = "partly";
 pub struct FailureCause {
     /// How far the probe got: one of [`FAILURE_LAYERS`].
     pub layer: &'static str,
-    /// The failure, in one line: `refused`, `no answer within 750 ms`, `503`, …
+    /// The failure, in one line: `refused`, `no response within 750 ms`, `503`, …
     pub message: Arc<str>,
     /// Whether the target refused the connection, which shows that its host is reachable.
     pub is_refused: bool,

@@ -38,11 +38,11 @@ pub(super) async fn probe_agent(
     let line = deadline.run_step(LAYER, read_line(&mut stream)).await?;
     let status = parse_status(&line);
     if let Some(token) = status.down_keyword {
-        let reason = if status.reason.is_empty() { String::new() } else { format!(": {}", status.reason) };
-        return Err(ProbeError::at_layer(LAYER, format!("{token}{reason}")));
+        let reason = if status.reason.is_empty() { String::new() } else { format!(" ({})", status.reason) };
+        return Err(ProbeError::at_layer(LAYER, format!("reported `{token}`{reason}")));
     }
     if !status.is_recognized {
-        return Err(ProbeError::at_layer(LAYER, format!("says `{}`", line.trim())));
+        return Err(ProbeError::at_layer(LAYER, format!("unrecognized status line `{}`", line.trim())));
     }
     details.push(ProbeDetail::Drain(status.drain));
     if let Some(percent) = status.weight_percent {
@@ -64,14 +64,14 @@ async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, Prob
             return Ok(String::from_utf8_lossy(&line[..end]).into_owned());
         }
         if line.len() >= MAX_LINE_BYTES {
-            return Err(ProbeError::at_layer(LAYER, "no end of the line within 256 octets"));
+            return Err(ProbeError::at_layer(LAYER, "status line exceeds 256 bytes"));
         }
         let mut buf = [0; MAX_LINE_BYTES];
         let capacity = MAX_LINE_BYTES - line.len();
         let len =
             stream.read(&mut buf[..capacity]).await.map_err(|error| ProbeError::from_io(LAYER, &error))?;
         if len == 0 {
-            return Err(ProbeError::at_layer(LAYER, "closed before the end of the line"));
+            return Err(ProbeError::at_layer(LAYER, "connection closed before the end of the status line"));
         }
         line.extend_from_slice(&buf[..len]);
     }

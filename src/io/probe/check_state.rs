@@ -45,7 +45,7 @@ impl SharedCheckState {
         match &self.tls {
             Some(Ok(config)) => Ok(config),
             Some(Err(message)) => Err(ProbeError::Local(message.clone())),
-            None => Err(ProbeError::Local("the check's TLS is not set up".into())),
+            None => Err(ProbeError::Local("TLS is not configured for this health check".into())),
         }
     }
 

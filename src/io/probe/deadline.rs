@@ -163,7 +163,7 @@ impl ProbeDeadline {
     ) -> Result<T, ProbeError> {
         match self.wait(step).await {
             Some(result) => result,
-            None => Err(ProbeError::at_layer(layer, format!("no answer {self}"))),
+            None => Err(ProbeError::at_layer(layer, format!("no response {self}"))),
         }
     }
 }

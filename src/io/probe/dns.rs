@@ -34,7 +34,7 @@ pub(super) async fn probe_dns(probe: &ProbeContext<'_>, check: &DnsCheck) -> Res
             };
             let bytes = deadline.run_step("query", exchange).await?;
             evaluate_message(&bytes, &question, check)
-                .unwrap_or_else(|| Err(ProbeError::at_layer(LAYER, "the response is to another question")))
+                .unwrap_or_else(|| Err(ProbeError::at_layer(LAYER, "response does not match the query")))
         }
     }
 }
@@ -61,7 +61,7 @@ fn evaluate_message(
     match question.parse_response(message) {
         Ok(response) => Some(validate_response(&response, check)),
         Err(ResponseParseError::Malformed) => {
-            Some(Err(ProbeError::at_layer(LAYER, "the response is malformed")))
+            Some(Err(ProbeError::at_layer(LAYER, "malformed response")))
         }
         Err(ResponseParseError::Unrelated) => None,
     }
@@ -76,20 +76,21 @@ fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<
     if response.rcode != check.rcode {
         return Err(ProbeError::at_layer(
             LAYER,
-            format!("{}, not {}", rcode_name(response.rcode), rcode_name(check.rcode)),
+            format!("expected {}, got {}", rcode_name(check.rcode), rcode_name(response.rcode)),
         ));
     }
     if check.authoritative && !response.authoritative {
-        return Err(ProbeError::at_layer(LAYER, "not authoritative"));
+        return Err(ProbeError::at_layer(LAYER, "response is not authoritative"));
     }
     let (records, expected) = (response.records.len(), usize::from(check.min_answers));
     match records >= expected {
         true => Ok(()),
         false if response.truncated => Err(ProbeError::at_layer(
             LAYER,
-            format!("truncated after {records} of {expected}: ask with `tcp = true`"),
+            format!("truncated response has too few records (expected at least {expected}, got {records}); \
+                 set `tcp = true`"),
         )),
-        false => Err(ProbeError::at_layer(LAYER, format!("{records} of {expected} records"))),
+        false => Err(ProbeError::at_layer(LAYER, format!("too few records (expected at least {expected}, got {records})"))),
     }
 }
 
@@ -140,22 +141,22 @@ mod tests {
         assert_eq!(evaluate_to_string(&good, &dns_check()), "succeeded");
         assert_eq!(
             evaluate_to_string(&good, &DnsCheck { min_answers: 2, ..dns_check() }),
-            "answer: 1 of 2 records"
+            "answer: too few records (expected at least 2, got 1)"
         );
         assert_eq!(
             evaluate_to_string(&good, &DnsCheck { authoritative: true, ..dns_check() }),
-            "answer: not authoritative"
+            "answer: response is not authoritative"
         );
         assert_eq!(
             evaluate_to_string(&good, &DnsCheck { rcode: 3, min_answers: 0, ..dns_check() }),
-            "answer: NOERROR, not NXDOMAIN"
+            "answer: expected NXDOMAIN, got NOERROR"
         );
         assert_eq!(
             evaluate_to_string(&build_response([0x84, 2], [0, 0, 0], &[]), &dns_check()),
-            "answer: SERVFAIL, not NOERROR"
+            "answer: expected NOERROR, got SERVFAIL"
         );
         let truncated = evaluate_to_string(&build_response([0x82, 0], [0, 0, 0], &[]), &dns_check());
-        assert_eq!(truncated, "answer: truncated after 0 of 1: ask with `tcp = true`");
+        assert_eq!(truncated, "answer: truncated response has too few records (expected at least 1, got 0); set `tcp = true`");
     }
 
     #[test]
@@ -163,7 +164,7 @@ mod tests {
         let cname = [0xC0, 12, 0, 5, 0, 1, 0, 0, 0, 20, 0, 2, 0xC0, 12];
         assert_eq!(
             evaluate_to_string(&build_response([0x80, 0], [1, 0, 0], &cname), &dns_check()),
-            "answer: 0 of 1 records"
+            "answer: too few records (expected at least 1, got 0)"
         );
         let both = [&cname[..], &A_RECORD].concat();
         assert_eq!(
@@ -180,16 +181,16 @@ mod tests {
             &build_response([0x80, 0], [0, 0, 1], &opt),
             &DnsCheck { min_answers: 0, ..dns_check() },
         );
-        assert_eq!(result, "answer: RCODE 16, not NOERROR");
+        assert_eq!(result, "answer: expected NOERROR, got RCODE 16");
     }
 
     #[test]
     fn error_without_question_section_and_missing_records_are_failures() {
         let header_only = [&[1, 2, 0x80, 1], &[0; 8][..]].concat();
-        assert_eq!(evaluate_to_string(&header_only, &dns_check()), "answer: FORMERR, not NOERROR");
+        assert_eq!(evaluate_to_string(&header_only, &dns_check()), "answer: expected NOERROR, got FORMERR");
         assert_eq!(
             evaluate_to_string(&build_response([0x80, 0], [2, 0, 0], &A_RECORD), &dns_check()),
-            "answer: the response is malformed"
+            "answer: malformed response"
         );
     }
 }

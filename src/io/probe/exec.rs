@@ -73,7 +73,7 @@ pub(super) async fn probe_exec(
     // Without a free slot, the probe learns nothing about the target.
     let _slot = tokio::time::timeout(deadline.remaining() / 2, slots.acquire())
         .await
-        .map_err(|_| local_error(&format!("{limit} commands of this check are already running")))?;
+        .map_err(|_| local_error(&format!("limit of {limit} concurrent commands reached for this health check")))?;
     // The command's timeout starts when it gets its slot. A timeout is therefore the target's failure even
     // after waiting for a slot, so when many targets fail at once, all of them are detected.
     let mut output = CommandOutput::default();
@@ -121,16 +121,16 @@ fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) 
     let reason = |fallback: String| if message.is_empty() { fallback } else { message.to_owned() };
     match (status.code(), status.signal()) {
         (Some(0 | 1), _) => Ok(()),
-        (Some(2), _) => Err(ProbeError::at_layer(LAYER, reason("critical".into()))),
-        (Some(3), _) if unknown_fails => Err(ProbeError::at_layer(LAYER, reason("unknown".into()))),
+        (Some(2), _) => Err(ProbeError::at_layer(LAYER, reason("exited with status 2 (CRITICAL)".into()))),
+        (Some(3), _) if unknown_fails => Err(ProbeError::at_layer(LAYER, reason("exited with status 3 (UNKNOWN)".into()))),
         // The plugin could not check the target.
-        (Some(3), _) => Err(local_error(&reason("unknown".into()))),
+        (Some(3), _) => Err(local_error(&reason("command exited with status 3 (UNKNOWN)".into()))),
         // Outside the conventions: not found, not executable, a script error or a crash.
-        (Some(code), _) => Err(local_error(&format!("the command exits with {code}: {message}"))),
+        (Some(code), _) => Err(local_error(&format!("command exited with status {code}: {message}"))),
         (None, Some(signal)) => {
-            Err(local_error(&format!("the command was killed by signal {signal}: {message}")))
+            Err(local_error(&format!("command was killed by signal {signal}: {message}")))
         }
-        (None, None) => Err(local_error("the command has not ended")),
+        (None, None) => Err(local_error("command did not exit")),
     }
 }
 
@@ -149,10 +149,10 @@ async fn run_command(
 ) -> Result<ExitStatus, ProbeError> {
     let mut child = build_command(spec, check).spawn().map_err(|error| {
         let program = check.command.first().map_or("", String::as_str);
-        local_error(&format!("`{program}` does not start: {error}"))
+        local_error(&format!("cannot run `{program}`: {error}"))
     })?;
     let group = ProcessGroupGuard::from_leader(child.id());
-    let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("both are piped");
+    let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("stdout and stderr are piped");
     // Read both pipes concurrently, because the command blocks when either is full.
     let mut reading = pin!(async {
         tokio::join!(capture_output(stdout, &mut output.stdout), capture_output(stderr, &mut output.stderr));
@@ -163,7 +163,7 @@ async fn run_command(
         () = &mut reading => (child.wait().await, false),
     };
     let status =
-        status.map_err(|error| local_error(&format!("the command cannot be waited for: {error}")))?;
+        status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))?;
     // Kill leftover child processes, which would keep the pipe open.
     drop(group);
     if is_open {
@@ -205,7 +205,7 @@ fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
         spec.format_address(),
     ];
     let mut names = steerdns_core::health::check::EXEC_VARIABLES.into_iter();
-    values.map(|value| (names.next().expect("as many names as values"), value))
+    values.map(|value| (names.next().expect("there is a name for each value"), value))
 }
 
 /// Reads a pipe to EOF and stores the first [`MAX_OUTPUT_BYTES`] bytes in `captured`.
@@ -239,11 +239,11 @@ mod tests {
         assert_eq!(evaluate_to_string(exit(0), "OK"), "succeeded");
         assert_eq!(evaluate_to_string(exit(1), "WARNING"), "succeeded");
         assert_eq!(evaluate_to_string(exit(2), "disk full"), "command: disk full");
-        assert_eq!(evaluate_to_string(exit(2), ""), "command: critical");
+        assert_eq!(evaluate_to_string(exit(2), ""), "command: exited with status 2 (CRITICAL)");
         assert_eq!(evaluate_to_string(exit(3), "no such host"), "local: no such host");
         let fails = evaluate_exit_status(ExitStatus::from_raw(exit(3)), "Connection refused", true);
         assert_eq!(format_result(fails), "command: Connection refused");
-        assert_eq!(evaluate_to_string(exit(127), ""), "local: the command exits with 127");
-        assert_eq!(evaluate_to_string(11, ""), "local: the command was killed by signal 11");
+        assert_eq!(evaluate_to_string(exit(127), ""), "local: command exited with status 127");
+        assert_eq!(evaluate_to_string(11, ""), "local: command was killed by signal 11");
     }
 }

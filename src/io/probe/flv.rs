@@ -35,12 +35,12 @@ pub(super) async fn probe_flv(
     while counter.media_count() < check.min_tags {
         let missing_media_error = |when: &str| {
             let received = match (counter.header_progress(), counter.media_count()) {
-                ((false, _), _) => format!("status {}, but no body", status.as_u16()),
-                ((_, false), _) => "an incomplete FLV header".to_owned(),
-                (_, 0) => "an FLV header, but neither audio nor video".to_owned(),
-                (_, count) => format!("{count} of {} tags of audio or video", check.min_tags),
+                ((false, _), _) => format!("status {} but no body", status.as_u16()),
+                ((_, false), _) => "only part of the FLV header".to_owned(),
+                (_, 0) => "an FLV header but no audio or video".to_owned(),
+                (_, count) => format!("only {count} of {} audio or video tags", check.min_tags),
             };
-            ProbeError::at_layer(LAYER, format!("{received} {when}"))
+            ProbeError::at_layer(LAYER, format!("received {received} {when}"))
         };
         let frame = match probe.deadline.wait(body.frame()).await {
             None => return Err(missing_media_error(&probe.deadline.to_string())),

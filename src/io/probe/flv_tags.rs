@@ -61,7 +61,7 @@ impl FlvTagCounter {
                     self.validate_signature(&header)?;
                     let length = u32::from_be_bytes([header[5], header[6], header[7], header[8]]);
                     if !(9..=MAX_HEADER_BYTES).contains(&length) {
-                        return Err("not FLV: invalid header length");
+                        return Err("invalid FLV header length");
                     }
                     // Skip the rest of the header and the four bytes of PreviousTagSize0 (§E.3).
                     self.state = FlvParseState::Skip(length - 9 + 4);
@@ -122,7 +122,7 @@ impl FlvTagCounter {
     /// Checks that `prefix` matches the `FLV` signature, as far as it goes.
     fn validate_signature(&self, prefix: &[u8]) -> Result<(), &'static str> {
         let matches_signature = prefix.iter().zip(b"FLV").all(|(actual, expected)| actual == expected);
-        if matches_signature { Ok(()) } else { Err("not FLV: it does not begin with `FLV`") }
+        if matches_signature { Ok(()) } else { Err("not an FLV stream (missing `FLV` signature)") }
     }
 }
 
@@ -185,11 +185,11 @@ mod tests {
 
     #[test]
     fn other_formats_are_rejected() {
-        assert_eq!(count_media_tags(b"<html>", 1000), Err("not FLV: it does not begin with `FLV`"));
-        assert_eq!(count_media_tags(b"FLX", 1000), Err("not FLV: it does not begin with `FLV`"));
+        assert_eq!(count_media_tags(b"<html>", 1000), Err("not an FLV stream (missing `FLV` signature)"));
+        assert_eq!(count_media_tags(b"FLX", 1000), Err("not an FLV stream (missing `FLV` signature)"));
         assert_eq!(
             count_media_tags(b"FLV\x01\x05\xFF\xFF\xFF\xFF", 1000),
-            Err("not FLV: invalid header length")
+            Err("invalid FLV header length")
         );
     }
 

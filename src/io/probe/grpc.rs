@@ -71,28 +71,28 @@ pub(super) async fn probe_grpc(
     let collected = probe.deadline.run_step("body", read_body).await?;
     let trailers = collected.trailers().cloned().unwrap_or_default();
     let status = parse_grpc_status(&trailers)
-        .ok_or_else(|| ProbeError::at_layer(LAYER, "no `grpc-status`: is that gRPC?"))?;
+        .ok_or_else(|| ProbeError::at_layer(LAYER, "response has no `grpc-status`; check that this is a gRPC server"))?;
     validate_grpc_status(status, &trailers, check)?;
     match parse_serving_status(&collected.to_bytes()) {
         Some(1) => Ok(()),
-        Some(0) => Err(ProbeError::at_layer(LAYER, format!("{} is UNKNOWN", describe_service(check)))),
-        Some(2) => Err(ProbeError::at_layer(LAYER, format!("{} is NOT_SERVING", describe_service(check)))),
+        Some(0) => Err(ProbeError::at_layer(LAYER, format!("{} reported UNKNOWN", describe_service(check)))),
+        Some(2) => Err(ProbeError::at_layer(LAYER, format!("{} reported NOT_SERVING", describe_service(check)))),
         Some(3) => {
-            Err(ProbeError::at_layer(LAYER, format!("{} is SERVICE_UNKNOWN", describe_service(check))))
+            Err(ProbeError::at_layer(LAYER, format!("{} reported SERVICE_UNKNOWN", describe_service(check))))
         }
         Some(other) => Err(ProbeError::at_layer(
             LAYER,
-            format!("{} has the unknown status {other}", describe_service(check)),
+            format!("{} reported unrecognized status {other}", describe_service(check)),
         )),
-        None => Err(ProbeError::at_layer(LAYER, "the response is no HealthCheckResponse")),
+        None => Err(ProbeError::at_layer(LAYER, "response is not a valid HealthCheckResponse")),
     }
 }
 
-/// Returns the checked service's name for messages, or "the server" if the check names none.
+/// Describes the checked service for messages. Returns "the server" if the check names none.
 fn describe_service(check: &GrpcCheck) -> String {
     match &*check.service {
         "" => "the server".into(),
-        service => format!("`{service}`"),
+        service => format!("service `{service}`"),
     }
 }
 
@@ -106,8 +106,8 @@ fn validate_grpc_status(status: usize, headers: &HeaderMap, check: &GrpcCheck) -
     let name = STATUS_NAMES.get(status).map_or_else(|| format!("status {status}"), |name| (*name).to_owned());
     let reason = match status {
         OK => return Ok(()),
-        NOT_FOUND => format!("{name}: {} is not known to its health service", describe_service(check)),
-        UNIMPLEMENTED => format!("{name}: there is no health service (grpc.health.v1)"),
+        NOT_FOUND => format!("{} is not registered with the health service ({name})", describe_service(check)),
+        UNIMPLEMENTED => format!("the server does not implement grpc.health.v1 ({name})"),
         _ => match headers.get("grpc-message").and_then(|message| message.to_str().ok()) {
             Some(message) => format!("{name}: {message}"),
             None => name,
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn serving_status_is_parsed() {
         assert_eq!(parse_serving_status(&frame_message(&[0x08, 1])), Some(1));
-        assert_eq!(parse_serving_status(&frame_message(&[])), Some(0), "what is zero is left out");
+        assert_eq!(parse_serving_status(&frame_message(&[])), Some(0), "a zero field is omitted");
         assert_eq!(
             parse_serving_status(&frame_message(&[0x12, 2, 9, 9, 0x19, 0, 0, 0, 0, 0, 0, 0, 0, 0x08, 2])),
             Some(2)

@@ -41,14 +41,14 @@ pub(super) async fn probe_hls(
             let path = origin.resolve_uri(variant, &fetched.path).map_err(|reason| {
                 ProbeError::at_layer(
                     LAYER,
-                    format!("the first variant is `{}`: {reason}", uri::encode_target(variant)),
+                    format!("cannot fetch the first variant `{}`: {reason}", uri::encode_target(variant)),
                 )
             })?;
             fetched = fetch_playlist(probe, check, &origin, path, details).await?;
             match parse_or_fail(&fetched.text)? {
                 HlsPlaylist::Media(media) => media,
                 HlsPlaylist::Master(_) => {
-                    return Err(ProbeError::at_layer(LAYER, "the first variant is a master playlist"));
+                    return Err(ProbeError::at_layer(LAYER, "the first variant is itself a master playlist"));
                 }
             }
         }
@@ -85,7 +85,7 @@ async fn fetch_playlist(
                 let location = uri::encode_target(location);
                 ProbeError::at_layer(
                     "status",
-                    format!("{} for `{path}` leads to `{location}`: {reason}", status.as_u16()),
+                    format!("cannot follow {} redirect from `{path}` to `{location}`: {reason}", status.as_u16()),
                 )
             })?;
             continue;
@@ -98,7 +98,7 @@ async fn fetch_playlist(
         probe.deadline.run_step("body", body.read_to_end()).await?;
         return Ok(FetchedPlaylist { text: body.into_bytes(), path, age });
     }
-    Err(ProbeError::at_layer("status", format!("more than {MAX_REDIRECTS} redirects, the last to `{path}`")))
+    Err(ProbeError::at_layer("status", format!("more than {MAX_REDIRECTS} redirects (last to `{path}`)")))
 }
 
 /// Returns the time from `Last-Modified` to `Date`, both from the server's own clock (RFC 9110 §6.6.1,
@@ -127,7 +127,7 @@ fn validate_playlist(
     now: Instant,
 ) -> Result<(), ProbeError> {
     if media.segments == 0 && media.parts == 0 {
-        return Err(ProbeError::at_layer(LAYER, format!("empty at sequence {}", media.sequence)));
+        return Err(ProbeError::at_layer(LAYER, format!("no segments (media sequence {})", media.sequence)));
     }
     if !check.live {
         return Ok(());
@@ -135,7 +135,7 @@ fn validate_playlist(
     if media.ended {
         return Err(ProbeError::at_layer(
             LAYER,
-            format!("ended (EXT-X-ENDLIST) before sequence {}", media.next_sequence()),
+            format!("stream ended (EXT-X-ENDLIST) before segment {}", media.next_sequence()),
         ));
     }
     let max_age = check.max_age.unwrap_or(media.target_duration.saturating_mul(MAX_STALE_TARGET_DURATIONS));
@@ -146,7 +146,7 @@ fn validate_playlist(
         return Ok(());
     }
     if is_first {
-        let reason = format!("the playlist is {} old: not seen to advance yet", format_seconds(stale_for));
+        let reason = format!("playlist is {} old; waiting for it to advance", format_seconds(stale_for));
         return Err(ProbeError::Local(reason.into()));
     }
     let mut stale_sequences: Vec<u64> =
@@ -155,14 +155,19 @@ fn validate_playlist(
     let (stale_for, max_age) = (format_seconds(stale_for), format_seconds(max_age));
     if let [first, second, ..] = stale_sequences[..] {
         let reason = format!(
-            "only positions seen before for {stale_for}, at most {max_age}: still before sequences {first} and {second}"
+            "has not advanced for {stale_for} (limit {max_age}); alternating between stale copies that end \
+             before segments {first} and {second}"
         );
         return Err(ProbeError::at_layer(LAYER, reason));
     }
-    let parts = if media.parts > 0 { format!(" ({} parts of it)", media.parts) } else { String::new() };
+    let parts = match media.parts {
+        0 => String::new(),
+        1 => " (1 part so far)".to_owned(),
+        count => format!(" ({count} parts so far)"),
+    };
     let next = media.next_sequence();
     let reason =
-        format!("has not advanced for {stale_for}, at most {max_age}: still before sequence {next}{parts}");
+        format!("has not advanced for {stale_for} (limit {max_age}); still waiting for segment {next}{parts}");
     Err(ProbeError::at_layer(LAYER, reason))
 }
 
@@ -216,8 +221,8 @@ mod tests {
         let observations =
             [(0, media_playlist(5, 3, 0)), (1, media_playlist(5, 3, 0)), (2, media_playlist(6, 3, 0))];
         let expected = [
-            Some("local: the playlist is 3600.0 s old: not seen to advance yet".into()),
-            Some("playlist: has not advanced for 3601.0 s, at most 6.0 s: still before sequence 8".into()),
+            Some("local: playlist is 3600.0 s old; waiting for it to advance".into()),
+            Some("playlist: has not advanced for 3601.0 s (limit 6.0 s); still waiting for segment 8".into()),
             None,
         ];
         assert_eq!(collect_failures_with_age(&hls_check(None), old_age, &observations), expected);
@@ -253,7 +258,7 @@ mod tests {
 
     #[test]
     fn stale_playlist_fails_with_its_position_and_age() {
-        let expected = "playlist: has not advanced for 7.0 s, at most 6.0 s: still before sequence 9";
+        let expected = "playlist: has not advanced for 7.0 s (limit 6.0 s); still waiting for segment 9";
         let observations = [
             (0, media_playlist(5, 3, 0)),
             (2, media_playlist(6, 3, 0)),
@@ -278,7 +283,7 @@ mod tests {
         ];
         assert_eq!(collect_failures(&hls_check(None), &observations), [const { None }; 5]);
         let expected =
-            "playlist: has not advanced for 7.0 s, at most 6.0 s: still before sequence 8 (1 parts of it)";
+            "playlist: has not advanced for 7.0 s (limit 6.0 s); still waiting for segment 8 (1 part so far)";
         assert_eq!(
             collect_failures(&hls_check(None), &[(0, media_playlist(5, 3, 1)), (7, media_playlist(5, 3, 1))])
                 [1]
@@ -291,7 +296,8 @@ mod tests {
     fn two_stale_packagers_behind_one_address_fail_with_both_positions() {
         let observations: Vec<_> =
             (0..9).map(|second| (second, media_playlist(117 + second % 2, 3, 0))).collect();
-        let expected = "playlist: only positions seen before for 8.0 s, at most 6.0 s: still before sequences 120 and 121";
+        let expected = "playlist: has not advanced for 8.0 s (limit 6.0 s); alternating between stale copies \
+                        that end before segments 120 and 121";
         let failures = collect_failures(&hls_check(None), &observations);
         assert!(failures[..7].iter().all(Option::is_none), "{failures:?}");
         assert_eq!(failures[8].as_deref(), Some(expected));
@@ -302,7 +308,7 @@ mod tests {
         let lenient = hls_check(Some(Duration::from_secs(60)));
         let observations =
             [(0, media_playlist(5, 3, 0)), (60, media_playlist(5, 3, 0)), (61, media_playlist(5, 3, 0))];
-        let expected = "playlist: has not advanced for 61.0 s, at most 60.0 s: still before sequence 8";
+        let expected = "playlist: has not advanced for 61.0 s (limit 60.0 s); still waiting for segment 8";
         assert_eq!(collect_failures(&lenient, &observations), [None, None, Some(expected.into())]);
     }
 
@@ -312,8 +318,8 @@ mod tests {
         assert_eq!(
             collect_failures(&hls_check(None), &[(0, ended.clone()), (0, media_playlist(5, 0, 0))]),
             [
-                Some("playlist: ended (EXT-X-ENDLIST) before sequence 8".into()),
-                Some("playlist: empty at sequence 5".into()),
+                Some("playlist: stream ended (EXT-X-ENDLIST) before segment 8".into()),
+                Some("playlist: no segments (media sequence 5)".into()),
             ]
         );
         let recorded = HlsCheck { live: false, ..hls_check(None) };

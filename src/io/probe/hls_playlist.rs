@@ -38,7 +38,7 @@ impl MediaPlaylist {
 pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static str> {
     let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
     if lines.next() != Some(b"#EXTM3U") {
-        return Err("not a playlist: it does not begin with #EXTM3U");
+        return Err("not an HLS playlist (first line is not #EXTM3U)");
     }
     let mut media =
         MediaPlaylist { sequence: 0, segments: 0, parts: 0, target_duration: Duration::ZERO, ended: false };
@@ -73,10 +73,10 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
         }
     }
     if expects_variant {
-        return Err("a master playlist without a variant");
+        return Err("master playlist has no variants");
     }
     media.target_duration =
-        target_duration.ok_or("neither EXT-X-TARGETDURATION nor EXT-X-STREAM-INF is in it")?;
+        target_duration.ok_or("missing EXT-X-TARGETDURATION or EXT-X-STREAM-INF")?;
     Ok(HlsPlaylist::Media(media))
 }
 
@@ -130,12 +130,12 @@ mod tests {
     #[test]
     fn errors_explain_why_a_playlist_is_invalid() {
         let cases = [
-            ("", "not a playlist: it does not begin with #EXTM3U"),
-            ("<html>", "not a playlist: it does not begin with #EXTM3U"),
-            ("#EXTM3U\n", "neither EXT-X-TARGETDURATION nor EXT-X-STREAM-INF is in it"),
+            ("", "not an HLS playlist (first line is not #EXTM3U)"),
+            ("<html>", "not an HLS playlist (first line is not #EXTM3U)"),
+            ("#EXTM3U\n", "missing EXT-X-TARGETDURATION or EXT-X-STREAM-INF"),
             ("#EXTM3U\n#EXT-X-TARGETDURATION:soon\n", "EXT-X-TARGETDURATION is not a number"),
             ("#EXTM3U\n#EXT-X-MEDIA-SEQUENCE:-1\n", "EXT-X-MEDIA-SEQUENCE is not a number"),
-            ("#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\n", "a master playlist without a variant"),
+            ("#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\n", "master playlist has no variants"),
         ];
         for (text, error) in cases {
             assert_eq!(parse_playlist(text.as_bytes()), Err(error), "{text}");

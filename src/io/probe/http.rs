@@ -100,12 +100,12 @@ fn validate_status_and_headers(response: &Response<Incoming>, check: &HttpCheck)
     let status = response.status().as_u16();
     if !check.status.iter().any(|(first, last)| (*first..=*last).contains(&status)) {
         let (path, expected) = (&check.path, format_status_ranges(&check.status));
-        return Err(ProbeError::at_layer("status", format!("{status} for `{path}`, not {expected}")));
+        return Err(ProbeError::at_layer("status", format!("{status} for `{path}` (expected {expected})")));
     }
     for (name, expected) in &check.expect_headers {
         let mut values = response.headers().get_all(name).iter().peekable();
         if values.peek().is_none() {
-            return Err(ProbeError::at_layer("header", format!("no `{name}`")));
+            return Err(ProbeError::at_layer("header", format!("missing `{name}`")));
         }
         if !values.any(|value| find_bytes(value.as_bytes(), expected.as_bytes()).is_some()) {
             return Err(ProbeError::at_layer("header", format!("`{name}` does not contain `{expected}`")));
@@ -126,13 +126,13 @@ fn format_status_ranges(status: &[(u16, u16)]) -> String {
 /// Checks that `body` is JSON and has the expected value at each JSON pointer.
 fn validate_json(body: &[u8], expected: &[(String, ExpectedJsonValue)]) -> Result<(), ProbeError> {
     let document: Value = serde_json::from_slice(body)
-        .map_err(|error| ProbeError::at_layer("body", format!("not JSON: {error}")))?;
+        .map_err(|error| ProbeError::at_layer("body", format!("invalid JSON: {error}")))?;
     for (pointer, expected) in expected {
         let Some(actual) = document.pointer(pointer) else {
-            return Err(ProbeError::at_layer("body", format!("no `{pointer}` in the JSON")));
+            return Err(ProbeError::at_layer("body", format!("`{pointer}` not found in the JSON response")));
         };
         if !expected.matches(actual) {
-            return Err(ProbeError::at_layer("body", format!("`{pointer}` is {actual}, not {expected}")));
+            return Err(ProbeError::at_layer("body", format!("`{pointer}` is {actual} (expected {expected})")));
         }
     }
     Ok(())

@@ -67,7 +67,7 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
                     let max_kib = self.max_bytes / 1024;
                     return Err(ProbeError::at_layer(
                         "body",
-                        format!("longer than {max_kib} KiB: not all of it is read"),
+                        format!("exceeds the size limit of {max_kib} KiB"),
                     ));
                 }
             }

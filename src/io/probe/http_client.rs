@@ -145,7 +145,7 @@ impl HttpOrigin {
         let stream = tls::handshake(stream, config, name.clone(), deadline, details).await?;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         if self.version == HttpVersion::Http2 && !is_http2 {
-            return Err(ProbeError::at_layer("tls", "the server does not choose HTTP/2"));
+            return Err(ProbeError::at_layer("tls", "server did not negotiate HTTP/2"));
         }
         self.start_http(stream, is_http2, deadline).await
     }
@@ -192,7 +192,7 @@ impl HttpConnection {
     ) -> Result<Response<Incoming>, ProbeError> {
         let request = self
             .build_request(request)
-            .map_err(|error| ProbeError::Local(format!("the request cannot be made: {error}").into()))?;
+            .map_err(|error| ProbeError::Local(format!("cannot build the HTTP request: {error}").into()))?;
         let exchange = async {
             let response = match &mut self.sender {
                 RequestSender::Http1(sender) => sender.send_request(request).await,
@@ -279,10 +279,10 @@ pub(super) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> 
         return ProbeError::from_target_io(layer, io);
     }
     if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
-        return ProbeError::at_layer(layer, "closed before the end of the answer");
+        return ProbeError::at_layer(layer, "connection closed before the response was complete");
     }
     if error.is_parse() {
-        return ProbeError::at_layer(layer, format!("not HTTP/1.1: {error}"));
+        return ProbeError::at_layer(layer, format!("invalid HTTP/1.1 response: {error}"));
     }
     match error.source() {
         Some(source) => ProbeError::at_layer(layer, format!("{error}: {source}")),

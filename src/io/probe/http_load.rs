@@ -57,11 +57,11 @@ pub(super) async fn collect_body_load(
             }
         };
         let to_detail =
-            |value: f64| load_detail(value / source.max).ok_or_else(|| format!("{value} is not a load"));
+            |value: f64| load_detail(value / source.max).ok_or_else(|| format!("invalid value {value}"));
         value.map(to_detail).transpose()
     });
     details.push(ProbeDetail::Warning(
-        load.as_ref().err().map(|reason| sanitize_line(&format!("no load: {reason}"))),
+        load.as_ref().err().map(|reason| sanitize_line(&format!("cannot read the node's load: {reason}"))),
     ));
     details.extend(load.ok().flatten());
 }
@@ -81,9 +81,9 @@ async fn read_metric(
         Some(Some(Err(ProbeError::Local(reason) | ProbeError::Unsent(reason)))) => {
             return Err(reason.to_string());
         }
-        Some(None) | None => return Err("the body arrived too late".into()),
+        Some(None) | None => return Err("timed out reading the response body".into()),
     };
-    extract_metric(&source.metric, bytes).ok_or_else(|| "it is not in the body".into())
+    extract_metric(&source.metric, bytes).ok_or_else(|| "metric not found in the response body".into())
 }
 
 /// Returns the counter's increase per second since `last`, and updates `last`. Returns `None` without a
@@ -240,7 +240,7 @@ mod tests {
         let sample = |value: f64, ms: u64| CounterSample { value, time: start + Duration::from_millis(ms) };
         let mut last = None;
         assert_eq!(update_rate(&mut last, sample(1000.0, 0)), None);
-        assert_eq!(update_rate(&mut last, sample(1200.0, 200)), None, "too close");
+        assert_eq!(update_rate(&mut last, sample(1200.0, 200)), None, "the samples are too close together");
         assert_eq!(update_rate(&mut last, sample(3000.0, 1000)), Some(2000.0));
         assert_eq!(update_rate(&mut last, sample(10.0, 2000)), None, "the counter was reset");
         assert_eq!(update_rate(&mut last, sample(110.0, 3000)), Some(100.0));

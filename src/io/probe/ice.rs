@@ -87,7 +87,7 @@ fn compute_integrity(preceding: &[u8], password: &str) -> Hmac<Sha1> {
     let mut message = preceding.to_vec();
     set_length(&mut message, 24);
     let mac = <Hmac<Sha1> as KeyInit>::new_from_slice(password.as_bytes());
-    let mut mac = mac.expect("HMAC takes keys of any length");
+    let mut mac = mac.expect("HMAC accepts keys of any length");
     mac.update(&message);
     mac
 }
@@ -116,7 +116,7 @@ fn validate_response(
                 return match compute_integrity(preceding, &remote.password).verify_slice(value) {
                     Ok(()) => Some(Ok(())),
                     Err(_) => {
-                        Some(Err("the response has a wrong MESSAGE-INTEGRITY: it does not come from the owner of the password".into()))
+                        Some(Err("invalid MESSAGE-INTEGRITY in the response (not signed with the ICE password)".into()))
                     }
                 };
             }
@@ -126,12 +126,12 @@ fn validate_response(
         rest = remainder.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     match (kind, error_code) {
-        (BINDING_SUCCESS, _) => Some(Err("the response has no MESSAGE-INTEGRITY".into())),
+        (BINDING_SUCCESS, _) => Some(Err("response has no MESSAGE-INTEGRITY".into())),
         (BINDING_ERROR, Some(([_, _, class, number], reason))) => {
             let code = u16::from(class & 7) * 100 + u16::from(*number);
-            Some(Err(format!("refused: {code} {}", String::from_utf8_lossy(reason))))
+            Some(Err(format!("connectivity check rejected: {code} {}", String::from_utf8_lossy(reason))))
         }
-        (BINDING_ERROR, None) => Some(Err("refused".into())),
+        (BINDING_ERROR, None) => Some(Err("connectivity check rejected".into())),
         _ => None,
     }
 }
@@ -195,7 +195,7 @@ mod tests {
             assert_ne!(
                 validate_with_password(&changed, "VOkJxbRl1RmTxUk/WvJxBt"),
                 Some(Ok(())),
-                "octet {offset}"
+                "byte {offset}"
             );
         }
         assert_eq!(validate_with_password(&RESPONSE[..79], "VOkJxbRl1RmTxUk/WvJxBt"), None);
@@ -206,7 +206,7 @@ mod tests {
         let mut message =
             [&BINDING_ERROR.to_be_bytes()[..], &[0, 0], &MAGIC_COOKIE, &RESPONSE[8..20]].concat();
         append_attribute(&mut message, ERROR_CODE, &[&[0, 0, 4, 1][..], b"Unauthorized"].concat());
-        assert_eq!(validate_with_password(&message, "p"), Some(Err("refused: 401 Unauthorized".into())));
+        assert_eq!(validate_with_password(&message, "p"), Some(Err("connectivity check rejected: 401 Unauthorized".into())));
     }
 
     proptest! {

@@ -68,14 +68,14 @@ pub(super) async fn probe_icmp(
     let request = build_echo_request(address.ip(), token);
     let send_result = deadline.wait(icmp_socket.socket.send_to(&request, destination)).await;
     let send_result =
-        send_result.ok_or_else(|| ProbeError::Local("the socket for echoes has no free buffer".into()))?;
+        send_result.ok_or_else(|| ProbeError::Local("ICMP socket send buffer is full".into()))?;
     send_result.map_err(|error| tcp::classify_socket_error(&error, destination))?;
     let mut sent = target_state.track_echo(check);
     let wait_for_reply = async {
         // The sender is dropped if the socket fails, which is a local error.
         (&mut pending_reply.reply_rx)
             .await
-            .map_err(|_| ProbeError::Local("the socket for echoes failed".into()))
+            .map_err(|_| ProbeError::Local("failed to read from the ICMP socket".into()))
     };
     match deadline.run_step(LAYER, wait_for_reply).await {
         Ok(()) => sent.mark_replied(),
@@ -89,7 +89,7 @@ pub(super) async fn probe_icmp(
     match (&check.loss, target_state.echo_loss_ratio(check)) {
         (Some(loss), Some(loss_ratio)) if loss_ratio > loss.max => {
             let percent = (loss_ratio * 100.0).round();
-            Err(ProbeError::at_layer(LAYER, format!("loss {percent} % of the last {}", loss.window)))
+            Err(ProbeError::at_layer(LAYER, format!("{percent}% packet loss over the last {} probes", loss.window)))
         }
         _ => Ok(()),
     }
@@ -160,10 +160,10 @@ impl Drop for PendingReply<'_> {
 /// Explains why an ICMP socket could not be opened, and what the operator can do about it.
 fn describe_open_error(error: &std::io::Error) -> String {
     match error.raw_os_error() {
-        Some(libc::EPERM | libc::EACCES) => "no permission to send echoes: widen the sysctl \
-             `net.ipv4.ping_group_range`, or give CAP_NET_RAW"
+        Some(libc::EPERM | libc::EACCES) => "no permission to open an ICMP socket; add the server's group to \
+             the `net.ipv4.ping_group_range` sysctl, or grant CAP_NET_RAW"
             .into(),
-        _ => format!("no socket for echoes: {error}"),
+        _ => format!("cannot open an ICMP socket: {error}"),
     }
 }
 

@@ -213,7 +213,7 @@ async fn dispatch_probe(
         CheckKind::Whip(whip) => whip::probe_whip(probe, whip, details).await,
         CheckKind::Grpc(grpc) => grpc::probe_grpc(probe, grpc, details).await,
         // A composite check has no targets of its own: they belong to the checks that it combines.
-        CheckKind::Composite(_) => Err(ProbeError::Local("this check probes nothing itself".into())),
+        CheckKind::Composite(_) => Err(ProbeError::Local("a composite health check cannot be probed directly".into())),
     };
     result.map(|()| deadline.elapsed())
 }
@@ -245,6 +245,6 @@ async fn probe_rtmp(
 fn random_bytes<const N: usize>() -> Result<[u8; N], ProbeError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes)
-        .map_err(|error| ProbeError::Local(format!("no random octets: {error}").into()))?;
+        .map_err(|error| ProbeError::Local(format!("cannot generate random bytes: {error}").into()))?;
     Ok(bytes)
 }

@@ -28,7 +28,7 @@ pub async fn lookup_parent_ds(
     let server_groups: Vec<&[SocketAddr]> =
         if nameservers.is_empty() { vec![resolvers] } else { nameservers.chunks(1).collect() };
     for servers in server_groups {
-        let resolver = build_resolver(servers).map_err(|error| format!("no resolver: {error}"))?;
+        let resolver = build_resolver(servers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
         let answer = resolver.lookup(zone.to_string().as_str(), RecordType::DS).await;
         let mut ds_records = Vec::new();
         match answer {
@@ -47,11 +47,11 @@ pub async fn lookup_parent_ds(
                     || nameservers.is_empty() && negative.soa.is_none() && negative.ns.is_none() => {}
             Err(NetError::Dns(DnsError::NoRecordsFound(_))) => {
                 return Err(format!(
-                    "{} has nothing of the parent zone of {zone}",
+                    "cannot look up the DS records of {zone}: {} returned no data for the parent zone",
                     describe_servers(servers)
                 ));
             }
-            Err(error) => return Err(format!("the DS records of {zone} cannot be looked up: {error}")),
+            Err(error) => return Err(format!("cannot look up the DS records of {zone}: {error}")),
         }
         match std::mem::take(&mut is_first) {
             true => parent.on_all_servers.clone_from(&ds_records),
@@ -75,7 +75,7 @@ fn is_ancestor_soa(soa: Option<&Record<SOA>>, zone: &Name) -> bool {
 /// Formats the servers that [`lookup_parent_ds`] queried, for error messages.
 fn describe_servers(servers: &[SocketAddr]) -> String {
     match servers {
-        [] => "the system's resolver".into(),
+        [] => "the system resolver".into(),
         servers => servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
     }
 }

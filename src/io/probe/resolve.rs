@@ -39,7 +39,7 @@ pub(super) struct TargetResolver(Mutex<Option<(Arc<[SocketAddr]>, TokioResolver)
 
 impl std::fmt::Debug for TargetResolver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Resolving")
+        f.write_str("TargetResolver")
     }
 }
 
@@ -60,7 +60,7 @@ impl TargetResolver {
             return Ok(resolver.clone());
         }
         let resolver = build_resolver(servers)
-            .map_err(|error| ProbeError::Local(format!("no resolver: {error}").into()))?;
+            .map_err(|error| ProbeError::Local(format!("cannot create a DNS resolver: {error}").into()))?;
         *cached = Some((Arc::clone(servers), resolver.clone()));
         Ok(resolver)
     }
@@ -91,10 +91,10 @@ impl TargetResolver {
         let Some(cached) = last_lookup() else {
             let reason = match lookup_result {
                 Some(Ok(Err(error))) => error.to_string(),
-                _ => format!("no answer {deadline}"),
+                _ => format!("no response {deadline}"),
             };
             return Err(ProbeError::Local(
-                format!("`{}` cannot be resolved: {reason}", hostname.name).into(),
+                format!("cannot resolve `{}`: {reason}", hostname.name).into(),
             ));
         };
         let addresses = cached.answer.map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
@@ -112,7 +112,7 @@ async fn refresh_lookup(
     cache: Arc<Mutex<Option<CachedLookup>>>,
 ) -> Result<(), NetError> {
     let name = hostname.name.to_string();
-    let no_address = || Arc::from(format!("`{name}` has no address"));
+    let no_address = || Arc::from(format!("`{name}` has no A or AAAA records"));
     let answer = match resolver.lookup_ip(&*name).await {
         Ok(ips) => {
             let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) =
@@ -120,7 +120,8 @@ async fn refresh_lookup(
             match (&allowed[..], denied.first()) {
                 ([], None) => Err(no_address()),
                 ([], Some(ip)) => Err(format!(
-                    "`{name}` resolves to {ip}, which is not public; add it to `networks` of `[dynamic]` to allow probes"
+                    "`{name}` resolves to non-public address {ip}; add the address to `networks` in \
+                     `[dynamic]` to allow probes"
                 )
                 .into()),
                 _ => Ok(prefer_routable(allowed)),
@@ -129,7 +130,7 @@ async fn refresh_lookup(
         Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => {
             Err(match u16::from(negative.response_code) {
                 0 => no_address(),
-                _ => format!("`{name}`: {}", negative.response_code).into(),
+                _ => format!("lookup of `{name}` failed ({})", negative.response_code).into(),
             })
         }
         Err(error) => return Err(error),

@@ -109,7 +109,7 @@ async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result
     stream.write_all(&c0_c1).await.map_err(to_error)?;
     let version = stream.read_u8().await.map_err(to_error)?;
     if version != VERSION {
-        return Err(ProbeError::at_layer("handshake", format!("S0 says version {version}, not {VERSION}")));
+        return Err(ProbeError::at_layer("handshake", format!("unsupported RTMP version {version} in S0 (expected {VERSION})")));
     }
     let mut s1_s2 = vec![0; 2 * HANDSHAKE_LEN];
     stream.read_exact(&mut s1_s2).await.map_err(to_error)?;
@@ -137,11 +137,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
                 }
             }
             if !self.receive_more(layer).await? {
-                let hint = if command_name == "connect" { ": is there such an application?" } else { "" };
-                return Err(ProbeError::at_layer(layer, format!("closed after `{command_name}`{hint}")));
+                let hint = if command_name == "connect" { "; check that the application exists" } else { "" };
+                return Err(ProbeError::at_layer(layer, format!("connection closed after `{command_name}`{hint}")));
             }
         }
-        Err(ProbeError::at_layer(layer, format!("64 KiB received, and no answer to `{command_name}`")))
+        Err(ProbeError::at_layer(layer, format!("no response to `{command_name}` after reading 64 KiB")))
     }
 
     /// Sends the encoded commands in `preamble`, followed by `createStream`. Returns the ID of the new
@@ -159,7 +159,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
             .run_step("application", self.call_command("createStream", transaction_id, &commands))
             .await?;
         parse_stream_id(&created)
-            .ok_or_else(|| ProbeError::at_layer("application", "`createStream` is answered without a stream"))
+            .ok_or_else(|| ProbeError::at_layer("application", "`createStream` response has no valid stream ID"))
     }
 
     /// Returns an error for the command `command_name` if `message` is its `_error`, or an `onStatus` with
@@ -316,7 +316,7 @@ fn rejection_error(
 ) -> ProbeError {
     let reason = find_string_property(values, "description").filter(|reason| !reason.is_empty());
     let reason = reason.or_else(|| find_string_property(values, "code")).unwrap_or_default();
-    ProbeError::at_layer(layer, format!("`{command_name}` refused: {}", secrets.redact_key(&reason)))
+    ProbeError::at_layer(layer, format!("`{command_name}` rejected: {}", secrets.redact_key(&reason)))
 }
 
 #[cfg(test)]
@@ -363,9 +363,9 @@ mod tests {
     fn error_includes_the_servers_reason() {
         let Some(Err(ProbeError::Target(cause))) = parse_result(&build_reply("_error", 1.0), "connect", 1.0)
         else {
-            panic!("no failure")
+            panic!("expected a target failure")
         };
-        assert_eq!(cause.to_string(), "application: `connect` refused: no such application");
+        assert_eq!(cause.to_string(), "application: `connect` rejected: no such application");
     }
 
     #[test]

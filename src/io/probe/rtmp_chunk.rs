@@ -125,7 +125,7 @@ impl ChunkDecoder {
         let too_long =
             |(length, kind)| length > MAX_MESSAGE_BYTES && !matches!(kind, AUDIO | VIDEO | AGGREGATE);
         if message.is_some_and(too_long) {
-            return Err("a message longer than 64 KiB");
+            return Err("RTMP message exceeds 64 KiB");
         }
         let size_bytes = basic_len + fields_len + if has_extended_timestamp { 4 } else { 0 };
         Ok((bytes.len() >= size_bytes).then_some(ChunkHeader {
@@ -141,7 +141,7 @@ impl ChunkDecoder {
         let existing = self.streams.iter().position(|stream| stream.id == header.stream_id);
         let index = match (existing, header.message) {
             (Some(index), _) => index,
-            (None, None) => return Err("a chunk that continues nothing"),
+            (None, None) => return Err("continuation chunk for an unknown chunk stream"),
             (None, Some(_)) if self.streams.len() == MAX_CHUNK_STREAMS => {
                 return Err("too many chunk streams");
             }
@@ -180,11 +180,11 @@ impl ChunkDecoder {
 /// Parses the payload of a Set Chunk Size message.
 fn parse_chunk_size(body: &[u8]) -> Result<usize, &'static str> {
     let size =
-        body.try_into().map(u32::from_be_bytes).map_err(|_| "a Set Chunk Size that is not four octets")?;
+        body.try_into().map(u32::from_be_bytes).map_err(|_| "invalid Set Chunk Size message (expected 4 bytes)")?;
     // At least 1; the top bit must be zero (§5.4.1).
     match size {
         1..=0x7FFF_FFFF => Ok(size as usize),
-        _ => Err("a chunk size of zero, or over 31 bits"),
+        _ => Err("invalid chunk size (zero or more than 31 bits)"),
     }
 }
 
@@ -327,13 +327,13 @@ mod tests {
         };
         assert_eq!(
             decode_error(&[3, 0, 0, 0, 0xFF, 0xFF, 0xFF, 20, 0, 0, 0, 0]),
-            "a message longer than 64 KiB"
+            "RTMP message exceeds 64 KiB"
         );
-        assert_eq!(decode_error(&[0xC3]), "a chunk that continues nothing");
-        assert_eq!(decode_error(&encode_message(2, 1, 0, &[0; 4])), "a chunk size of zero, or over 31 bits");
+        assert_eq!(decode_error(&[0xC3]), "continuation chunk for an unknown chunk stream");
+        assert_eq!(decode_error(&encode_message(2, 1, 0, &[0; 4])), "invalid chunk size (zero or more than 31 bits)");
         assert_eq!(
             decode_error(&encode_message(2, 1, 0, &[0xFF; 4])),
-            "a chunk size of zero, or over 31 bits"
+            "invalid chunk size (zero or more than 31 bits)"
         );
         let streams: Vec<u8> =
             (3..20).flat_map(|id| encode_message(id, 20, 0, &[0; 200])[..12 + 128].to_vec()).collect();

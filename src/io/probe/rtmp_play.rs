@@ -54,10 +54,10 @@ async fn request_and_await_media<S: AsyncRead + AsyncWrite + Unpin>(
             }
         }
         if !session.receive_more(LAYER).await? {
-            return Err(ProbeError::at_layer(LAYER, "closed after `play`"));
+            return Err(ProbeError::at_layer(LAYER, "connection closed after `play`"));
         }
     }
-    Err(ProbeError::at_layer(LAYER, "64 KiB received, and neither audio nor video"))
+    Err(ProbeError::at_layer(LAYER, "no audio or video after reading 64 KiB"))
 }
 
 /// Returns whether an RTMP message holds audio or video frames, based on its type and first bytes. Decoder

@@ -116,7 +116,7 @@ async fn confirm_without_ping<S: AsyncRead + AsyncWrite + Unpin + Send + 'static
 /// Returns the probe failure for an RTMP server that accepted the published test stream but did not read it
 /// by the deadline.
 fn stream_not_read_error(deadline: &ProbeDeadline) -> ProbeError {
-    ProbeError::at_layer(LAYER, format!("the stream started, and the server did not read it {deadline}"))
+    ProbeError::at_layer(LAYER, format!("server accepted the stream but did not read it {deadline}"))
 }
 
 /// Reads from a started stream until an expected message arrives. Treats a close as a rejection.
@@ -127,7 +127,7 @@ async fn expect_message<S: AsyncRead + AsyncWrite + Unpin>(
     match read_until(session, is_expected).await? {
         true => Ok(()),
         false => {
-            Err(ProbeError::at_layer(LAYER, "closed after `NetStream.Publish.Start`: is the key right?"))
+            Err(ProbeError::at_layer(LAYER, "connection closed after `NetStream.Publish.Start`; check the stream key"))
         }
     }
 }
@@ -162,7 +162,7 @@ async fn start_publishing<S: AsyncRead + AsyncWrite + Unpin>(
     {
         true => Ok(()),
         false => {
-            Err(ProbeError::at_layer(LAYER, "closed after `publish`: does the server let the probe publish?"))
+            Err(ProbeError::at_layer(LAYER, "connection closed after `publish`; check that the server allows the probe to publish"))
         }
     }
 }
@@ -199,7 +199,7 @@ async fn read_until<S: AsyncRead + AsyncWrite + Unpin>(
             return Ok(false);
         }
     }
-    Err(ProbeError::at_layer(LAYER, "64 KiB received, and no answer"))
+    Err(ProbeError::at_layer(LAYER, "no response after reading 64 KiB"))
 }
 
 /// Encodes the command `name` with the stream name as its only argument.

@@ -241,7 +241,7 @@ impl ProbeRunner {
             }
             // The result of a canceled probe is ignored. Any other error here is a bug in a probe and reveals
             // nothing about the target.
-            Err(error) => (error.id(), ProbeResult::Local("the probe crashed: a bug of steerdns".into())),
+            Err(error) => (error.id(), ProbeResult::Local("probe panicked; this is a bug in steerdns".into())),
         };
         if let Some(probe) = self.probe_by_task.remove(&task) {
             self.in_flight.remove(&probe);
@@ -318,7 +318,7 @@ impl ProbeRunner {
             return self.scheduler.complete_probe(probe, drilled.probe_result(), now, actions);
         }
         if self.in_flight.len() >= self.max_in_flight {
-            let message = format!("{} probes are already in flight", self.max_in_flight);
+            let message = format!("limit of {} concurrent probes reached", self.max_in_flight);
             return self.scheduler.complete_probe(probe, ProbeResult::Local(message.into()), now, actions);
         }
         let check_state = self.check_states.get(&spec.check.key).map(|(_, check_state)| check_state.clone());

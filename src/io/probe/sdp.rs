@@ -45,7 +45,7 @@ pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> Str
         "v=0\r\no=- 1 1 IN IP4 127.0.0.1\r\ns=-\r\nt=0 0\r\na=group:BUNDLE 0 1\r\na=msid-semantic:WMS *\r\n",
     );
     let mut add_media = |media: &str, mid: u32, codec: &str, source: &str| {
-        write!(text, "{media}\r\n{transport}a=mid:{mid}\r\n{codec}{source}").expect("a String takes all");
+        write!(text, "{media}\r\n{transport}a=mid:{mid}\r\n{codec}{source}").expect("writing to a String cannot fail");
     };
     let opus = "a=rtpmap:111 opus/48000/2\r\na=fmtp:111 minptime=10;useinbandfec=1\r\n";
     add_media("m=audio 9 UDP/TLS/RTP/SAVPF 111", 0, opus, &source(1001, "audio"));
@@ -58,7 +58,7 @@ pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> Str
 /// Parses the ICE candidates and the first ICE credentials in a WebRTC SDP answer. All media are bundled, so
 /// one set of credentials is enough.
 pub(super) fn parse_answer(text: &[u8]) -> Result<SdpAnswer, &'static str> {
-    let text = str::from_utf8(text).map_err(|_| "the answer is not UTF-8")?;
+    let text = str::from_utf8(text).map_err(|_| "SDP answer is not valid UTF-8")?;
     let (mut ufrag, mut password, mut candidates) = (None, None, Vec::new());
     for line in text.lines() {
         let Some((name, value)) = line.strip_prefix("a=").and_then(|line| line.split_once(':')) else {
@@ -72,8 +72,8 @@ pub(super) fn parse_answer(text: &[u8]) -> Result<SdpAnswer, &'static str> {
         }
     }
     let has_valid_len = |credential: &&str| (1..=MAX_CREDENTIAL_LEN).contains(&credential.len());
-    let ufrag = ufrag.filter(has_valid_len).ok_or("the answer has no ice-ufrag")?.to_owned();
-    let password = password.filter(has_valid_len).ok_or("the answer has no ice-pwd")?.to_owned();
+    let ufrag = ufrag.filter(has_valid_len).ok_or("SDP answer has no valid ice-ufrag")?.to_owned();
+    let password = password.filter(has_valid_len).ok_or("SDP answer has no valid ice-pwd")?.to_owned();
     Ok(SdpAnswer { credentials: IceCredentials { ufrag, password }, candidates })
 }
 
@@ -108,9 +108,9 @@ mod tests {
 
     #[test]
     fn an_answer_without_credentials_is_an_error() {
-        assert_eq!(parse_answer(b"v=0\r\n"), Err("the answer has no ice-ufrag"));
-        assert_eq!(parse_answer(b"a=ice-ufrag:a\r\na=ice-pwd:\r\n"), Err("the answer has no ice-pwd"));
-        assert_eq!(parse_answer(&[0xFF]), Err("the answer is not UTF-8"));
+        assert_eq!(parse_answer(b"v=0\r\n"), Err("SDP answer has no valid ice-ufrag"));
+        assert_eq!(parse_answer(b"a=ice-ufrag:a\r\na=ice-pwd:\r\n"), Err("SDP answer has no valid ice-pwd"));
+        assert_eq!(parse_answer(&[0xFF]), Err("SDP answer is not valid UTF-8"));
     }
 
     #[test]

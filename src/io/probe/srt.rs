@@ -62,34 +62,34 @@ const SID: u16 = 5;
 
 /// Names of rejection codes (libsrt's access control). Other codes are reported by number.
 const REJECTION_REASONS: [(u32, &str); 28] = [
-    (1000, "unknown"),
-    (1001, "system"),
-    (1002, "by the application"),
-    (1003, "no resources"),
-    (1004, "rogue"),
+    (1000, "unknown reason"),
+    (1001, "system error"),
+    (1002, "denied by the application"),
+    (1003, "out of resources"),
+    (1004, "invalid handshake data"),
     (1005, "backlog full"),
     (1006, "internal error"),
-    (1007, "closing"),
-    (1008, "version"),
-    (1009, "cookie"),
+    (1007, "socket is closing"),
+    (1008, "incompatible version"),
+    (1009, "cookie collision"),
     (1010, "wrong passphrase"),
-    (1011, "a passphrase on one side alone"),
-    (1012, "message API"),
-    (1013, "congestion control"),
-    (1014, "packet filter"),
-    (1015, "group"),
+    (1011, "passphrase set on only one side"),
+    (1012, "message API mismatch"),
+    (1013, "congestion control mismatch"),
+    (1014, "packet filter mismatch"),
+    (1015, "group settings mismatch"),
     (1016, "timeout"),
-    (1017, "cipher"),
+    (1017, "cipher mode mismatch"),
     (2400, "bad request"),
     (2401, "unauthorized"),
-    (2402, "overload"),
+    (2402, "overloaded"),
     (2403, "forbidden"),
     (2404, "not found"),
     (2405, "mode not supported"),
     (2409, "conflict"),
     (2423, "locked"),
     (2500, "internal server error"),
-    (2503, "down"),
+    (2503, "service unavailable"),
 ];
 
 /// A handshake packet from the listener.
@@ -130,7 +130,10 @@ pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Res
         != (5, SRT_MAGIC, INDUCTION)
     {
         let HandshakeReply { version, extension_field, .. } = induction_reply;
-        let message = format!("version {version} with {extension_field:#06x}, not 5 with {SRT_MAGIC:#06x}");
+        let message = format!(
+            "expected version 5 with magic {SRT_MAGIC:#06x}, \
+             got version {version} with {extension_field:#06x}"
+        );
         return Err(ProbeError::at_layer("handshake", message));
     }
     let streamid = match (&check.publish, &check.streamid) {
@@ -180,7 +183,7 @@ pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Res
         }
         CONCLUSION => Ok(()),
         REJECTION_BASE..CONCLUSION => evaluate_rejection(conclusion_reply.kind, check),
-        kind => Err(ProbeError::at_layer("stream", format!("a handshake of type {kind}, not a conclusion"))),
+        kind => Err(ProbeError::at_layer("stream", format!("expected a conclusion, got handshake type {kind}"))),
     }
 }
 
@@ -229,7 +232,7 @@ fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
         SrtRejectPolicy::Pass | SrtRejectPolicy::Fail => {
             let reason = REJECTION_REASONS.iter().find(|(known, _)| *known == code);
             let reason = reason.map_or(String::new(), |(_, name)| format!(" ({name})"));
-            Err(ProbeError::at_layer("stream", format!("rejected: {code}{reason}")))
+            Err(ProbeError::at_layer("stream", format!("rejected with code {code}{reason}")))
         }
     }
 }
@@ -359,7 +362,7 @@ mod tests {
         };
         assert_eq!(bytes.len(), HANDSHAKE_LEN);
         assert_eq!(parse_handshake(&addressed, 9), Some(reply));
-        assert_eq!(parse_handshake(&addressed, 8), None, "it is for another");
+        assert_eq!(parse_handshake(&addressed, 8), None, "the packet is for another socket");
     }
 
     #[test]
@@ -375,14 +378,14 @@ mod tests {
         assert!(evaluate_rejection(1011, &check(SrtRejectPolicy::Pass)).is_ok());
         assert!(
             evaluate_rejection(BACKLOG_FULL, &check(SrtRejectPolicy::Pass)).is_err(),
-            "the program accepts no callers"
+            "the application has stopped accepting callers"
         );
         let cause = |code| match evaluate_rejection(code, &check(SrtRejectPolicy::Fail)) {
             Err(ProbeError::Target(cause)) => cause.to_string(),
             other => panic!("{other:?}"),
         };
-        assert_eq!(cause(1011), "stream: rejected: 1011 (a passphrase on one side alone)");
-        assert_eq!(cause(3000), "stream: rejected: 3000");
+        assert_eq!(cause(1011), "stream: rejected with code 1011 (passphrase set on only one side)");
+        assert_eq!(cause(3000), "stream: rejected with code 3000");
     }
 
     proptest! {

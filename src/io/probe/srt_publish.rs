@@ -92,7 +92,7 @@ impl SrtSender<'_> {
         let not_read_error = || {
             ProbeError::at_layer(
                 LAYER,
-                format!("the stream was accepted, and the server did not read it {deadline}"),
+                format!("server accepted the stream but did not read it {deadline}"),
             )
         };
         let mut index = 1;
@@ -184,5 +184,5 @@ impl SrtSender<'_> {
 
 /// Returns the probe failure for an SRT server that accepted the connection and then shut it down.
 fn shutdown_error() -> ProbeError {
-    ProbeError::at_layer(LAYER, "accepted, then shut down: does the server let the probe publish?")
+    ProbeError::at_layer(LAYER, "server accepted the stream, then shut it down; check that the server allows the probe to publish")
 }

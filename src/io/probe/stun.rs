@@ -42,13 +42,13 @@ fn validate_response(bytes: &[u8], transaction_id: &StunTransactionId) -> Option
         return None;
     }
     let Some(attributes) = rest.get(..length) else {
-        return Some(Err(ProbeError::at_layer(LAYER, "the response is truncated")));
+        return Some(Err(ProbeError::at_layer(LAYER, "truncated response")));
     };
     Some(match kind {
         BINDING_SUCCESS => match find_attribute(attributes, XOR_MAPPED_ADDRESS) {
             Some(value) if is_valid_address(value) => Ok(()),
-            Some(_) => Err(ProbeError::at_layer(LAYER, "the response has an invalid address")),
-            None => Err(ProbeError::at_layer(LAYER, "the response has no address")),
+            Some(_) => Err(ProbeError::at_layer(LAYER, "response has an invalid XOR-MAPPED-ADDRESS")),
+            None => Err(ProbeError::at_layer(LAYER, "response has no XOR-MAPPED-ADDRESS")),
         },
         _ => Err(ProbeError::at_layer(LAYER, format_error_code(find_attribute(attributes, ERROR_CODE)))),
     })
@@ -80,7 +80,7 @@ fn format_error_code(value: Option<&[u8]>) -> String {
             let code = u16::from(class & 7) * 100 + u16::from(*number);
             format!("error {code} {}", String::from_utf8_lossy(reason)).trim_end().into()
         }
-        _ => "an error response without a code".into(),
+        _ => "error response without an error code".into(),
     }
 }
 
@@ -127,19 +127,19 @@ mod tests {
         );
         assert_eq!(
             validate_to_string(&build_response(BINDING_ERROR, &[])),
-            "binding: an error response without a code"
+            "binding: error response without an error code"
         );
         assert_eq!(
             validate_to_string(&build_response(BINDING_SUCCESS, &[])),
-            "binding: the response has no address"
+            "binding: response has no XOR-MAPPED-ADDRESS"
         );
         let short = [0, 0x20, 0, 4, 0, 1, 2, 3];
         assert_eq!(
             validate_to_string(&build_response(BINDING_SUCCESS, &short)),
-            "binding: the response has an invalid address"
+            "binding: response has an invalid XOR-MAPPED-ADDRESS"
         );
         let truncated = build_response(BINDING_SUCCESS, &short);
-        assert_eq!(validate_to_string(&truncated[..24]), "binding: the response is truncated");
+        assert_eq!(validate_to_string(&truncated[..24]), "binding: truncated response");
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
             validate_response(&build_response(BINDING_REQUEST, &[]), &TRANSACTION_ID).is_none(),
             "a request"
         );
-        assert!(validate_response(&[0; 20], &TRANSACTION_ID).is_none(), "no STUN");
+        assert!(validate_response(&[0; 20], &TRANSACTION_ID).is_none(), "not STUN");
     }
 
     proptest! {

@@ -56,7 +56,7 @@ pub(super) fn choose_server_name(
     let Some(name) = tls_check.sni.as_deref().or(host).map(strip_port) else {
         return Ok(ServerName::from(address));
     };
-    let to_error = |_| ProbeError::Local(format!("`{name}` is not a valid server name for TLS").into());
+    let to_error = |_| ProbeError::Local(format!("invalid TLS server name `{name}`").into());
     ServerName::try_from(name.to_owned()).map_err(to_error)
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn probe_tls(
     match has_alpn || protocols.is_empty() {
         true => Ok(()),
         false => {
-            Err(ProbeError::at_layer("tls", format!("the server chooses none of {}", protocols.join(", "))))
+            Err(ProbeError::at_layer("tls", format!("server did not select an ALPN protocol (offered {})", protocols.join(", "))))
         }
     }
 }

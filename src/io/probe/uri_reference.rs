@@ -11,7 +11,7 @@ use steerdns_core::base::uri;
 
 /// Maximum length of a requested path.
 const MAX_PATH_BYTES: usize = 4096;
-const INVALID_URI: &str = "not a valid URI";
+const INVALID_URI: &str = "invalid URI";
 
 /// The server from which a document was fetched.
 pub(super) struct DocumentOrigin<'s> {
@@ -41,14 +41,14 @@ pub(super) fn resolve_uri(
     // Percent-encode first, because `Url` only accepts UTF-8 and servers also send legacy encodings.
     let url = host_url.join(&uri::encode_target(reference.trim_ascii())).map_err(|_| INVALID_URI)?;
     if url.scheme() != origin.scheme {
-        return Err("it has another scheme, which is not probed");
+        return Err("URI uses a different scheme");
     }
     // In a redirect, nginx combines the name in the Host header with the port that it listens on.
     let base_urls = [&host_url, &address_url];
     let is_same_origin = base_urls.iter().any(|base_url| base_url.host() == url.host())
         && base_urls.iter().any(|base_url| base_url.port_or_known_default() == url.port_or_known_default());
     if !is_same_origin {
-        return Err("it lies at another host, which is not probed");
+        return Err("URI points to a different host or port");
     }
     let path = &url[Position::BeforePath..Position::AfterQuery];
     if path.len() <= MAX_PATH_BYTES { Ok(path.into()) } else { Err(INVALID_URI) }
@@ -152,13 +152,13 @@ mod tests {
         {
             assert_eq!(
                 resolve_against("/b", reference),
-                Err("it lies at another host, which is not probed"),
+                Err("URI points to a different host or port"),
                 "{reference}"
             );
         }
-        assert_eq!(resolve_against("/b", "https://a/x"), Err("it has another scheme, which is not probed"));
+        assert_eq!(resolve_against("/b", "https://a/x"), Err("URI uses a different scheme"));
         for reference in ["http://[a/x", &"x".repeat(5000)] {
-            assert_eq!(resolve_against("/b", reference), Err("not a valid URI"), "{reference}");
+            assert_eq!(resolve_against("/b", reference), Err("invalid URI"), "{reference}");
         }
     }
 

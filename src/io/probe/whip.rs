@@ -86,14 +86,14 @@ async fn probe_session(
     if response.status() != StatusCode::CREATED {
         return Err(ProbeError::at_layer(
             "status",
-            format!("{} for `{}`, not 201", response.status().as_u16(), check.resource.path),
+            format!("{} for `{}` (expected 201)", response.status().as_u16(), check.resource.path),
         ));
     }
     let location = response.headers().get(LOCATION);
     let location = location
-        .ok_or_else(|| ProbeError::at_layer("header", "no `location`: the session cannot be ended"))?;
+        .ok_or_else(|| ProbeError::at_layer("header", "missing `Location`, which is required to end the session"))?;
     let path = origin.resolve_uri(location.as_bytes(), &check.resource.path).map_err(|reason| {
-        ProbeError::at_layer("header", format!("`location` is `{}`: {reason}", uri::encode_target(location)))
+        ProbeError::at_layer("header", format!("cannot use `Location` value `{}`: {reason}", uri::encode_target(location)))
     })?;
     // From here on, the session is always ended.
     let _session = WhipSessionGuard { origin: origin.clone(), path, headers };
@@ -115,7 +115,7 @@ fn select_candidate(candidates: &[SocketAddr], target_ips: [IpAddr; 2]) -> Resul
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
         ProbeError::at_layer(
             "ice",
-            format!("no UDP candidate at {}; the answer has: {others}", target_ips[0]),
+            format!("SDP answer has no UDP candidate for {} (candidates: {others})", target_ips[0]),
         )
     })
 }

@@ -29,10 +29,10 @@ fn pool_fails_only_if_it_was_up_and_only_because_of_verdicts() {
         let (tracker, _) = tracker_after(states, start);
         tracker.failed_at(&sin_pool()).map(|time| (time - start).as_secs())
     };
-    assert_eq!(failed(&[Enough, TooFew, Enough, TooFew]), Some(2), "since the first failure");
-    assert_eq!(failed(&[Unknown, TooFew]), None, "at a start");
+    assert_eq!(failed(&[Enough, TooFew, Enough, TooFew]), Some(2), "the time of the first failure is kept");
+    assert_eq!(failed(&[Unknown, TooFew]), None, "a pool that is down at startup has not failed");
     assert_eq!(failed(&[Enough, Unknown, TooFew]), Some(3));
-    assert_eq!(failed(&[Enough, Withdrawn, TooFew]), None, "an operator had moved the clients already");
+    assert_eq!(failed(&[Enough, Withdrawn, TooFew]), None, "an override had already removed the pool from rotation");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn failure_seen_only_by_an_isolated_nameserver_is_discarded() {
         sync_fleet(&mut fleet, &mut now, 1);
         fleet[0].update_pool(&sin_pool(), PoolSufficiency::TooFew, now);
         sync_fleet(&mut fleet, &mut now, 20);
-        assert!(failed_flags(&fleet)[0], "it is down there still");
+        assert!(failed_flags(&fleet)[0], "the pool is still down on the isolated nameserver");
         fleet[0].update_pool(&sin_pool(), PoolSufficiency::Enough, now);
         sync_fleet(&mut fleet, &mut now, 1);
         assert_eq!(failed_flags(&fleet), vec![false; count]);

@@ -32,7 +32,8 @@ impl NodeSelector {
             match (1..=63).contains(&part.len()) && part.bytes().all(is_allowed) {
                 true => Ok(Box::from(part)),
                 false => Err(format!(
-                    "`{}` is not a node selector: write `cluster`, `cluster/node` or `region:name`, with `*` for any characters",
+                    "invalid node selector `{}`: expected `cluster`, `cluster/node` or `region:name` \
+                     (`*` matches any characters)",
                     text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect::<String>()
                 )),
             }
@@ -186,7 +187,7 @@ mod tests {
         assert_eq!(counts, [3, 1, 3, 3, 1, 2, 0, 0]);
         for invalid in ["", "/", "sin/", "a b", "region:", "sin/a/b", "\x1b[2J", &"x".repeat(64)] {
             let error = NodeSelector::parse(invalid).unwrap_err();
-            assert!(error.contains("is not a node selector") && !error.contains('\x1b'), "{error}");
+            assert!(error.contains("invalid node selector") && !error.contains('\x1b'), "{error}");
         }
     }
 

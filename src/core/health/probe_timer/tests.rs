@@ -154,7 +154,7 @@ fn server_that_always_stalls_still_learns_that_a_target_became_slower() {
 fn unresponsive_target_is_down_1550_ms_after_the_first_failed_probe_starts() {
     let mut fixture = TimerFixture::with_healthy_target(make_check(1000, 2500, 5));
     let probes = [0, 200, 400, 600, 800].map(|ms| fixture.tick_at(ms)[0]);
-    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else { panic!("no doubt") };
+    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else { panic!("expected a suspect target") };
     assert_eq!(until, fixture.instant_at(1550));
     for (probe, ms) in probes.into_iter().zip([750, 950, 1150, 1350, 1550]) {
         assert_eq!(fixture.raw_verdict_name(), "suspect");
@@ -229,7 +229,7 @@ fn fail_intermittently(
 fn five_failed_regular_probes_mark_a_target_down_even_if_reprobes_succeed() {
     let mut fixture = TimerFixture::with_healthy_target(check_with_hold_down());
     assert_eq!(fail_intermittently(&mut fixture, 0..20, &connect_failure()), Some(4));
-    assert_eq!(fixture.raw_verdict_name(), "up", "by failures in a row alone");
+    assert_eq!(fixture.raw_verdict_name(), "up", "the raw verdict counts only consecutive failures");
     let held = fixture.timer.tracker().dated_verdict();
     let cause = held.cause.unwrap().to_string();
     assert!(cause.starts_with("partly: 5 of the last "), "{cause}");
@@ -251,7 +251,7 @@ fn packet_loss_marks_a_target_down_only_if_it_affects_most_probes() {
         fixture.complete_at(regular, connect_failure(), second * 1000 + 750);
         fixture.timer.tracker().verdict() == Verdict::Down
     });
-    assert_eq!(down, Some(12), "after twelve of them");
+    assert_eq!(down, Some(12), "down after 12 lost probes");
 }
 
 #[test]
@@ -289,10 +289,10 @@ fn without_budget_the_regular_probes_decide() {
     fixture.tick_at(0);
     assert!(fixture.budget.try_reserve(MAX_REPROBE_BURST, fixture.instant_at(199)));
     assert_eq!(fixture.tick_at(200), NO_PROBES);
-    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else { panic!("no doubt") };
+    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else { panic!("expected a suspect target") };
     assert_eq!(until, fixture.instant_at(4750));
     assert_eq!(fixture.next_wakeup_ms(), 400);
-    assert_eq!(fixture.tick_at(400).len(), 1, "the budget has filled again");
+    assert_eq!(fixture.tick_at(400).len(), 1, "the budget has refilled");
 }
 
 #[test]

@@ -167,7 +167,7 @@ fn one_or_two_lost_probes_are_ignored_but_many_count() {
     let many = with_loss(170, 17);
     assert!((0.08..0.1).contains(&many.loss), "{many:?}");
     assert!((40.0..90.0).contains(&many.rise_ms), "{many:?}");
-    assert_eq!(many.time_ms, 10.0, "the median does not see it");
+    assert_eq!(many.time_ms, 10.0, "loss does not affect the median");
 }
 
 #[test]
@@ -305,6 +305,6 @@ fn restart_during_a_slow_period_keeps_the_old_baseline() {
     assert_eq!(
         increases_ms(&restart_with(&later(25))),
         [Some(0), Some(0), Some(0)],
-        "too old to say what is usual"
+        "the stored baselines have expired"
     );
 }

@@ -180,7 +180,7 @@ impl ProbeScheduler {
             if is_canary {
                 self.canaries.push(serial);
             }
-            let scheduled = self.targets.get_mut(&serial).expect("it stays, or has just begun");
+            let scheduled = self.targets.get_mut(&serial).expect("the target was retained or just added");
             scheduled.timer.update_check(&entry.spec.key, entry.spec.check.clone(), now);
             scheduled.timer.tracker_mut().set_withdrawn(entry.is_withdrawn);
             (scheduled.spec, scheduled.reported) = (entry.spec.clone(), entry.status.clone());

@@ -92,14 +92,14 @@ fn a_reload_does_not_restart_the_probes_of_targets_that_stay() {
     // One target is renamed, and one gets a different kind of check.
     let (renamed, other) = (tcp_spec("edge-1", "192.0.2.1"), make_spec("c", "192.0.2.3", CheckKind::Stun, 1));
     scheduler.set_targets(&make_list(&[b, renamed.clone(), other], now), later, &mut actions);
-    assert!(matches!(actions[..], [SchedulerAction::Cancel(_)]), "the one that is probed for something else");
+    assert!(matches!(actions[..], [SchedulerAction::Cancel(_)]), "only the probe of the target whose check changed is canceled");
     actions.clear();
     for probe in in_flight {
         scheduler.complete_probe(probe, SUCCESS, later, &mut actions);
     }
     let reports: Vec<_> =
         actions.iter().filter(|action| matches!(action, SchedulerAction::Report(_))).collect();
-    assert_eq!(reports.len(), 2, "the outcome of a withdrawn probe is ignored");
+    assert_eq!(reports.len(), 2, "the result of a canceled probe is ignored");
     assert_eq!(scheduler.tracker(&renamed).unwrap().verdict(), Verdict::Up);
 }
 
@@ -121,7 +121,7 @@ fn new_target_starts_from_the_publishers_status() {
     let entry = ProbeListEntry { spec: spec.clone(), status, is_withdrawn: false };
     let mut scheduler = ProbeScheduler::new(now);
     scheduler.set_targets(&ProbeList { targets: vec![entry], ..ProbeList::default() }, now, &mut Vec::new());
-    assert!(scheduler.take_report(now).is_none(), "the publisher knows it already");
+    assert!(scheduler.take_report(now).is_none(), "the publisher already has this status");
     assert_eq!(scheduler.tracker(&spec).unwrap().verdict(), Verdict::Down);
 }
 
@@ -143,7 +143,7 @@ fn failure_is_reported_with_its_detection_times() {
         detected_at: replay.instant_at(3),
     };
     assert_eq!(report.verdict_changes[2].failure, Some(failure));
-    assert_eq!(report.statuses.len(), 1, "what is held now is replay once");
+    assert_eq!(report.statuses.len(), 1, "the current status is reported once");
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn cleared_suspicion_does_not_reset_the_up_time() {
     let up = fixture.0.dated_verdict().since;
     assert_eq!(fixture.apply_result(ProbeResult::Late), "suspect");
     assert_eq!(fixture.0.dated_verdict().since, fixture.1);
-    assert_eq!(fixture.0.dated_verdict().cause.as_ref().unwrap().to_string(), "late: no answer after 200 ms");
+    assert_eq!(fixture.0.dated_verdict().cause.as_ref().unwrap().to_string(), "late: no response after 200 ms");
     fixture.apply_result(SUCCESS);
     assert_eq!(fixture.0.dated_verdict().since, up);
 }
@@ -178,7 +178,7 @@ fn recovery_from_a_local_fault_has_no_slow_start() {
     assert_eq!(fixture.apply_result(SUCCESS), "up");
     assert_eq!(fixture.0.recovered_at(), None);
     assert_eq!(fixture.apply_result(connect_failure("refused")), "down");
-    assert_eq!(fixture.apply_result(SUCCESS), "up", "its first own fall is no relapse");
+    assert_eq!(fixture.apply_result(SUCCESS), "up", "the first real failure is not a flap");
     assert!(fixture.0.recovered_at().is_some());
 }
 
@@ -197,13 +197,13 @@ fn held_target_can_pass_probes_and_another_failure_does_not_extend_the_hold_down
     assert_eq!(
         (fixture.apply_result(connect_failure("refused")), fixture.0.is_passing()),
         ("down", true),
-        "one failure is a doubt"
+        "one failure only makes the target suspect"
     );
     assert_eq!((fixture.apply_result(connect_failure("refused")), fixture.0.is_passing()), ("down", false));
     assert_eq!(fixture.0.flap_state(), (1, Some(held_until)));
     while fixture.apply_result(SUCCESS) != "up" {}
     assert_eq!(fixture.1, held_until);
-    assert!(fixture.0.recovered_at().unwrap() < held_until, "its slow start began when it answered again");
+    assert!(fixture.0.recovered_at().unwrap() < held_until, "slow start began when probes succeeded again");
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn failure_of_a_withdrawn_node_is_not_a_flap() {
         fixture.0.set_withdrawn(true);
         assert_eq!(fixture.apply_result(connect_failure("refused")), "down");
         fixture.0.set_withdrawn(false);
-        assert_eq!(fixture.apply_result(SUCCESS), "up", "at once, each time");
+        assert_eq!(fixture.apply_result(SUCCESS), "up", "the target recovers immediately each time");
     }
 }
 
@@ -234,7 +234,7 @@ fn expired_suspicion_keeps_the_failure_count() {
     assert_eq!(
         fixture.apply_result(connect_failure("refused")),
         "suspect",
-        "a success between makes them count anew"
+        "a success resets the failure count"
     );
 }
 
@@ -246,10 +246,10 @@ fn failure_during_a_drill_is_not_a_flap() {
     let drill = || ProbeResult::Failed(FailureCause::new(DRILL_LAYER, "a drill"));
     for _ in 0..3 {
         assert_eq!(fixture.apply_result(drill()), "down");
-        assert_eq!(fixture.apply_result(SUCCESS), "up", "at once, each time");
+        assert_eq!(fixture.apply_result(SUCCESS), "up", "the target recovers immediately each time");
     }
-    assert_eq!(fail_and_recover(&mut fixture, 5), 1, "the first fall of its own is no relapse");
-    assert_eq!(fail_and_recover(&mut fixture, 5), 100, "but the second one is");
+    assert_eq!(fail_and_recover(&mut fixture, 5), 1, "the first real failure is not a flap");
+    assert_eq!(fail_and_recover(&mut fixture, 5), 100, "the second real failure is a flap");
 }
 
 #[test]
@@ -261,10 +261,10 @@ fn drill_during_hold_down_does_not_exempt_a_later_flap() {
     fixture.apply_result(connect_failure("refused"));
     let drill = ProbeResult::Failed(FailureCause::new(DRILL_LAYER, "a drill"));
     for result in [SUCCESS, drill, SUCCESS, connect_failure("refused")] {
-        assert_eq!(fixture.apply_result(result), "down", "the hold of the first relapse lasts");
+        assert_eq!(fixture.apply_result(result), "down", "the first flap's hold-down is still in effect");
     }
     while fixture.apply_result(SUCCESS) != "up" {}
-    assert_eq!(fail_and_recover(&mut fixture, 5), 200, "the second relapse");
+    assert_eq!(fail_and_recover(&mut fixture, 5), 200, "the second flap doubles the hold-down");
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn status_survives_renaming_a_target() {
         ["192.0.2.2", "192.0.2.0", "192.0.2.9"].map(|address| make_target("edge-1", address, 0, &renamed));
     let table = old.rebuild_for_targets(targets.to_vec(), now);
     assert_eq!(verdict_names(&table), ["down", "up", "unknown"]);
-    assert_eq!(table.find_target(&old.target(TargetId(0)).spec), None, "no target has this name any more");
+    assert_eq!(table.find_target(&old.target(TargetId(0)).spec), None, "the old key no longer exists");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn only_changed_details_are_reported() {
     let spec = table.target(TargetId(1)).spec.clone();
     let mut record = |detail: ProbeDetail| table.record_detail(&spec, &detail, now);
     assert_eq!(record(ProbeDetail::Load { used: 0.501 }), Some((TargetId(1), CertificateChange::Other)));
-    assert_eq!(record(ProbeDetail::Load { used: 0.499 }), None, "the same hundredth");
+    assert_eq!(record(ProbeDetail::Load { used: 0.499 }), None, "the load rounds to the same percentage");
     assert_eq!(record(ProbeDetail::Load { used: 0.52 }), Some((TargetId(1), CertificateChange::Other)));
     assert_eq!(record(ProbeDetail::Drain(false)), None);
     assert_eq!(record(ProbeDetail::Drain(true)), Some((TargetId(1), CertificateChange::Other)));
@@ -165,7 +165,7 @@ fn verdicts_are_restored_with_age_and_cause_even_after_renaming() {
     for (age, expected) in [(690, "up"), (691, "unknown")] {
         let mut new = make_table(start);
         new.restore_verdicts(&old.to_stored(at(age)), start);
-        assert_eq!(verdict_names(&new)[0], expected, "observed over ten minutes ago");
+        assert_eq!(verdict_names(&new)[0], expected, "a stored verdict expires after ten minutes");
     }
 }
 
