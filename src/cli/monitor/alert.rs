@@ -15,7 +15,7 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::load;
 use steerdns_io::notifier::{NotifyDestination, deliver_notification};
 
-/// Tests whether alerts arrive.
+/// Test alert delivery
 #[derive(Debug, clap::Args)]
 pub(crate) struct AlertArgs {
     #[command(subcommand)]
@@ -27,14 +27,14 @@ enum AlertSubcommand {
     Test(AlertTestArgs),
 }
 
-/// Sends a test alert and its resolution to each receiver in steerdns.toml, whatever alerts it selects, and prints the outcome. The
-/// exit status is 1 if a receiver rejected one. No server needs to run.
+/// Send a test alert and a resolved notification to each receiver in steerdns.toml, ignoring alert filters,
+/// and print the results. Exits with status 1 if any delivery fails. Does not require a running server.
 #[derive(Debug, clap::Args)]
 struct AlertTestArgs {
-    /// Test this receiver alone
+    /// Test only this receiver
     #[arg(value_name = "RECEIVER")]
     receiver: Option<String>,
-    /// Output format; `json`: one object a line
+    /// Output format; `json` prints one object per line
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
     #[command(flatten)]
@@ -64,14 +64,17 @@ impl AlertTestArgs {
         let receivers: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
         let names: Vec<&str> = receivers.iter().map(|receiver| &*receiver.name).collect();
         if receivers.is_empty() {
-            return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
+            return Err(format!(
+                "no alert receivers are configured in `{}`; add an `[alert.to.NAME]` table",
+                config.display()
+            ));
         }
         if let Some(name) = self.receiver.as_deref().filter(|name| !names.contains(name)) {
             let hint = closest_match(name, names.iter().copied()).map_or_else(
-                || format!("there is {}", format_list(&names, "and")),
-                |closest| format!("there is `{closest}`"),
+                || format!("configured receivers: {}", format_list(&names, "and")),
+                |closest| format!("did you mean `{closest}`?"),
             );
-            return Err(format!("no receiver is called `{name}` ({hint})"));
+            return Err(format!("unknown receiver `{name}` ({hint})"));
         }
         let mut all_accepted = true;
         for receiver in receivers
@@ -92,8 +95,10 @@ impl AlertTestArgs {
 /// else which message failed and why.
 pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'static str, String)> {
     let count = if notifier.receiver.send_resolved { 2 } else { 1 };
-    for (notification, label) in
-        message::test_notifications(unix_now()).iter().zip(["the test alert", "its resolution"]).take(count)
+    for (notification, label) in message::test_notifications(unix_now())
+        .iter()
+        .zip(["the test alert", "the resolved notification"])
+        .take(count)
     {
         if let Err(failure) = deliver_notification(notifier, notification).await {
             return Some((label, failure.to_string()));
@@ -116,11 +121,13 @@ fn format_test_result(
             format!("{}\n", json!({ "receiver": receiver, "taken": reason.is_none(), "why": reason }))
         }
         (OutputFormat::Text, None) if !notifier.receiver.send_resolved => {
-            format!("{receiver}: took the test alert\n")
+            format!("{receiver}: delivered the test alert\n")
         }
-        (OutputFormat::Text, None) => format!("{receiver}: took the test alert and its resolution\n"),
+        (OutputFormat::Text, None) => {
+            format!("{receiver}: delivered the test alert and the resolved notification\n")
+        }
         (OutputFormat::Text, Some((label, reason))) => {
-            format!("{receiver}: {label} was not taken: {reason}\n")
+            format!("{receiver}: failed to deliver {label}: {reason}\n")
         }
     }
 }

@@ -14,13 +14,13 @@ use steerdns_core::observability::history::entry::format_request_parameters;
 use steerdns_io::load;
 use steerdns_io::state;
 
-/// Lists who changed what on this server, from where, and with which outcome; the newest last.
+/// Show this server's audit log, oldest first, with the user, source and result of each change
 #[derive(Debug, clap::Args)]
 pub(crate) struct AuditArgs {
-    /// Number of changes
+    /// Number of recent changes to show
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
     last: usize,
-    /// Output format; `json`: one object a line
+    /// Output format; `json` prints one object per line
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
     #[command(flatten)]
@@ -36,7 +36,7 @@ impl AuditArgs {
         };
         print_stdout(match self.format {
             OutputFormat::Json => entries.iter().map(|entry| format!("{entry}\n")).collect(),
-            OutputFormat::Text if entries.is_empty() => "nothing was changed\n".into(),
+            OutputFormat::Text if entries.is_empty() => "no changes recorded\n".into(),
             OutputFormat::Text => {
                 format_table(&entries.iter().map(audit_row).collect::<Vec<_>>(), is_color_enabled())
                     .join("\n")
@@ -49,14 +49,16 @@ impl AuditArgs {
     /// server is running.
     fn fetch_entries(&self) -> Result<Vec<Value>, String> {
         match self.server.get(&format!("/audit?last={}", self.last)) {
-            Ok(reply) => serde_json::from_str(&reply).map_err(|_| "the server's answer is no JSON".into()),
+            Ok(reply) => {
+                serde_json::from_str(&reply).map_err(|_| "invalid JSON response from the server".into())
+            }
             Err(ControlError::Rejected(message) | ControlError::PermissionDenied(message)) => Err(message),
             Err(ControlError::Unreachable(_)) => {
                 let server = load::read_server_config(self.server.config_path()?).map_err(|diagnostics| {
                     render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
                 })?;
                 let entries = state::read_audit_entries(&server.state, self.last);
-                entries.map_err(|error| format!("the audit log cannot be read: {error}"))
+                entries.map_err(|error| format!("cannot read the audit log: {error}"))
             }
         }
     }
@@ -69,6 +71,6 @@ fn audit_row(entry: &Value) -> Vec<String> {
     let actor = format!("{} from {}", field("who"), field("from"));
     let outcome = field("outcome");
     let first = outcome.lines().next().unwrap_or_default();
-    let result = if entry["done"] == true { first.to_owned() } else { format!("refused: {first}") };
+    let result = if entry["done"] == true { first.to_owned() } else { format!("rejected: {first}") };
     vec![field("at"), actor, field("what"), format_request_parameters(entry), result]
 }

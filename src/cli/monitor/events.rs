@@ -18,20 +18,20 @@ use steerdns_io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_chang
 /// How long --follow waits before it reconnects after the server stops.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// Lists what happened on the running server: verdicts, overrides, reloads, alerts, drills, commits; the newest last. On a terminal it
-/// leaves out nodes that were suspect for a moment and stayed up.
+/// List the running server's recent events, oldest first: health status changes, overrides, reloads, alerts,
+/// drills and commits. On a terminal, events for nodes that were only briefly suspect are hidden.
 #[derive(Debug, clap::Args)]
 pub(crate) struct EventsArgs {
-    /// Number of events
+    /// Number of recent events to show
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
     last: usize,
-    /// List all events on a terminal, too
+    /// Include events that are hidden by default on a terminal
     #[arg(long)]
     all: bool,
-    /// Go on with new events, also after restarts of the server, until Ctrl-C
+    /// Stream new events until interrupted, reconnecting if the server restarts
     #[arg(long, short)]
     follow: bool,
-    /// Output format; `json`: one object a line
+    /// Output format; `json` prints one object per line
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
     #[command(flatten)]

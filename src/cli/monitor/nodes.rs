@@ -13,16 +13,17 @@ use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_config::text::wording::format_count;
 use steerdns_core::observability::status::TargetStatus;
 
-const TABLE_HEADER: [&str; 6] = ["node", "address", "check", "verdict", "for", "why"];
+const TABLE_HEADER: [&str; 6] = ["node", "address", "check", "status", "duration", "details"];
 
-/// Lists nodes with their verdicts, and what their failing checks report. On a terminal, only nodes with a problem; else all of them, with
-/// a line for each address and check.
+/// List nodes with their health status and health check errors. On a terminal, only nodes with a problem are
+/// listed by default. Otherwise, all nodes are listed, with one line per address and health check.
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodesArgs {
-    /// Which nodes: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
-    #[arg(value_name = "PATTERN")]
+    /// Nodes to list: `cluster`, `cluster/node`, `node`, `region:name` or an IP address; `*` is a wildcard in
+    /// names
+    #[arg(value_name = "TARGET")]
     target: Option<String>,
-    /// List all nodes on a terminal, too
+    /// Include healthy nodes, which are hidden by default on a terminal
     #[arg(long)]
     all: bool,
     /// Output format
@@ -48,7 +49,9 @@ impl NodesArgs {
             Err(message) => return report_failure(message),
         };
         if targets.is_empty() && self.target.is_some() {
-            return print_stdout("no check probes these nodes, since no service chooses their cluster\n");
+            return print_stdout(
+                "the matching nodes have no active health checks because no service uses their cluster\n",
+            );
         }
         // Nodes that were requested by name are listed even if they are healthy.
         match self.all || self.target.is_some() || !io::stdout().is_terminal() {
@@ -60,8 +63,7 @@ impl NodesArgs {
     }
 }
 
-/// Formats `rows` as the table that `steerdns nodes` prints, under the headers node, address, check, verdict,
-/// for and why.
+/// Formats `rows` as the table that `steerdns nodes` prints, under [`TABLE_HEADER`].
 fn format_node_table(rows: Vec<Vec<String>>) -> String {
     let rows: Vec<_> = std::iter::once(TABLE_HEADER.map(str::to_owned).to_vec()).chain(rows).collect();
     format_table(&rows, is_color_enabled()).join("\n") + "\n"
@@ -73,13 +75,13 @@ fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
     let all: BTreeSet<_> = targets.iter().map(key).collect();
     let unhealthy_targets = || targets.iter().filter(|target| has_problem(target));
     let unhealthy: BTreeSet<_> = unhealthy_targets().map(key).collect();
-    let healthy = format_count(all.len() - unhealthy.len(), "node");
+    let healthy = format_count(all.len() - unhealthy.len(), "healthy node");
     if unhealthy.is_empty() {
-        return format!("{healthy}, and all are well: `steerdns nodes --all` lists them\n");
+        return format!("{healthy}, no problems; run `steerdns nodes --all` to list all nodes\n");
     }
     let rows = rows_by_node(unhealthy_targets().map(|target| (&target.cluster, target)));
     format!(
-        "{}\nand {healthy} that are well: `steerdns nodes --all` lists them, too\n",
+        "{}\n{healthy} not shown; run `steerdns nodes --all` to list all nodes\n",
         format_node_table(rows)
     )
 }

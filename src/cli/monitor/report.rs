@@ -33,27 +33,28 @@ use steerdns_server::history::history_server_name;
 /// The maximum size of a --with file: the full histories of sixteen servers.
 const MAX_INPUT_BYTES: u64 = 16 * MAX_HISTORY_BYTES;
 
-/// Reports on a period of the last 7 days: what failed when, how fast it left the answers, which viewers were moved where and for how
-/// long, what was far away without need, who did what, and which alerts went to whom. No server needs to run; one that runs in a fleet
-/// adds what the others know.
+/// Generate an incident report for a period within the last 7 days. The report covers node failures, failover
+/// times, rerouted traffic, avoidable rerouting, changes, alerts and notifications. Does not require a
+/// running server; if the server is running in a fleet, the other nameservers' histories are included.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportArgs {
-    /// When the period begins: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago
+    /// Start of the period: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago
     #[arg(long, value_name = "TIME", default_value = "1d")]
     since: String,
-    /// When the period ends; by default now
+    /// End of the period (default: now)
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// In which format the report is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = ReportFormat::Markdown)]
     format: ReportFormat,
-    /// Add the history of another server: a file of `--format log` (`-`: standard input), or a copy of its state directory
+    /// Include another server's history, from a file exported with `--format log` (`-` for standard input) or
+    /// a copy of its state directory
     #[arg(long, value_name = "PATH")]
     with: Vec<PathBuf>,
-    /// Do not ask the other servers of the fleet
+    /// Do not fetch history from the other nameservers in the fleet
     #[arg(long)]
     here: bool,
-    /// Read nothing but the histories of --with
+    /// Use only the histories passed with --with
     #[arg(long, requires = "with", conflicts_with = "here")]
     only: bool,
     #[command(flatten)]
@@ -62,13 +63,13 @@ pub(crate) struct ReportArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum ReportFormat {
-    /// For a ticket or a wiki.
+    /// Markdown, for tickets and wikis
     Markdown,
-    /// A page with a timeline, in one file.
+    /// Self-contained HTML page with a timeline
     Html,
-    /// For programs.
+    /// Machine-readable JSON
     Json,
-    /// The entries that the report is made of, for --with.
+    /// Raw history entries, for use with --with
     Log,
 }
 
@@ -154,7 +155,7 @@ impl HistoryCollection {
         }
         // The audit log is on disk before a command returns, so it may have changes that the history lost.
         let audit = state::read_audit_entries(&server.state, usize::MAX);
-        let audit = audit.map_err(|error| format!("the audit log cannot be read: {error}"))?;
+        let audit = audit.map_err(|error| format!("cannot read the audit log: {error}"))?;
         let recorded = log.entries.iter().filter(|entry| matches!(entry.event, HistoryEvent::Change(_)));
         let recorded: HashSet<Vec<u8>> = recorded.map(HistoryEntry::to_json_line).collect();
         let changes = audit.iter().filter_map(|change| {
@@ -183,12 +184,12 @@ impl HistoryCollection {
                     .lines
                     .into_bytes()
             }
-            false => read_input(path).map_err(|error| format!("`{display_path}` cannot be read: {error}"))?,
+            false => read_input(path).map_err(|error| format!("cannot read `{display_path}`: {error}"))?,
         };
         let logs = ServerLog::parse_all(&lines);
         if logs.is_empty() {
             return Err(format!(
-                "`{display_path}` has no history: write one with `steerdns report --format log`"
+                "no history found in `{display_path}`; export one with `steerdns report --format log`"
             ));
         }
         for log in logs {
@@ -225,7 +226,7 @@ impl HistoryCollection {
                 let log = if is_running {
                     fetch_peer_history(&socket, &name, period).await
                 } else {
-                    Err("this server does not run".into())
+                    Err("the local server is not running".into())
                 };
                 (name, log)
             }
@@ -239,7 +240,7 @@ impl HistoryCollection {
                 Ok(log) => self.logs.push(log),
                 Err(reason) => self
                     .missing
-                    .push((name, format!("its history could not be fetched ({reason}): add it with --with"))),
+                    .push((name, format!("failed to fetch the history ({reason}); add it with --with"))),
             }
         }
         Ok(())
@@ -287,7 +288,7 @@ fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > MAX_INPUT_BYTES {
-        true => Err(io::Error::other(format!("larger than {} MiB", MAX_INPUT_BYTES >> 20))),
+        true => Err(io::Error::other(format!("input is larger than {} MiB", MAX_INPUT_BYTES >> 20))),
         // Windows editors and shells add a byte order mark, or write UTF-16.
         false => Ok(csv::decode_text(bytes).trim_start_matches('\u{feff}').into()),
     }

@@ -53,14 +53,14 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
     let format_time = |ms: u64| humanize_rfc3339(&format_rfc3339(Duration::from_secs(ms / 1000)));
     if since_ms >= now_ms {
         return Err(format!(
-            "--since is {}, which is yet to come: it is {}",
+            "--since ({}) is in the future; the current time is {}",
             format_time(since_ms),
             format_time(now_ms)
         ));
     }
     if until_ms <= since_ms {
         return Err(format!(
-            "--until is {}, which is not after --since, {}",
+            "--until ({}) must be later than --since ({})",
             format_time(until_ms),
             format_time(since_ms)
         ));
@@ -97,7 +97,11 @@ fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(Ti
         ))
     };
     parse().ok_or_else(|| {
-        format!("`{text}` is no time: write e.g. `03:00`, which is UTC, `03:00+07:00`, `{} 03:00`, or `2h` for two hours ago", format_date(now))
+        format!(
+            "invalid time `{text}`: use a format such as `03:00` (UTC), `03:00+07:00`, `{} 03:00`, or `2h` \
+             for two hours ago",
+            format_date(now)
+        )
     })
 }
 

@@ -10,14 +10,14 @@ use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
 use steerdns_core::observability::status::{self, NodeStateCounts};
 
-/// Shows whether the running server serves viewers, what is wrong and why, and the state of each cluster. On a terminal a summary, else
-/// all of it as JSON.
+/// Show the running server's overall health, current problems and their causes, and the state of each
+/// cluster. Prints a summary on a terminal, and the full status as JSON otherwise.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusArgs {
-    /// Output format; by default that of `STEERDNS_FORMAT`, else `text` on a terminal and `json` in a pipe
+    /// Output format (default: `STEERDNS_FORMAT` if set, otherwise `text` on a terminal and `json` in a pipe)
     #[arg(long, value_enum)]
     format: Option<OutputFormat>,
-    /// Show the other nameservers of the fleet, and whether all have the latest changes
+    /// Show the nameservers in the fleet and whether they are in sync
     #[arg(long)]
     fleet: bool,
     #[command(flatten)]
@@ -43,11 +43,11 @@ impl StatusArgs {
             OutputFormat::Json => print_stdout(format_args!("{reply}\n")),
             OutputFormat::Text if self.fleet => match serde_json::from_str(&reply) {
                 Ok(status) => print_stdout(fleet::format_fleet_status(&status, is_color_enabled())),
-                Err(_) => report_failure("the server's answer is no JSON"),
+                Err(_) => report_failure("invalid JSON response from the server"),
             },
             OutputFormat::Text => match serde_json::from_str(&reply) {
                 Ok(status) => print_stdout(format_status(&status, is_color_enabled())),
-                Err(_) => report_failure("the server's answer is no JSON"),
+                Err(_) => report_failure("invalid JSON response from the server"),
             },
         }
     }
@@ -58,10 +58,10 @@ impl StatusArgs {
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
     if let Some(mode) = &status.udp.xdp {
-        out += &format!("XDP answers UDP {mode}\n");
+        out += &format!("serving UDP with XDP {mode}\n");
     }
     if let Some(reason) = &status.udp.why_not_xdp {
-        out += &format!("sockets answer UDP, not XDP: {reason}\n");
+        out += &format!("serving UDP with sockets instead of XDP: {reason}\n");
     }
     let clusters = status.clusters.iter().map(|cluster| {
         let NodeStateCounts { up, total: all, other_states: rest } = cluster.count_nodes();
@@ -70,10 +70,10 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     });
     let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(&json!(entry))]);
     for (title, rows) in [
-        ("what is wrong", status_text::problem_rows(status)),
-        ("nodes that are not well", status_text::problem_node_rows(status)),
+        ("problems", status_text::problem_rows(status)),
+        ("unhealthy nodes", status_text::problem_node_rows(status)),
         ("overrides", overrides.collect()),
-        ("what players get", status_text::player_rows(status)),
+        ("player throughput", status_text::player_rows(status)),
         ("clusters", clusters.collect()),
     ] {
         if !rows.is_empty() {

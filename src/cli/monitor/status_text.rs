@@ -53,8 +53,11 @@ pub(crate) fn player_rows(status: &ServerStatus) -> Vec<Vec<String>> {
 /// Formats the server's version and uptime, and the age of its configuration.
 pub(crate) fn format_server_line(status: &ServerStatus) -> String {
     let ServerStatus { version, uptime_s: uptime_secs, loaded_s_ago, .. } = status;
-    let mut line =
-        format!("{version}, up {}, files loaded {} ago", format_age(*uptime_secs), format_age(*loaded_s_ago));
+    let mut line = format!(
+        "{version}, up {}, configuration loaded {} ago",
+        format_age(*uptime_secs),
+        format_age(*loaded_s_ago)
+    );
     if let Some(commit) = &status.commit {
         let modified = if commit.modified { ", modified" } else { "" };
         line += &format!(" (commit {}{modified})", short_commit_id(&commit.id));
@@ -65,16 +68,15 @@ pub(crate) fn format_server_line(status: &ServerStatus) -> String {
 /// Describes what is wrong with a probe target (one health check of one node address), such as the cause of
 /// its failure, an override or an expiring certificate. Returns an empty string if nothing is.
 fn describe_problems(target: &TargetStatus) -> String {
-    let hold_down = |remaining_secs: u64| {
-        format!("held down for {} more, since it keeps failing", format_age(remaining_secs))
-    };
-    let expires = |days: u64| format!("its certificate expires in {days} days");
+    let hold_down =
+        |remaining_secs: u64| format!("flapping, in hold-down for another {}", format_age(remaining_secs));
+    let expires = |days: u64| format!("certificate expires in {}", format_count(days as usize, "day"));
     let days_left = target.certificate_days_left.filter(|_| target.certificate_ends_soon == Some(true));
     let parts = [
         target.cause.clone(),
         target.held_down_for_s.map(hold_down),
         target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
-        target.drain.then(|| "reports that it is draining".into()),
+        target.drain.then(|| "draining at the node's request".into()),
         target.warning.clone(),
         days_left.map(expires),
     ];
@@ -145,9 +147,9 @@ pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let row = |problem: &ActiveProblem| {
         let more = match problem.more.len() {
             0 => String::new(),
-            more => format!("; and {more} more of the same"),
+            more => format!(" (+{more} similar)"),
         };
-        let description = format!("{}{more}; viewers {}", problem.summary, problem.viewers.description());
+        let description = format!("{}{more}; clients {}", problem.summary, problem.viewers.description());
         vec![problem.severity.name().to_owned(), description]
     };
     truncate_rows(status.problems().iter().map(row).collect(), "steerdns status --format json")
@@ -157,7 +159,7 @@ pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
 /// them all.
 fn truncate_rows(mut rows: Vec<Vec<String>>, command: &str) -> Vec<Vec<String>> {
     if rows.len() > MAX_ROWS {
-        let more = format!("and {} more: `{command}`", rows.len() - MAX_ROWS);
+        let more = format!("and {} more (run `{command}` for the full list)", rows.len() - MAX_ROWS);
         rows.truncate(MAX_ROWS);
         rows.push(vec![more]);
     }

@@ -25,7 +25,8 @@ const RATE_WINDOW_SAMPLES: usize = 6;
 /// The number of events to request, which is more than most terminals have rows.
 const EVENT_COUNT: usize = 50;
 
-/// Shows the running server, live: queries per second, each cluster's share of the answers, what is wrong, and events. `q` ends it.
+/// Show a live view of the running server: queries per second, each cluster's share of answers, problems and
+/// events. Press `q` to quit.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopArgs {
     #[command(flatten)]
@@ -60,7 +61,7 @@ impl TopArgs {
         let mut samples = VecDeque::from([fetch_sample().await?]);
         let mut quit_signal = QuitListener::new()?;
         let no_terminal =
-            |error: io::Error| format!("`top` needs a terminal ({error}); `steerdns status` needs none");
+            |error: io::Error| format!("`top` requires a terminal ({error}); use `steerdns status` instead");
         let screen = AlternateScreen::enter().map_err(no_terminal)?;
         let use_color = is_color_enabled();
         let mut tick = tokio::time::interval(POLL_INTERVAL);
@@ -108,7 +109,7 @@ impl QuitListener {
                 let _ = key_tx.send(key);
             }
         });
-        let listen = |kind| signal(kind).map_err(|error| format!("signals cannot be received: {error}"));
+        let listen = |kind| signal(kind).map_err(|error| format!("cannot install a signal handler: {error}"));
         let signals = [
             listen(SignalKind::interrupt())?,
             listen(SignalKind::terminate())?,
@@ -159,7 +160,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             key.to_owned(),
             cluster.region.as_deref().unwrap_or_default().to_owned(),
             format!("{:9.0}", steered(key) / seconds),
-            format!("{share:4.0} %"),
+            format!("{share:4.0}%"),
             format!("{up}/{nodes} up"),
             if cluster.effective_state() == DisplayState::Down {
                 "   –".into()
@@ -194,7 +195,7 @@ fn format_utilization(load: Option<&ClusterLoadStatus>) -> String {
         Some(load) if load.capacity <= 0.0 => "   –".into(),
         Some(load) => {
             let sign = if load.known { "" } else { "~" };
-            format!("{:>4} %", format!("{sign}{:.0}", 100.0 * load.assigned / load.capacity))
+            format!("{:>4}%", format!("{sign}{:.0}", 100.0 * load.assigned / load.capacity))
         }
     }
 }
@@ -233,7 +234,7 @@ mod tests {
         assert!(frame_lines[0].starts_with("100 queries/s   steerdns 1, up "), "{frame_lines:?}");
         let sin = frame_lines.iter().find(|line| line.starts_with("sin ")).unwrap();
         let cells: Vec<&str> = sin.split_whitespace().collect();
-        assert_eq!(cells, ["sin", "75", "75", "%", "1/2", "up", "1", "partly", "down"]);
+        assert_eq!(cells, ["sin", "75", "75%", "1/2", "up", "1", "partly", "down"]);
         assert!(frame_lines.iter().any(|line| line.contains("connect: refused")), "{frame_lines:?}");
         let utilization = |assigned, capacity, known| {
             let load = from_json(json!({ "assigned": assigned, "capacity": capacity, "known": known }));
@@ -241,8 +242,11 @@ mod tests {
         };
         assert_eq!(
             [utilization(3, 4, true), utilization(5, 4, false), utilization(0, 0, false)],
-            ["75 %", "~125 %", "–"]
+            ["75%", "~125%", "–"]
         );
-        assert!(frame_lines.last().unwrap().ends_with("first"), "the newest event first: {frame_lines:?}");
+        assert!(
+            frame_lines.last().unwrap().ends_with("first"),
+            "events must be listed newest first: {frame_lines:?}"
+        );
     }
 }

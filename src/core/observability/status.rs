@@ -292,7 +292,7 @@ impl ServerStatus {
     pub fn one_line_summary(&self) -> String {
         match self.account.one_line_summary() {
             line if line.is_empty() => {
-                "This server is older than this command, and tells only its alerts".into()
+                "The server runs an older version that reports only alerts, without a summary".into()
             }
             line => line,
         }

@@ -267,6 +267,6 @@ mod tests {
             entries[15..],
             [HistoryEntry { event: HistoryEvent::Dropped { count: 6, .. }, .. }]
         ));
-        assert_eq!(history.counters().gaps, 1, "so that all that goes on is written again");
+        assert_eq!(history.counters().gaps, 1, "a gap must be counted so that ongoing state is rewritten");
     }
 }

@@ -254,7 +254,7 @@ mod tests {
             client_match(&["FR"], &[], &[]),
         ];
         let sets = ClientSet::from_matchers(&matchers.each_ref(), &sample_locations());
-        assert_eq!(sets[0].0, [vec![slash8_range(20, 21)], vec![]], "what is private is nobody's country");
+        assert_eq!(sets[0].0, [vec![slash8_range(20, 21)], vec![]], "private ranges have no country");
         assert_eq!(sets[1].0[0], [slash8_range(20, 20), slash8_range(30, 30)]);
         let half = 128 << (16 + V4_SHIFT);
         assert_eq!(sets[2].0[0], [(slash8_range(21, 21).0 + half, slash8_range(21, 21).1)]);

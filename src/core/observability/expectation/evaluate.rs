@@ -126,7 +126,7 @@ impl ExpectationEvaluator<'_> {
         };
         if client_set.is_empty() {
             return ExpectationResult::Inconclusive(
-                "no source places any client there, so that their answer is unknown".into(),
+                "cannot evaluate this expectation: no matching clients in any geolocation source".into(),
             );
         }
         let outcomes = match single_client_subnet(&expectation.clients) {
@@ -222,23 +222,24 @@ impl ExpectationEvaluator<'_> {
         let actual = match largest.choice {
             Err(cause) => cause.name().to_uppercase(),
             Ok(choice) if choice.reason == ChoiceReason::ServeAll => {
-                format!("dead nodes of `{}`", cluster(choice).key)
+                format!("unhealthy nodes in `{}`", cluster(choice).key)
             }
             Ok(choice) => format!("`{}`", cluster(choice).key),
         };
         let (client, expected) = (client_subnet_for(largest.example), format_selectors(expected));
         let message = match (outcomes.len(), expectation.min_share) {
-            (1, _) => format!("{client} gets {actual}, not {expected}"),
+            (1, _) => format!("expected {expected}, but {client} gets {actual}"),
             (_, 1.0) => {
                 format!(
-                    "{} of these clients get {expected}, not all: {client} gets {actual}",
+                    "expected all matching clients to get {expected}, but {} do ({client} gets {actual})",
                     FlooredPercent(share)
                 )
             }
             (_, min_share) => format!(
-                "{} of these clients get {expected}, not {}: {client} gets {actual}",
-                FlooredPercent(share),
-                FlooredPercent(min_share)
+                "expected at least {} of matching clients to get {expected}, but {} do \
+                 ({client} gets {actual})",
+                FlooredPercent(min_share),
+                FlooredPercent(share)
             ),
         };
         Some((message, largest.example))
@@ -306,11 +307,11 @@ fn find_address_mismatch(
         format_list(expected.difference(&actual).collect()),
     );
     let message = match (&*extra, &*missing) {
-        (extra, "") => format!("{extra} is answered too"),
-        ("", missing) => format!("{missing} is not answered"),
-        (extra, missing) => format!("{extra} is answered, {missing} is not"),
+        (extra, "") => format!("also contains {extra}"),
+        ("", missing) => format!("is missing {missing}"),
+        (extra, missing) => format!("contains {extra} instead of {missing}"),
     };
-    Some((format!("{message}: {}", client_subnet_for(example)), example))
+    Some((format!("the answer for {} {message}", client_subnet_for(example)), example))
 }
 
 /// Returns the network that `clients` names if it fits within one ECS subnet (/24 or /56). Returns `None` for
@@ -353,6 +354,6 @@ struct FlooredPercent(f64);
 impl fmt::Display for FlooredPercent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tenths = (self.0 * 1000.0 + SHARE_EPSILON).floor() / 10.0;
-        write!(f, "{tenths} %")
+        write!(f, "{tenths}%")
     }
 }

@@ -157,7 +157,7 @@ pub fn explain_name(
     let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.slot));
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let (first, last) = (group.buckets.start, group.buckets.end - 1);
-        format!("part {part} of 1000: {first} to {last} get `{}` first", group.name)
+        format!("bucket {part} of 1000 (buckets {first} to {last} prefer `{}`)", group.name)
     });
     AnswerExplanation {
         service: if nodes.is_some() { name } else { &service.owner }.to_string(),
@@ -167,7 +167,7 @@ pub fn explain_name(
         policy: policy.key.to_string(),
         client: match locating_resolver {
             Some(resolver) => {
-                format!("{}, the resolver's: the client subnet has no known location", resolver.address)
+                format!("{} (resolver address; the client subnet has no known location)", resolver.address)
             }
             None => describe_client(&client, subnet, policy, plan.is_ecs_ignored_from(peer)),
         },
@@ -205,23 +205,23 @@ fn describe_client(
     let address = client.address;
     match (client.source, subnet) {
         (AddressSource::Subnet { scope_offset: 0, .. }, Some(subnet)) => {
-            format!("{address}/{}, the client subnet", subnet.source_len())
+            format!("{address}/{} (client subnet)", subnet.source_len())
         }
-        (AddressSource::Subnet { .. }, _) => format!("{address}, within the 6to4 client subnet"),
+        (AddressSource::Subnet { .. }, _) => format!("{address} (embedded in the 6to4 client subnet)"),
         (AddressSource::Unroutable(_), _) => {
-            format!("{address}, the resolver's: the client subnet is not on the public internet")
+            format!("{address} (resolver address; the client subnet is not publicly routable)")
         }
         (AddressSource::Resolver, Some(_)) if !policy.ecs => {
-            format!("{address}, the resolver's: the policy does not use client subnets")
+            format!("{address} (resolver address; the policy ignores client subnets)")
         }
         (AddressSource::Resolver, Some(_)) if is_distrusted => {
-            format!("{address}, the resolver's: `[ecs] distrust` has it, so its client subnets are ignored")
+            format!("{address} (resolver address; client subnet ignored because of `[ecs] distrust`)")
         }
         (AddressSource::Resolver, Some(_)) => {
-            format!("{address}, the resolver's: the client subnet has length 0")
+            format!("{address} (resolver address; the client subnet has prefix length 0)")
         }
         (AddressSource::Resolver, None) => {
-            format!("{address}, the resolver's: the query has no client subnet")
+            format!("{address} (resolver address; the query has no client subnet)")
         }
     }
 }
@@ -229,8 +229,8 @@ fn describe_client(
 /// Formats what one geolocation source has for an address.
 fn format_source_data(source: &SourceLookup) -> String {
     match &source.result {
-        Some((location, network)) => format!("{}: {network} is {}", source.source, format_location(location)),
-        None => format!("{}: nothing", source.source),
+        Some((location, network)) => format!("{}: {network} ({})", source.source, format_location(location)),
+        None => format!("{}: no match", source.source),
     }
 }
 
@@ -241,7 +241,7 @@ fn format_location(location: &GeoLocation) -> String {
         part("continent", location.continent.map(|continent| continent.code().to_owned())),
         part("country", location.country.map(|country| country.to_string())),
         part("subdivision", location.subdivision.map(|subdivision| subdivision.to_string())),
-        part("at", location.point.map(|point| point.to_string())),
+        part("coordinates", location.point.map(|point| point.to_string())),
         part("AS", location.asn.map(|asn| asn.to_string())),
     ];
     let parts: Vec<_> = parts.into_iter().flatten().collect();
@@ -254,7 +254,7 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
     match (ranking.basis, first) {
         (CostBasis::Estimate, _) => "great-circle distance".into(),
-        (CostBasis::FileOrder, _) => "the order of the file: no coordinates are known".into(),
+        (CostBasis::FileOrder, _) => "configuration order (no coordinates available)".into(),
         (CostBasis::Measured, Some(row)) if row.networks > 0 => {
             let format_point = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
             let from = match row.source {
@@ -269,16 +269,16 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
                 .as_ref()
                 .zip(unix_time)
                 .map(|(table, unix_time)| format!(", {} old", table.format_age(unix_time)));
-            format!("measured: {from}, {networks}{}", age.unwrap_or_default())
+            format!("measured RTTs ({from}, {networks}{})", age.unwrap_or_default())
         }
-        (CostBasis::Measured, _) => "measured round-trip times".into(),
+        (CostBasis::Measured, _) => "measured RTTs".into(),
     }
 }
 
 /// Describes the policy rule that determined a client's cluster order in `ranking`, or says that none
 /// matched.
 fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
-    let Some(index) = ranking.rule else { return "none: by nearness".into() };
+    let Some(index) = ranking.rule else { return "none matched; using the default ranking".into() };
     let (keyword, clusters) = match &policy.rules[index].order {
         RuleOrder::Prefer(clusters) => ("prefer", clusters),
         RuleOrder::Only(clusters) => ("only", clusters),
@@ -286,7 +286,7 @@ fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> Strin
     let mut keys: Vec<String> =
         clusters.iter().map(|id| plan.inventory.cluster(*id).key.to_string()).collect();
     for run in &policy.rules[index].distance_groups {
-        keys[run.start].insert_str(0, "the nearest of (");
+        keys[run.start].insert_str(0, "nearest of (");
         keys[run.end - 1].push(')');
     }
     format!("rule {} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
@@ -303,13 +303,13 @@ fn describe_scope(
         (_, None) => "no client subnet in the query".into(),
         (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
         (AddressSource::Unroutable(_), _) => {
-            format!("the special-purpose block, clear of operators' prefixes, is a /{scope}")
+            format!("this /{scope} is special-purpose address space with no configured prefixes")
         }
         (AddressSource::Subnet { scope_offset: before, .. }, _) if placement.prefix_len + before == scope => {
-            format!("all clients of this /{scope} share the ranked list")
+            format!("all clients in this /{scope} have the same cluster ranking")
         }
         (AddressSource::Subnet { .. }, _) => {
-            format!("the tile is a /{}, spread over slots by /{scope}", placement.prefix_len)
+            format!("the routing prefix is a /{}; slots are assigned per /{scope}", placement.prefix_len)
         }
     }
 }
@@ -321,12 +321,15 @@ fn describe_ttl(
     result: Result<ClusterChoice, NoClusterReason>,
 ) -> String {
     match result {
-        Err(NoClusterReason::AllDown) => "nothing to keep".into(),
-        Err(NoClusterReason::FamilyDown) => "short, so that clients notice a recovery soon".into(),
+        Err(NoClusterReason::AllDown) => "no records to cache".into(),
+        Err(NoClusterReason::FamilyDown) => "kept short so that clients detect a recovery quickly".into(),
         Ok(_) if ttl_secs < route.ttl_secs => {
-            format!("in doubt: decided within {ttl_secs} s (else {} s)", route.ttl_secs)
+            format!(
+                "reduced from {}s; a suspect node will be marked up or down within {ttl_secs}s",
+                route.ttl_secs
+            )
         }
-        Ok(_) => "the service's".into(),
+        Ok(_) => "service TTL".into(),
     }
 }
 
@@ -381,8 +384,8 @@ impl AnswerExplanation {
                 0.0 => String::new(),
                 ms => format!("+{ms:.0}ms"),
             };
-            let held_back = if entry.held_back_s.is_some() { " (held back)" } else { "" };
-            format!("{} {cost}{penalty} {}{held_back} {up}/{nodes}", entry.cluster, entry.pool_status)
+            let held_back = if entry.held_back_s.is_some() { " (awaiting failback)" } else { "" };
+            format!("{} {cost}{penalty} {}{held_back} {up}/{nodes}", entry.cluster, entry.display_status())
         });
         let list = list.collect::<Vec<_>>().join(", ")
             + &format_omitted_count(self.list.len(), MAX_SHORT_CLUSTERS, "");
@@ -397,14 +400,17 @@ impl AnswerExplanation {
             lines.push(format!("place {}", self.place));
             lines.push(format!("rule {}", self.rule));
         } else if !self.location_error.is_empty() {
-            lines.push(format!("place not known: {}; costs are the mean of its list", self.location_error));
+            lines.push(format!(
+                "place unknown ({}); costs are averages for this ranking",
+                self.location_error
+            ));
         }
         lines.extend([
             format!("policy {}: {list}", self.policy),
             match self.start_rank {
                 0 => format!("slot {} scope {}: {}", self.slot, self.scope, self.scope_why),
                 rank => format!(
-                    "slot {} begins at {}: load; scope {}: {}",
+                    "slot {} starts at rank {} because of load; scope {}: {}",
                     self.slot,
                     rank + 1,
                     self.scope,
@@ -419,7 +425,7 @@ impl AnswerExplanation {
         let failing: Vec<_> = nodes.filter(|node| !node.cause.is_empty() || node.has_split_vote()).collect();
         lines.extend(failing.iter().take(MAX_SHORT_FAILING_NODES).map(|node| {
             let reason = if node.has_split_vote() { node.format_votes() } else { node.cause.clone() };
-            format!("{} {} {} {} s: {reason}", node.node, node.address, node.verdict, node.age_s)
+            format!("{} {} {} for {}s: {reason}", node.node, node.address, node.verdict, node.age_s)
         }));
         if let Some(last) = lines.last_mut().filter(|_| failing.len() > MAX_SHORT_FAILING_NODES) {
             truncate_with_ellipsis(last, MAX_TXT_STRING_LEN - 40);
@@ -441,7 +447,7 @@ impl fmt::Display for AnswerExplanation {
             writeln!(f, "         {source}")?;
         }
         if !self.location_error.is_empty() {
-            writeln!(f, "place    not known: {}", self.location_error)?;
+            writeln!(f, "place    unknown ({})", self.location_error)?;
         }
         if !self.place.is_empty() {
             writeln!(f, "place    {}", self.place)?;
@@ -455,7 +461,7 @@ impl fmt::Display for AnswerExplanation {
                 rank + 1,
                 entry.cluster,
                 self.format_cost(entry, 1),
-                entry.pool_status
+                entry.display_status()
             );
             if !entry.why.is_empty() {
                 write!(line, "  ({})", entry.why)?;
@@ -465,10 +471,14 @@ impl fmt::Display for AnswerExplanation {
                     Some(path) if path.target_penalty_ms() == 0.0 => "was recently",
                     _ => "is",
                 };
-                write!(line, ", {:.0} ms penalty: its path {verb} worse than usual", entry.penalty_ms)?;
+                write!(
+                    line,
+                    ", {:.0} ms penalty because the network path {verb} degraded",
+                    entry.penalty_ms
+                )?;
             }
             if entry.held_back_s.is_some() {
-                write!(line, ", failed, and held back until `steerdns clear {}`", entry.cluster)?;
+                write!(line, ", awaiting manual failback (run `steerdns clear {}`)", entry.cluster)?;
             }
             writeln!(f, "{line}")?;
             if let Some(path) = &entry.path {
@@ -476,22 +486,25 @@ impl fmt::Display for AnswerExplanation {
             }
             for node in &entry.nodes {
                 let mut line = format!(
-                    "            {:<12} {:<24} {} for {} s",
+                    "            {:<12} {:<24} {} for {}s",
                     node.node, node.address, node.verdict, node.age_s
                 );
                 if !node.check.is_empty() {
-                    write!(line, " by {}", node.check)?;
+                    write!(line, " (health check `{}`)", node.check)?;
                 }
                 if !node.cause.is_empty() {
                     write!(line, ", {}", node.cause)?;
                 }
                 if let Some(seconds) = node.held_down_s {
-                    let note =
-                        if node.verdict == "down" { "" } else { "; answered, since too few others are up" };
-                    write!(line, ", held down for {seconds} s more: it keeps falling{note}")?;
+                    let note = if node.verdict == "down" {
+                        ""
+                    } else {
+                        "; still in rotation because too few other nodes are up"
+                    };
+                    write!(line, ", flapping, in hold-down for another {seconds}s{note}")?;
                 }
                 if node.drains {
-                    line += ", reports that it is draining";
+                    line += ", draining at the node's request";
                 }
                 if !node.pinned.is_empty() {
                     write!(line, ", override {}", node.pinned)?;
@@ -504,7 +517,7 @@ impl fmt::Display for AnswerExplanation {
         }
         match self.start_rank {
             0 => writeln!(f, "slot     {}", self.slot)?,
-            rank => writeln!(f, "slot     {}, which begins at {} because of load", self.slot, rank + 1)?,
+            rank => writeln!(f, "slot     {} (starts at rank {} because of load)", self.slot, rank + 1)?,
         }
         if !self.share.is_empty() {
             writeln!(f, "share    {}", self.share)?;
@@ -513,9 +526,9 @@ impl fmt::Display for AnswerExplanation {
         match &self.cluster {
             Some(cluster) => writeln!(f, "answer   {cluster} ({})", self.reason)?,
             None if self.reason == NoClusterReason::FamilyDown.name() => {
-                writeln!(f, "answer   NODATA: this address family is down, so clients use the other one")?;
+                writeln!(f, "answer   NODATA (this address family is down; clients use the other family)")?;
             }
-            None => writeln!(f, "answer   SERVFAIL: all down")?,
+            None => writeln!(f, "answer   SERVFAIL (all clusters are down)")?,
         }
         if let Some(target) = &self.target {
             writeln!(f, "         CNAME {target}")?;

@@ -54,9 +54,19 @@ impl ExplainedCluster {
     pub(super) fn display_cost_ms(&self) -> f32 {
         self.client_ms.unwrap_or(self.cost_ms)
     }
+
+    /// Returns the pool status for text output. The JSON values are part of the released interface, so they
+    /// are translated here.
+    pub(super) fn display_status(&self) -> &'static str {
+        match self.pool_status {
+            "dead" => "down",
+            "short" => "below min_nodes",
+            status => status,
+        }
+    }
 }
 
-/// The current measurement of the path to a cluster, term by term. See "Quality" in docs/steering.md.
+/// The current measurement of the path to a cluster, term by term. See docs/steering.md.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ExplainedPath {
     /// The measured values.
@@ -85,10 +95,10 @@ impl fmt::Display for ExplainedPath {
         // Avoids `-0`.
         let rise_ms = rise_ms.round() + 0.0;
         let [loss, usual, common] = [loss, usual_loss, common_loss].map(|share| 100.0 * share);
-        write!(f, "way {time_ms:.0} ms - usual {usual_ms:.0}")?;
-        write!(f, " + loss {loss_ms:.0} ({loss:.1} %, usual {usual:.1}, common {common:.1})")?;
-        write!(f, " - common {common_ms:.0} = rise {rise_ms:.0};")?;
-        write!(f, " {weight} * (rise - {tolerate_ms}) = {:.0} ms", self.target_penalty_ms())
+        write!(f, "path latency {time_ms:.0} ms - baseline {usual_ms:.0}")?;
+        write!(f, " + loss {loss_ms:.0} ({loss:.1}%, baseline {usual:.1}%, common {common:.1}%)")?;
+        write!(f, " - common {common_ms:.0} = increase {rise_ms:.0};")?;
+        write!(f, " {weight} * (increase - {tolerate_ms}) = {:.0} ms", self.target_penalty_ms())
     }
 }
 
@@ -157,13 +167,13 @@ pub(super) fn explain_ranked_list(
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
         let why = ranked.map(|ranked| {
             let basis = match ranked.reason {
-                RankReason::Rule => "the rule",
-                RankReason::Cost => "cost",
-                RankReason::Proximity => "nearness to the best",
-                RankReason::FileOrder => "order of the file",
+                RankReason::Rule => "by rule",
+                RankReason::Cost => "by cost",
+                RankReason::Proximity => "by distance to the best cluster",
+                RankReason::FileOrder => "by configuration order",
             };
             match ranked.distance_km {
-                Some(km) => format!("{basis}, {km:.0} km"),
+                Some(km) => format!("{basis}, {km:.0} km from the client"),
                 None => basis.into(),
             }
         });

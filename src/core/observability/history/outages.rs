@@ -109,7 +109,9 @@ impl OutageTracker {
         }
         self.detection_bounds = snapshot.plan.detection_deadlines();
         let removed = old.into_iter().filter_map(|tracker| tracker.outage).map(|mut outage| {
-            outage.notes.push("ended by a reload that removed the node or changed its check".into());
+            outage.notes.push(
+                "ended by a configuration reload that removed the node or changed its health check".into(),
+            );
             TargetOutage { up_ms: Some(time.unix_ms), ..outage }
         });
         removed.collect()
@@ -152,10 +154,10 @@ impl TargetOutageTracker {
         }
         let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
         let note = match observation.still_served_reason() {
-            Some(reason) if !is_out_of_rotation => Some(format!("stayed in the answers{reason}")),
+            Some(reason) if !is_out_of_rotation => Some(format!("remained in rotation{reason}")),
             // Otherwise, the fleet found the target up a moment before this server did.
             Some(reason) if state.effective_verdict == Verdict::Down => {
-                Some(format!("was answered again{reason}"))
+                Some(format!("returned to rotation{reason}"))
             }
             Some(_) => None,
             None => {
@@ -179,8 +181,8 @@ impl TargetOutageTracker {
         // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
         let is_released = is_down_locally && is_same_verdict;
         let note = match (is_released, state.hold_down_until) {
-            (true, _) => Some("left the answers again once its cluster no longer needed it"),
-            (false, Some(_)) => Some("held down after a relapse"),
+            (true, _) => Some("removed from rotation again once its cluster no longer needed it"),
+            (false, Some(_)) => Some("in hold-down because of flapping"),
             (false, None) => None,
         };
         TargetOutage {
@@ -188,7 +190,7 @@ impl TargetOutageTracker {
             node: spec.key.node.to_string(),
             address: spec.format_address(),
             check: spec.key.check.to_string(),
-            cause: cause.unwrap_or_else(|| "down by the votes of the fleet".into()),
+            cause: cause.unwrap_or_else(|| "marked down by a quorum of nameservers".into()),
             failed_ms: self.suspect_since_ms.take().filter(|_| !local.is_partially_failing() && !is_released),
             // A verdict from before a restart keeps its age.
             down_ms: if is_down_locally && !self.was_in_rotation && !is_released {
@@ -256,11 +258,15 @@ impl TargetObservation<'_> {
         }
         Some(match (is_chosen, is_last_resort) {
             (false, false) => return None,
-            (false, true) => ", since its clients had no other cluster",
-            _ if self.override_kind() == Some(OverrideKind::Up) => ", since an override held it up",
-            _ if self.state.effective_verdict == Verdict::Down => ", since other checks decided",
-            _ if self.snapshot.isolated_since.is_some() => " while the server doubted its own network",
-            _ => " while the fleet did not agree",
+            (false, true) => " because no healthy cluster was available to its clients (fail open)",
+            _ if self.override_kind() == Some(OverrideKind::Up) => " because an override forced it up",
+            _ if self.state.effective_verdict == Verdict::Down => {
+                " because other health checks determined its status"
+            }
+            _ if self.snapshot.isolated_since.is_some() => {
+                " while the nameserver was possibly isolated from the network"
+            }
+            _ => " while the nameservers disagreed about its health",
         })
     }
 }

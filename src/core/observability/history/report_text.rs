@@ -51,7 +51,7 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
     ]);
     ReportDocument {
         title: format!(
-            "Report of {} to {} {zone}",
+            "Incident report ({} to {} {zone})",
             builder.format_date_time(report.since),
             builder.format_time(report.until)
         ),
@@ -69,53 +69,59 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
     };
     let clusters: BTreeSet<_> = report.failures.iter().map(|failure| &failure.cluster).collect();
     findings.push(match count_nodes(|_| true) {
-        0 => "No node was down.".into(),
-        count => format!("Down: {} in {}.", pluralize(count, "node"), pluralize(clusters.len(), "cluster")),
+        0 => "No nodes were down.".into(),
+        count => format!(
+            "{} in {} {} down.",
+            pluralize(count, "node"),
+            pluralize(clusters.len(), "cluster"),
+            if count == 1 { "was" } else { "were" }
+        ),
     });
     if let Some(slowest) =
         report.failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp)
     {
         let deadline_note = match count_nodes(|failure| failure.late) {
-            0 => "None left later than promised".into(),
-            count => format!("LATER THAN PROMISED: {}", pluralize(count, "node")),
+            0 => "No removal exceeded the detection target".into(),
+            count => format!("The detection target was exceeded for {}", pluralize(count, "node")),
         };
         findings.push(format!(
-            "The slowest left the answers {slowest:.1} s after its first failed probe. {deadline_note}."
+            "The longest time from first failed probe to removal from rotation was {slowest:.1} s. \
+             {deadline_note}."
         ));
     }
     let stayed = count_nodes(|failure| failure.stayed);
     findings.extend(
-        (stayed > 0).then(|| format!("{} stayed in the answers while down.", pluralize(stayed, "node"))),
+        (stayed > 0).then(|| format!("{} remained in rotation while down.", pluralize(stayed, "node"))),
     );
     let describe_shifts = |predicate: fn(&TrafficShiftKey) -> bool, effect: &str| {
         let shifts: Vec<&TrafficShift> = report.moves.iter().filter(|shift| predicate(&shift.key)).collect();
         let from = format_name_list(shifts.iter().map(|shift| shift.key.from.clone()).collect());
         (!shifts.is_empty()).then(|| {
             format!(
-                "Viewers of {from} {effect}, for {} in all.",
+                "Clients normally served by {from} {effect} for a total of {}.",
                 format_duration_ms(total_shift_duration_ms(&shifts, report))
             )
         })
     };
     findings.extend(describe_shifts(
         |key| !matches!(&*key.gets, "answered" | "nodata"),
-        "got DEAD NODES OR NO ANSWER",
+        "were sent to unhealthy nodes or received no answer",
     ));
-    findings.extend(describe_shifts(|key| key.gets == "nodata", "could use only one address family"));
-    findings.extend(describe_shifts(|key| key.gets == "answered", "were sent to other clusters"));
+    findings.extend(describe_shifts(
+        |key| key.gets == "nodata",
+        "were limited to one address family (IPv4 or IPv6)",
+    ));
+    findings.extend(describe_shifts(|key| key.gets == "answered", "were rerouted to other clusters"));
     findings
-        .extend(describe_shifts(|key| key.idle.is_some(), "were far away although a nearer cluster worked"));
-    findings.extend(report.moves.is_empty().then(|| "No viewer was sent to another cluster.".into()));
+        .extend(describe_shifts(|key| key.idle.is_some(), "were routed past a closer operational cluster"));
+    findings.extend(report.moves.is_empty().then(|| "No clients were rerouted.".into()));
     let count =
         |outcome| report.notifications.iter().filter(|entry| entry.content.outcome == outcome).count();
     let fired = report.alerts.iter().filter(|alert| alert.content.event == AlertEvent::Fired).count();
     let (delivered, failed) =
         (count(DeliveryOutcome::Delivered), report.notifications.len() - count(DeliveryOutcome::Delivered));
-    let failed = if failed > 0 {
-        format!(", {failed} FAILED at the first attempt or for good")
-    } else {
-        String::new()
-    };
+    let failed =
+        if failed > 0 { format!(", {failed} failed (temporarily or permanently)") } else { String::new() };
     findings.push(format!(
         "{} fired; {} delivered{failed}.",
         pluralize(fired, "alert"),
@@ -123,13 +129,15 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
     ));
     let servers = format_name_list(report.servers.iter().cloned().collect());
     match report.gaps.len() {
-        0 => findings.push(format!("The history of {servers} has no gap.")),
-        // This stands first, since all other findings hold only outside the gaps.
+        0 => findings
+            .push(format!("This report is based on the history recorded by {servers} and has no data gaps.")),
+        // This comes first, because the other findings are valid only outside the gaps.
         count => findings.insert(
             0,
             format!(
-                "INCOMPLETE: this is the history of {servers}, with {} (see the last section).",
-                pluralize(count, "gap")
+                "This report is incomplete: it is based on the history recorded by {servers} and has {} \
+                 (see the last section).",
+                pluralize(count, "data gap")
             ),
         ),
     }
@@ -192,11 +200,11 @@ impl ReportSectionBuilder<'_> {
             let is_late = failures().any(|failure| failure.late);
             let removal_time =
                 match (max_by_field(|failure| failure.removal_s), max_by_field(|failure| failure.unseen_s)) {
-                    _ if first.stayed => "NEVER".into(),
+                    _ if first.stayed => "not removed".into(),
                     (Some(removal), Some(undetected)) => format!("{removal:.1} s ({undetected:.1} s)"),
                     (Some(removal), None) => format!("{removal:.1} s"),
-                    (None, _) if failures().any(|failure| failure.out.is_some()) => "with the verdict".into(),
-                    (None, _) => "was in none".into(),
+                    (None, _) if failures().any(|failure| failure.out.is_some()) => "when marked down".into(),
+                    (None, _) => "was not in rotation".into(),
                 };
             let notes: BTreeSet<&str> =
                 failures().flat_map(|failure| &failure.notes).map(String::as_str).collect();
@@ -211,7 +219,7 @@ impl ReportSectionBuilder<'_> {
                 [cause.as_str()].into_iter().chain(notes).collect::<Vec<_>>().join("; "),
                 removal_time,
                 bound.map_or("-".into(), |bound| {
-                    format!("{bound} s{}", if is_late { ": BROKEN" } else { "" })
+                    format!("{bound} s{}", if is_late { " (exceeded)" } else { "" })
                 }),
                 format_interval_length(first.since, until, first.ended),
             ];
@@ -222,9 +230,11 @@ impl ReportSectionBuilder<'_> {
                 is_late || first.stayed,
             )
         });
-        let columns = ["cluster", "nodes", "cause", "left the answers after", "promise", "down for"];
-        let mut section = self.build_section("What failed", &columns, rows.collect(), "No node was down.");
-        let note = "The time to leave the answers counts from the first failed probe; in brackets, from the last good one.";
+        let columns = ["Cluster", "Nodes", "Cause", "Time to removal", "Detection target", "Downtime"];
+        let mut section =
+            self.build_section("Node failures", &columns, rows.collect(), "No nodes were down.");
+        let note = "Time to removal is measured from the first failed probe until the node was removed from \
+                    DNS responses. The value in parentheses is measured from the last successful probe.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }
@@ -238,12 +248,13 @@ impl ReportSectionBuilder<'_> {
             )
         });
         let mut section = self.build_section(
-            "Which viewers were moved",
+            "Rerouted traffic",
             &SHIFT_COLUMNS,
             rows.collect(),
-            "No viewer was sent to another cluster.",
+            "No clients were rerouted.",
         );
-        let note = "Viewers are counted by address space, as a share of all clients of the service. They follow a new answer within its TTL.";
+        let note = "Client percentages are relative to all clients of the service, measured by IP address \
+                    space. Clients pick up a new DNS answer within one TTL.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }
@@ -255,18 +266,18 @@ impl ReportSectionBuilder<'_> {
             let idle = group[0].key.idle.as_ref()?;
             Some(self.traffic_shift_row(
                 group,
-                format!("{} worked, but {}", idle.cluster, describe_skip_reason(idle.why)),
+                format!("{} was operational but {}", idle.cluster, describe_skip_reason(idle.why)),
             ))
         });
         self.build_section(
-            "What was far away without need",
+            "Avoidable rerouting",
             &SHIFT_COLUMNS,
             rows.collect(),
-            "No viewer was sent past a cluster that could have served.",
+            "No clients were routed past a cluster that could have served them.",
         )
     }
 
-    /// Builds the row for a non-empty group of similar traffic shifts. `reason` fills the "why" column.
+    /// Builds the row for a non-empty group of similar traffic shifts. `reason` fills the "Reason" column.
     fn traffic_shift_row(&self, group: &[&TrafficShift], reason: String) -> ReportRow {
         let (first, shifts) = (group[0], || group.iter().copied());
         let largest = shifts().max_by(|a, b| a.share.total_cmp(&b.share)).unwrap_or(first);
@@ -278,7 +289,7 @@ impl ReportSectionBuilder<'_> {
             .into_iter()
             .flatten();
         let countries: Vec<String> =
-            countries.map(|(country, share)| format!("{country} {:.0} %", share * 100.0)).collect();
+            countries.map(|(country, share)| format!("{country} {:.0}%", share * 100.0)).collect();
         let services = format_name_list(
             shifts()
                 .flat_map(|shift| &shift.key.services)
@@ -289,9 +300,9 @@ impl ReportSectionBuilder<'_> {
         let others = if shifts().any(|shift| shift.key.other_services > 0) { " and others" } else { "" };
         let to = match (&first.key.to, &*first.key.gets) {
             (Some(to), "answered") => to.clone(),
-            (Some(to), _) => format!("DEAD NODES of {to}"),
-            (None, "nodata") => "the other address family (NODATA)".into(),
-            (None, _) => "NO ANSWER".into(),
+            (Some(to), _) => format!("unhealthy nodes in {to}"),
+            (None, "nodata") => "other address family (NODATA)".into(),
+            (None, _) => "no answer".into(),
         };
         let cells = vec![
             format_interval_length(first.since, until, shifts().all(|shift| shift.ended)),
@@ -316,7 +327,7 @@ impl ReportSectionBuilder<'_> {
         let rows = self.report.changes.iter().map(|entry| {
             let change = &entry.content;
             let outcome =
-                if change.done { change.outcome.clone() } else { format!("refused: {}", change.outcome) };
+                if change.done { change.outcome.clone() } else { format!("rejected: {}", change.outcome) };
             let cells = vec![
                 format!("{} from {}", change.who, change.from),
                 change.what.clone(),
@@ -326,10 +337,10 @@ impl ReportSectionBuilder<'_> {
             self.build_row((entry.at, entry.at), cells, &entry.servers, false)
         });
         self.build_section(
-            "Who did what",
-            &["who", "what", "with", "outcome"],
+            "Changes",
+            &["User", "Action", "Parameters", "Result"],
             rows.collect(),
-            "Nobody changed anything.",
+            "No changes were made.",
         )
     }
 
@@ -343,12 +354,7 @@ impl ReportSectionBuilder<'_> {
                 false,
             )
         });
-        self.build_section(
-            "Which alerts fired",
-            &["alert", "summary"],
-            rows.collect(),
-            "No alert fired or ended.",
-        )
+        self.build_section("Alerts", &["Alert", "Summary"], rows.collect(), "No alerts fired or resolved.")
     }
 
     /// Builds the table of notifications and their delivery outcomes.
@@ -358,14 +364,14 @@ impl ReportSectionBuilder<'_> {
             let outcome = match (notification.outcome, notification.about.event) {
                 (DeliveryOutcome::Delivered, AlertEvent::Fired) => {
                     format!(
-                        "delivered {} after it began",
+                        "delivered {} after the problem started",
                         format_duration_ms(entry.at.0.saturating_sub(notification.began.0))
                     )
                 }
                 (DeliveryOutcome::Delivered, _) => "delivered".into(),
-                (DeliveryOutcome::Failed, _) => format!("FAILED, to be tried again: {reason}"),
-                (DeliveryOutcome::Refused, _) => format!("REFUSED: {reason}"),
-                (DeliveryOutcome::Dropped, _) => "DROPPED: too many waited".into(),
+                (DeliveryOutcome::Failed, _) => format!("failed (retry scheduled): {reason}"),
+                (DeliveryOutcome::Refused, _) => format!("rejected: {reason}"),
+                (DeliveryOutcome::Dropped, _) => "dropped: the notification queue was full".into(),
             };
             let cells = vec![notification.receiver.clone(), outcome, notification.about.summary.clone()];
             self.build_row(
@@ -376,14 +382,14 @@ impl ReportSectionBuilder<'_> {
             )
         });
         self.build_section(
-            "Who was told",
-            &["receiver", "outcome", "summary"],
+            "Notifications",
+            &["Receiver", "Result", "Summary"],
             rows.collect(),
-            "No notification was sent.",
+            "No notifications were sent.",
         )
     }
 
-    /// Builds the incident report's "What else happened" table, of the logged events that have no section of
+    /// Builds the incident report's "Other events" table, of the logged events that have no section of
     /// their own.
     fn events_section(&self) -> ReportSection {
         let rows = self.report.events.iter().map(|entry| {
@@ -394,7 +400,12 @@ impl ReportSectionBuilder<'_> {
                 false,
             )
         });
-        self.build_section("What else happened", &["kind", "event"], rows.collect(), "Nothing.")
+        self.build_section(
+            "Other events",
+            &["Type", "Description"],
+            rows.collect(),
+            "No other events were recorded.",
+        )
     }
 
     /// Builds the table of times for which the history is missing or incomplete.
@@ -403,7 +414,7 @@ impl ReportSectionBuilder<'_> {
             let cells = vec![format_duration_ms(gap.until.0 - gap.since.0), gap.why.clone()];
             self.build_row((gap.since, gap.until), cells, [&gap.server], true)
         });
-        self.build_section("Gaps in the history", &["for", "why"], rows.collect(), "None.")
+        self.build_section("Data gaps", &["Duration", "Reason"], rows.collect(), "The history has no gaps.")
     }
 
     /// Returns whether the report involves several servers, in which case each row must name the servers that
@@ -448,12 +459,12 @@ impl ReportSectionBuilder<'_> {
         let remark = match count - rows.len() {
             0 => rows.is_empty().then(|| empty_text.to_owned()),
             more => Some(format!(
-                "{} left out: choose a shorter period, or --format json.",
+                "{} not shown. Select a shorter period, or use --format json for the full list.",
                 pluralize(more, "more row")
             )),
         };
-        let servers = self.has_multiple_servers().then_some("servers");
-        let columns = ["time"].into_iter().chain(columns.iter().copied()).chain(servers).collect();
+        let servers = self.has_multiple_servers().then_some("Nameservers");
+        let columns = ["Time"].into_iter().chain(columns.iter().copied()).chain(servers).collect();
         ReportSection { title: title.into(), columns, rows, remarks: remark.into_iter().collect() }
     }
 
@@ -477,31 +488,31 @@ impl ReportSectionBuilder<'_> {
 
 /// The columns of the traffic shift tables.
 const SHIFT_COLUMNS: [&str; 8] =
-    ["for", "from", "to", "viewers", "most of them in", "added", "why", "services"];
+    ["Duration", "From", "To", "Clients", "Top countries", "Added latency", "Reason", "Services"];
 
 /// Returns why a cluster did not get its clients, as a phrase to follow the cluster's name.
 fn describe_skip_reason(reason: DisplacementReason) -> &'static str {
     match reason {
         DisplacementReason::Down => "was down",
-        DisplacementReason::Drill => "was down in a drill",
-        DisplacementReason::Short => "had fewer nodes than it needs",
-        DisplacementReason::Unprobed => "was not probed yet",
-        DisplacementReason::Failing => "failed most probes",
-        DisplacementReason::Override => "was drained or held down",
-        DisplacementReason::HeldBack => "waited for an operator (manual failback)",
-        DisplacementReason::SlowStart => "was in its slow start",
-        DisplacementReason::Waiting => "waited for other clusters to return",
-        DisplacementReason::Load => "shed load",
-        DisplacementReason::Quality => "had a slow or lossy path",
+        DisplacementReason::Drill => "was in a simulated outage (drill)",
+        DisplacementReason::Short => "was below its minimum number of healthy nodes",
+        DisplacementReason::Unprobed => "had not been probed yet",
+        DisplacementReason::Failing => "was failing most probes",
+        DisplacementReason::Override => "was drained or forced down",
+        DisplacementReason::HeldBack => "was awaiting manual failback",
+        DisplacementReason::SlowStart => "was ramping up after recovery (slow start)",
+        DisplacementReason::Waiting => "was waiting for other clusters to recover",
+        DisplacementReason::Load => "was shedding load",
+        DisplacementReason::Quality => "had high latency or packet loss",
     }
 }
 
-/// Formats the time from `since` to `until`, adding "or more" if the interval has not ended.
+/// Formats the time from `since` to `until`, adding "or longer" if the interval has not ended.
 fn format_interval_length(since: WallTime, until: WallTime, has_ended: bool) -> String {
     format!(
         "{}{}",
         format_duration_ms(until.0.saturating_sub(since.0)),
-        if has_ended { "" } else { " or more" }
+        if has_ended { "" } else { " or longer" }
     )
 }
 

@@ -133,7 +133,7 @@ impl<'l> ServerTimeline<'l> {
             None => timeline.record_gap(
                 period.since_ms,
                 period.until_ms,
-                "the server has no history of this time".into(),
+                "the server has no history for this period".into(),
             ),
             Some(last) => {
                 timeline.truncate_ongoing(last.ms);
@@ -151,7 +151,7 @@ impl<'l> ServerTimeline<'l> {
     /// entries were dropped, the server restarted or went silent, or its clock was set back.
     fn detect_gap(&mut self, entry: &HistoryEntry) {
         let Some(last) = self.last_entry else {
-            let why = "the history begins later: the server did not run, or older entries are deleted";
+            let why = "no earlier history; the server was not running, or older entries were deleted";
             return self.record_gap(self.period.since_ms.min(entry.ms), entry.ms, why.into());
         };
         match entry.event {
@@ -160,22 +160,21 @@ impl<'l> ServerTimeline<'l> {
                 self.record_gap(
                     since_ms,
                     entry.ms,
-                    format!("{count} entries were dropped, since the disk did not take them"),
+                    format!("history entries could not be written to disk ({count} dropped)"),
                 );
             }
             _ if entry.ms.saturating_add(CLOCK_STEP_BACK_MS) < last.ms => {
                 self.record_gap(
                     entry.ms,
                     last.ms,
-                    "the server's clock was set back, so that these times occur twice".into(),
+                    "the server's clock was set back, so this time range occurs twice".into(),
                 );
             }
             HistoryEvent::Start => self.record_gap(last.ms, entry.ms, shutdown_reason(last).into()),
             _ if entry.ms.saturating_sub(last.ms)
                 > MISSED_HEARTBEATS_FOR_GAP * saturating_millis(HISTORY_HEARTBEAT_INTERVAL) =>
             {
-                let why =
-                    "the server wrote nothing: it stood still, its clock was set, or the disk took nothing";
+                let why = "nothing was recorded; the server stalled, its clock jumped, or disk writes failed";
                 self.record_gap(last.ms, entry.ms, why.into());
             }
             _ => {}
@@ -189,14 +188,13 @@ impl<'l> ServerTimeline<'l> {
                 self.truncate_ongoing(self.last_entry.map_or(entry.ms, |last| last.ms))
             }
             HistoryEvent::Skipped { since_ms } => {
-                let why = "the server was too busy to record each change: times are late, and short outages may be missing";
+                let why = "the server was too busy to record every change; timestamps may be late and short \
+                           outages may be missing";
                 self.record_gap(*since_ms, entry.ms, why.into());
             }
-            HistoryEvent::Damaged => self.record_gap(
-                entry.ms,
-                entry.ms.saturating_add(1),
-                "a line of the history is damaged".into(),
-            ),
+            HistoryEvent::Damaged => {
+                self.record_gap(entry.ms, entry.ms.saturating_add(1), "a history entry is corrupt".into())
+            }
             HistoryEvent::Outage(outage) => {
                 let key = ([&*outage.cluster, &outage.node, &outage.address, &outage.check], outage.down_ms);
                 let (until_ms, has_ended) = (outage.up_ms.unwrap_or(entry.ms), outage.up_ms.is_some());
@@ -266,6 +264,6 @@ impl<'l> ServerTimeline<'l> {
 fn shutdown_reason(last: &HistoryEntry) -> &'static str {
     match last.event {
         HistoryEvent::Stop => "the server was stopped",
-        _ => "the server ended without notice: it was killed, crashed, or lost power",
+        _ => "the server exited unexpectedly (killed, crashed or lost power)",
     }
 }
