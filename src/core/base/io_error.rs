@@ -17,7 +17,7 @@ pub fn describe_error(error: &io::Error) -> String {
         io::ErrorKind::HostUnreachable => "host unreachable".into(),
         io::ErrorKind::NetworkUnreachable => "network unreachable".into(),
         io::ErrorKind::TimedOut => "timed out".into(),
-        io::ErrorKind::PermissionDenied => "forbidden by a firewall on the way".into(),
+        io::ErrorKind::PermissionDenied => "blocked by a firewall".into(),
         _ => error.to_string(),
     }
 }

@@ -301,7 +301,7 @@ fn write_sample(text: &mut String, name: &str, labels: &[(&str, &str)], value: M
 
 /// Appends `args` to `text`. Unlike `write!`, it returns no `Result` to handle.
 fn append_formatted(text: &mut String, args: std::fmt::Arguments) {
-    text.write_fmt(args).expect("a String takes all that is written");
+    text.write_fmt(args).expect("writing to a String cannot fail");
 }
 
 #[cfg(test)]
@@ -376,7 +376,7 @@ mod tests {
                 '\\' => match chars.next() {
                     Some('n') => out.push('\n'),
                     Some(c) => out.push(c),
-                    None => panic!("a lone backslash"),
+                    None => panic!("trailing backslash"),
                 },
                 c => out.push(c),
             }
@@ -391,8 +391,8 @@ mod tests {
             let mut text = Exposition::default();
             text.family("g", MetricKind::Gauge, "G.").add_sample(&[("l", &value)], 1_u64);
             let text = text.into_text();
-            let line = text.split('\n').nth(2).expect("the sample's line");
-            let inner = line.strip_prefix("g{l=\"").and_then(|l| l.strip_suffix("\"} 1")).expect("its shape");
+            let line = text.split('\n').nth(2).expect("the third line is the sample");
+            let inner = line.strip_prefix("g{l=\"").and_then(|l| l.strip_suffix("\"} 1")).expect("the sample is well-formed");
             prop_assert_eq!(unescape_label(inner), value);
         }
 

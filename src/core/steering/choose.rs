@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(
             choose_at([UP, UP, UP], 200),
             (4, ChoiceReason::Next),
-            "a rank that is not there: from the top"
+            "an out-of-range rank starts from the top"
         );
     }
 

@@ -330,7 +330,7 @@ mod tests {
             let all = ["0.0.0.0/0", "::/0"];
             assert!(
                 matches!(client_for(subnet, source_len, &all).source, AddressSource::Subnet { .. }),
-                "{subnet} placed"
+                "{subnet} must be used when it has a location"
             );
         }
         assert!(matches!(

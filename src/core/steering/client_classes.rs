@@ -106,7 +106,7 @@ impl<'a> ClientProfiles<'a> {
         let mut profiles: Vec<(u32, u32, u32)> = Vec::with_capacity(locations.locations.len());
         let mut add_profile = |location: u32, match_id: u32, segment_count: u32| {
             profiles.push((location, match_id, segment_count));
-            u32::try_from(profiles.len() - 1).expect("fewer kinds than pieces")
+            u32::try_from(profiles.len() - 1).expect("the profile count fits in u32")
         };
         let mut by_location = v4.by_location;
         for ((location, segment_count), v6_count) in (0..).zip(&mut by_location).zip(v6.by_location) {
@@ -158,7 +158,7 @@ impl<'a> ClientProfiles<'a> {
             .find_map(|granularity| self.rank_at_granularity(ranker, prefix_matches, granularity, max_lists));
         within_limit.unwrap_or_else(|| {
             self.rank_at_granularity(ranker, prefix_matches, coarsest, usize::MAX)
-                .expect("as many as there are kinds")
+                .expect("ranking cannot fail without a list limit")
         })
     }
 
@@ -307,7 +307,7 @@ impl RankedListsBuilder {
         if let Some(&list) = self.classes.get(class) {
             return list;
         }
-        let list = u32::try_from(self.sums.len()).expect("fewer classes than kinds");
+        let list = u32::try_from(self.sums.len()).expect("there are no more classes than profiles");
         let order = order();
         let costs_ms = vec![0.0; order.len()];
         self.classes.insert(class.clone(), list);
@@ -399,7 +399,7 @@ mod tests {
             .map(|&granularity| lists(granularity, LISTS_MAX).unwrap().lists.len())
             .collect();
         assert!(counts.is_sorted_by(|a, b| a > b), "{counts:?}");
-        assert_eq!(counts[3], 7, "one for each cluster, and one for places without coordinates");
+        assert_eq!(counts[3], 7, "one list per cluster, plus one for locations without coordinates");
         assert!(
             lists(ClassGranularity::FINEST, counts[0]).is_some()
                 && lists(ClassGranularity::FINEST, counts[0] - 1).is_none()

@@ -225,7 +225,7 @@ impl FamilyMapBuilder<'_> {
             }
             current_run = Some((segment.start, list));
         });
-        let (start, list) = current_run.expect("there is a piece at 0");
+        let (start, list) = current_run.expect("there is always a segment that starts at address 0");
         subnets.add_range(start, last_address(family), list);
         let compute_weights = || {
             list_weights(
@@ -493,7 +493,7 @@ mod tests {
         assert_eq!(
             first_cluster(&map, map.list_for_resolver(ip("192.0.2.1"))),
             cluster_id("gru"),
-            "no rule divides it"
+            "no rule splits the /24"
         );
     }
 

@@ -383,7 +383,7 @@ mod tests {
         let assignment = assignment_for(&[(300, 1), (900, 1), (100, 1)]);
         let table = assignment.build_slot_table(1, |_| 0b101);
         let heavy = (0..SLOTS).filter(|&slot| table.member_mask(slot) == 1).count();
-        assert!((43..=53).contains(&heavy), "three quarters of 64, about: {heavy}");
+        assert!((43..=53).contains(&heavy), "expected about 48 of 64 slots, got {heavy}");
     }
 
     #[test]

@@ -179,7 +179,7 @@ pub(super) mod tests {
         let ranking = ranking_for(&test_policy(6), &sydney);
         assert_eq!(cluster_keys(&ranking), "jkt sin bkk fra par gru");
         assert!(ranking.order[3].distance_km > ranking.order[5].distance_km);
-        assert!(ranking.order.is_sorted_by(|a, b| a.cost_ms <= b.cost_ms), "and costs never fall");
+        assert!(ranking.order.is_sorted_by(|a, b| a.cost_ms <= b.cost_ms), "costs must not decrease");
     }
 
     #[test]
@@ -230,7 +230,7 @@ pub(super) mod tests {
         let ranking = ranking_for(&policy, &rio());
         // Not by distance to Frankfurt: a Brazilian whose preferred clusters are all down goes to São Paulo.
         assert_eq!(cluster_keys(&ranking), "fra par sin gru jkt bkk");
-        assert_eq!(ranking.order[0].cost_ms, ranking.order[3].cost_ms, "preferred at the cost of the best");
+        assert_eq!(ranking.order[0].cost_ms, ranking.order[3].cost_ms, "preferred clusters get the cost of the best cluster");
     }
 
     #[test]
@@ -254,7 +254,7 @@ pub(super) mod tests {
         policy.rules = rules_with(RuleOrder::Only(order.into()));
         assert_eq!(cluster_keys(&ranking_for(&policy, &kuala_lumpur())), "sin jkt fra par");
         let no_coordinates = GeoLocation { point: None, ..kuala_lumpur() };
-        assert_eq!(cluster_keys(&ranking_for(&policy, &no_coordinates)), "fra sin jkt par", "as in the file");
+        assert_eq!(cluster_keys(&ranking_for(&policy, &no_coordinates)), "fra sin jkt par", "file order");
         policy.rules = rules_with(RuleOrder::Prefer(order.into()));
         assert_eq!(cluster_keys(&ranking_for(&policy, &kuala_lumpur())), "sin jkt fra par bkk gru");
     }
@@ -292,13 +292,13 @@ pub(super) mod tests {
     fn rtt_table_applies_only_if_another_cluster_beats_nearest_by_margin() {
         let within = ranking_for(&policy_with_rtts(&[("sin", 50.0), ("bkk", 30.0)]), &kuala_lumpur());
         assert_eq!((within.basis, &cluster_keys(&within)[..7]), (CostBasis::Estimate, "sin jkt"));
-        assert_eq!(within.order[0].rtt_row, Some(0), "told, though not used");
+        assert_eq!(within.order[0].rtt_row, Some(0), "the row is reported even though it is not used");
         let beyond = ranking_for(&policy_with_rtts(&[("sin", 50.1), ("bkk", 30.0)]), &kuala_lumpur());
         // Jakarta keeps its estimate of 25 ms, but no estimate may beat the best measured time.
         assert_eq!((beyond.basis, &cluster_keys(&beyond)[..11]), (CostBasis::Measured, "bkk jkt sin"));
         assert_eq!([0, 1, 2].map(|rank| beyond.order[rank].cost_ms), [30.0, 30.0, 50.1]);
         let unmeasured = ranking_for(&policy_with_rtts(&[("bkk", 1.0)]), &kuala_lumpur());
-        assert_eq!(unmeasured.basis, CostBasis::Estimate, "nothing is said of the nearest");
+        assert_eq!(unmeasured.basis, CostBasis::Estimate, "the nearest cluster has no measured RTT");
     }
 
     #[test]

@@ -207,7 +207,7 @@ mod tests {
             (order.map(|order| order.iter().map(|id| id.0).collect::<Vec<_>>()), costs)
         };
         assert_eq!(order(0.0), (None, [10.0, 30.0, 60.0].into()));
-        assert_eq!(order(20.0), (None, [30.0, 30.0, 60.0].into()), "what costs the same stays");
+        assert_eq!(order(20.0), (None, [30.0, 30.0, 60.0].into()), "equal costs keep their order");
         assert_eq!(order(21.0), (Some(vec![1, 0, 2]), [30.0, 31.0, 60.0].into()));
         assert_eq!(order(200.0).0, Some(vec![1, 2, 0]));
     }
@@ -222,7 +222,7 @@ mod tests {
             penalty.ms
         };
         assert_eq!(penalty_for(Some(10.0), QUALITY), 0.0);
-        assert_eq!(penalty_for(Some(14.0), QUALITY), 0.0, "too little to move anybody for");
+        assert_eq!(penalty_for(Some(14.0), QUALITY), 0.0, "below the minimum penalty step");
         assert_eq!(penalty_for(Some(50.0), QUALITY), 40.0);
         assert_eq!(penalty_for(Some(50.0), QualityWeight { weight: 0.5, ..QUALITY }), 20.0);
         assert_eq!(penalty_for(Some(f32::MAX), QUALITY), PENALTY_MAX_MS);

@@ -194,7 +194,7 @@ mod tests {
             (&*list_for(899).clusters, &*list_for(900).clusters),
             (&cluster_ids(&[0, 1, 2, 3])[..], &cluster_ids(&[2, 3, 0, 1])[..])
         );
-        assert_eq!(*list_for(900).costs_ms, [10.0, 10.0, 10.0, 20.0], "none costs more than those behind it");
+        assert_eq!(*list_for(900).costs_ms, [10.0, 10.0, 10.0, 20.0], "costs must not decrease");
         let all: Vec<_> = split
             .bucket_lists(0)
             .map(|(buckets, list)| (bucket_fraction(&buckets), split.list_weights[0][list as usize]))

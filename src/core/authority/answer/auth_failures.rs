@@ -126,7 +126,7 @@ impl fmt::Display for AuthFailure {
         write!(f, "{} from {} rejected: ", self.request, self.client)?;
         let Some(claim) = &self.claim else {
             return f.write_str(match self.cause {
-                AuthFailureCause::Unsigned => "the request is unsigned; give the client a TSIG key",
+                AuthFailureCause::Unsigned => "the request is unsigned; configure the client with a TSIG key",
                 _ => "the request or its TSIG record is malformed",
             });
         };
@@ -135,7 +135,8 @@ impl fmt::Display for AuthFailure {
         match (self.cause, &self.key) {
             (AuthFailureCause::WrongAlgorithm, Some(configured)) => write!(
                 f,
-                "TSIG key `{key}` uses {}, but the client used {} (BADKEY); set the client's algorithm",
+                "TSIG key `{key}` uses {}, but the client used {} (BADKEY); configure the same algorithm on \
+                 the client",
                 configured.algorithm_name(),
                 format_name(&claim.algorithm)
             ),
@@ -145,12 +146,14 @@ impl fmt::Display for AuthFailure {
             (AuthFailureCause::WrongSecret, _) => {
                 write!(
                     f,
-                    "wrong signature for TSIG key `{key}` (BADSIG); check that both sides have the same secret"
+                    "invalid signature for TSIG key `{key}` (BADSIG); check that both sides use the same \
+                     secret"
                 )
             }
             (AuthFailureCause::ClockSkew, _) => write!(
                 f,
-                "the time signed with TSIG key `{key}` is {} s {} this server's clock (BADTIME); synchronize the clocks",
+                "the timestamp signed with TSIG key `{key}` is {}s {} this server's clock (BADTIME); \
+                 synchronize the clocks",
                 claim.time_secs.abs_diff(self.unix_secs),
                 if claim.time_secs > self.unix_secs { "ahead of" } else { "behind" }
             ),
@@ -219,7 +222,7 @@ impl AuthFailureTracker {
 
     /// Writes the `steerdns_tsig_failures_total` metric.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
-        let help = "Requests that failed TSIG authentication, and unsigned UPDATEs.";
+        let help = "Total number of requests that failed TSIG authentication, including unsigned UPDATEs.";
         let mut family = exposition.family("steerdns_tsig_failures_total", MetricKind::Counter, help);
         for (cause, count) in CAUSE_LABELS.into_iter().zip(&self.counts) {
             family.add_sample(&[("cause", cause)], count.count());

@@ -84,23 +84,23 @@ pub(super) const SCOPE_LENGTHS: usize = 129;
 counters! {
     /// Events that a worker thread counts, regardless of the zone.
     pub enum QueryEvent {
-        Truncated: "steerdns_dns_truncated_total", "Answers with TC set: the client asks again over TCP.";
+        Truncated: "steerdns_dns_truncated_total", "Total number of responses with the TC (truncated) flag set.";
         // Computed from `QueryCounters::scopes` by `TransportTotals::event_counts`; its own counter stays
         // zero.
-        Ecs: "steerdns_ecs_requests_total", "Queries answered that told a client subnet (ECS).";
+        Ecs: "steerdns_ecs_requests_total", "Total number of answered queries with an EDNS Client Subnet (ECS) option.";
         // Taken from `QueryCounters::by_location`; its own counter stays zero.
-        Unlocated: "steerdns_unlocated_answers_total", "Steered answers for which neither the client subnet nor the resolver had a known location.";
-        Dropped: "steerdns_dns_dropped_total", "Packets that got no answer, since they are no queries.";
-        RateLimited: "steerdns_rate_limited_total", "Queries beyond what their network gets: no answer.";
-        Slipped: "steerdns_rate_slipped_total", "Queries beyond what their network gets: an empty answer.";
-        Panicked: "steerdns_dns_panics_total", "Answers that failed by a bug; SERVFAIL was sent.";
-        SendFailed: "steerdns_dns_send_errors_total", "Answers that the system refused to send.";
-        ReceiveFailed: "steerdns_dns_receive_errors_total", "Times that the system refused to receive.";
-        Deferred: "steerdns_dns_late_total", "Questions that had to wait: `_why`, and those of the first moments.";
-        DeferredDropped: "steerdns_dns_late_dropped_total", "Questions that had to wait, and got no answer: too many did.";
+        Unlocated: "steerdns_unlocated_answers_total", "Total number of steered answers for which neither the client subnet nor the resolver had a known location.";
+        Dropped: "steerdns_dns_dropped_total", "Total number of packets dropped because they were not valid queries.";
+        RateLimited: "steerdns_rate_limited_total", "Total number of responses dropped by response rate limiting.";
+        Slipped: "steerdns_rate_slipped_total", "Total number of rate-limited queries that received an empty (slip) response.";
+        Panicked: "steerdns_dns_panics_total", "Total number of queries answered with SERVFAIL because of an internal error (panic).";
+        SendFailed: "steerdns_dns_send_errors_total", "Total number of responses that could not be sent.";
+        ReceiveFailed: "steerdns_dns_receive_errors_total", "Total number of socket errors while receiving queries.";
+        Deferred: "steerdns_dns_late_total", "Total number of queries deferred to the slow path, such as `_why` queries and queries during startup.";
+        DeferredDropped: "steerdns_dns_late_dropped_total", "Total number of deferred queries dropped because the slow path queue was full.";
         // In the order of `Sender`.
         KnownCookie {sender = "known"}, NewCookie {sender = "new"}, InvalidCookie {sender = "doubtful"}:
-            "steerdns_cookies_total", "Queries with a cookie, by what it told of who sent them.";
+            "steerdns_cookies_total", "Total number of queries with a DNS cookie, by validation result.";
     }
 }
 
@@ -211,7 +211,7 @@ impl QueryCounters {
 /// Allocates a table of zeros directly on the heap.
 fn zeroed_table<T: Default + std::fmt::Debug, const ROWS: usize>() -> Box<[T; ROWS]> {
     let rows: Vec<T> = (0..ROWS).map(|_| T::default()).collect();
-    rows.try_into().expect("as many as were made")
+    rows.try_into().expect("the vector has exactly ROWS elements")
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ impl QueryTotals {
 
     /// Writes all totals as metrics. `registry` supplies the labels of the counters.
     pub fn write_metrics(&self, exposition: &mut Exposition, registry: &CounterRegistry) {
-        let help = "Queries answered, by the zone that the answer is of and by the type asked for.";
+        let help = "Total number of queries answered, by zone and query type.";
         self.write_zone_metric(
             exposition,
             registry,
@@ -115,7 +115,7 @@ impl QueryTotals {
             "type",
             TransportTotals::counts_by_type,
         );
-        let help = "Answers, by the zone that they are of and by their response code.";
+        let help = "Total number of responses, by zone and response code.";
         self.write_zone_metric(
             exposition,
             registry,
@@ -128,7 +128,7 @@ impl QueryTotals {
             self.by_transport.iter().map(|group| (group.0[0].labels, group.event_counts())).collect();
         QueryEvent::write(exposition, "", &counts);
         self.write_scope_histogram(exposition);
-        let help = "Steered answers, by service, by the cluster that was answered, and why that one.";
+        let help = "Total number of steered answers, by service, selected cluster and selection reason.";
         let mut family = exposition.family("steerdns_answers_total", MetricKind::Counter, help);
         for (id, reason, count) in self.steered_counts() {
             if let Some(CounterLabels { service, cluster, region }) = registry.labels(id) {
@@ -163,7 +163,7 @@ impl QueryTotals {
 
     /// Writes the histogram of ECS scope lengths for each address family.
     fn write_scope_histogram(&self, exposition: &mut Exposition) {
-        let help = "For whom answers to queries with a client subnet hold, by the subnet's family: SCOPE PREFIX-LENGTH.";
+        let help = "ECS scope prefix length of responses, by address family of the client subnet.";
         for (index, family) in IpFamily::ALL.into_iter().enumerate() {
             let scopes = sum_counters(&self.thread_counters, |counters| &counters.scopes[index]);
             let mut start = 0;

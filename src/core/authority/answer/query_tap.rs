@@ -322,7 +322,7 @@ impl TapReceiver {
             response_len,
         } = self.headers.pop().ok()?;
         let chunk =
-            self.messages.read_chunk(query_len + response_len).expect("messages are put before their head");
+            self.messages.read_chunk(query_len + response_len).expect("messages are queued before their header");
         let (front, rest) = chunk.as_slices();
         bytes.clear();
         bytes.extend_from_slice(front);

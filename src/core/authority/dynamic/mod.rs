@@ -119,9 +119,9 @@ impl DynamicZones {
         let format_warning =
             |((origin, writer, reason), count): ((&Name, &RrsetWriter, UnservedReason), usize)| {
                 let (sets, are) = if count == 1 { ("RRset", "is") } else { ("RRsets", "are") };
-                let writer_name = writer.cluster().map_or("its `keys`".into(), |key| format!("`{key}`"));
+                let writer_name = writer.cluster().map_or("the zone's `keys`".into(), |key| format!("cluster `{key}`"));
                 format!(
-                    "{count} {sets} that {writer_name} wrote into {origin} {are} answered no more: {}",
+                    "{count} {sets} written to {origin} by {writer_name} {are} no longer served: {}",
                     reason.description()
                 )
             };
@@ -174,8 +174,8 @@ impl DynamicZones {
                 let count = sizes.into_iter().max().unwrap_or(0);
                 if count > FAMILY_ADDRESSES_MAX {
                     warnings.push(format!(
-                        "the records that `{}` wrote into {} would need {count} probed nodes under one check; the limit is \
-                         {FAMILY_ADDRESSES_MAX}",
+                        "the dynamic records of cluster `{}` in {} would require {count} probed nodes for \
+                         one health check, but the limit is {FAMILY_ADDRESSES_MAX}",
                         cluster.key, served.origin
                     ));
                 }

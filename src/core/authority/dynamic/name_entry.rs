@@ -72,12 +72,12 @@ impl UnservedReason {
     /// Returns why a dynamic record is not served, as a clause for messages.
     pub fn description(self) -> &'static str {
         match self {
-            UnservedReason::UnknownZone => "the files have no such dynamic zone",
-            UnservedReason::UnknownCluster => "`[dynamic.from]` lacks the cluster",
-            UnservedReason::OutsideNetworks => "`networks` lacks an address",
-            UnservedReason::Conflict => "another writer's records contradict it",
+            UnservedReason::UnknownZone => "the zone is not configured as a dynamic zone",
+            UnservedReason::UnknownCluster => "the cluster is not listed in `[dynamic.from]`",
+            UnservedReason::OutsideNetworks => "an address is outside `networks`",
+            UnservedReason::Conflict => "the RRset conflicts with records written by another key",
             UnservedReason::Malformed => "a record is malformed",
-            UnservedReason::Ipv6Off => "`ipv6` is \"off\"",
+            UnservedReason::Ipv6Off => "`ipv6` is set to \"off\"",
         }
     }
 }

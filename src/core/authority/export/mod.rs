@@ -93,7 +93,7 @@ pub fn attach_zone_versions(
         })
     });
     let versions = versions.collect();
-    let mut plan = Arc::into_inner(snapshot.plan).expect("the Snapshot was made here, and is gone");
+    let mut plan = Arc::into_inner(snapshot.plan).expect("the local snapshot holds the only reference to the plan");
     plan.zone_versions = versions;
     plan
 }

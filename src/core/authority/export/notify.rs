@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(request.match_response(&answer, 0), Some(5));
         answer[0] = 0;
         assert_eq!(request.match_response(&answer, 0), None, "another ID");
-        assert_eq!(request.match_response(bytes, 0), None, "no answer");
+        assert_eq!(request.match_response(bytes, 0), None, "not a response");
         assert_eq!(request.match_response(&[0xab], 0), None);
     }
 
@@ -245,6 +245,6 @@ mod tests {
         assert_eq!(question.match_response(&answer, 0), None, "the answer to a NOTIFY");
         answer.truncate(30);
         (answer[2], answer[7]) = (0x84, 1);
-        assert_eq!(SoaQueryResult::from_response(&answer, 0), SoaQueryResult::NoZone, "it is cut off");
+        assert_eq!(SoaQueryResult::from_response(&answer, 0), SoaQueryResult::NoZone, "truncated response");
     }
 }

@@ -325,21 +325,23 @@ impl SecondaryProblem {
     fn describe(self, zone: &Name, serial: u32) -> String {
         match self {
             SecondaryProblem::Behind(secondary_serial) => {
-                format!("has {zone} {secondary_serial}, and not {serial}")
+                format!("has serial {secondary_serial} for {zone}, but the current serial is {serial}")
             }
             SecondaryProblem::Ahead(secondary_serial) => {
                 format!(
-                    "has {zone} {secondary_serial}, and takes no change until the serial, now {serial}, is higher"
+                    "has serial {secondary_serial} for {zone}, ahead of the current serial {serial}, and \
+                     will ignore changes until the serial exceeds {secondary_serial}"
                 )
             }
             SecondaryProblem::StaleContent => {
                 format!(
-                    "has earlier records of {zone} {serial}, and takes no change until the serial is higher"
+                    "has stale records for {zone} under the current serial {serial}, and will ignore \
+                     changes until the serial is increased"
                 )
             }
             SecondaryProblem::NoZone => format!("does not serve {zone}"),
-            SecondaryProblem::Unresponsive => format!("does not answer, and has not fetched {zone} {serial}"),
-            SecondaryProblem::RejectsNotify => format!("rejects NOTIFY, and has not fetched {zone} {serial}"),
+            SecondaryProblem::Unresponsive => format!("is not responding and has not transferred serial {serial} of {zone}"),
+            SecondaryProblem::RejectsNotify => format!("rejects NOTIFY and has not transferred serial {serial} of {zone}"),
         }
     }
 }

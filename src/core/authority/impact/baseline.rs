@@ -181,7 +181,7 @@ impl<'s> ImpactBaseline<'s> {
         };
         let spaces: Vec<f64> = plan.inventory.ids().map(space).collect();
         let source = match demand {
-            DemandModel::AddressSpace => "each service by its `demand`, each address alike",
+            DemandModel::AddressSpace => "estimated (services weighted by `demand`, client addresses equally)",
             DemandModel::AnswerCounts(counts) => {
                 let (total_count, total_space): (u64, f64) = (counts.values().sum(), spaces.iter().sum());
                 let mean = total_space / (total_count as f64).max(1.0);
@@ -191,7 +191,7 @@ impl<'s> ImpactBaseline<'s> {
                     let count = counts.get(&cluster.key).copied().unwrap_or(0) as f64;
                     *rate = if *space > 0.0 { count * mean / space } else { 0.0 };
                 }
-                "as the running server was asked, cluster by cluster"
+                "based on the running server's query counts per cluster"
             }
         };
         self.cluster_demand =
@@ -208,9 +208,9 @@ impl<'s> ImpactBaseline<'s> {
             .map(|max_ratio| peak_utilization / max_ratio);
         self.demand_source = match self.load_per_demand {
             Some(_) => {
-                format!("{source}; the fullest cluster is taken to be at {:.0} %", peak_utilization * 100.0)
+                format!("{source}; the busiest cluster is assumed to be at {:.0}% of capacity", peak_utilization * 100.0)
             }
-            None => format!("{source}; no cluster has a capacity"),
+            None => format!("{source}; no cluster with traffic has `capacity` set"),
         };
     }
 

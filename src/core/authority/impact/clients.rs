@@ -194,7 +194,7 @@ pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec
         let is_of_type = |group: &&NameGroup| group.service_view(before).rtype_name() == rtype;
         Some(match first_name_and_remainder(groups.iter().filter(is_of_type))? {
             (name, 0) => format!("{name} {rtype}"),
-            (name, others) => format!("{name} {rtype} and {others} others"),
+            (name, others) => format!("{name} {rtype} and {others} more"),
         })
     };
     ["A", "AAAA", "CNAME"].into_iter().filter_map(describe).collect()

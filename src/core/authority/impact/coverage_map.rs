@@ -85,19 +85,20 @@ impl UnusedReason {
     /// Returns why a cluster has almost no clients, as a phrase for operators.
     pub fn description(self) -> &'static str {
         match self {
-            UnusedReason::FailbackPending => "it has failed, and its clients wait for `steerdns clear`",
+            UnusedReason::FailbackPending => "the cluster is awaiting manual failback; run `steerdns clear`",
             UnusedReason::Diverted => {
-                "its clients are sent elsewhere, because of load or since it has just come back"
+                "clients are diverted to other clusters by load balancing or slow start"
             }
-            UnusedReason::Outranked => "other clusters are better for nearly all clients",
+            UnusedReason::Outranked => "other clusters rank higher for nearly all clients",
             UnusedReason::OutrankedByCountry => {
-                "other clusters are better for nearly all clients, whose country alone is known: set `[geoip] builtin = \"regions\"`"
+                "other clusters rank higher for nearly all clients, which are located only by country; \
+                 set `[geoip] builtin = \"regions\"`"
             }
-            UnusedReason::BelowMinNodes => "fewer nodes are up than its `min_nodes`",
-            UnusedReason::NotProbed => "its nodes have not been probed yet",
-            UnusedReason::Drained => "all of its nodes that are up are drained",
-            UnusedReason::Down => "all of its nodes are down",
-            UnusedReason::Withdrawn => "it has no address that may be answered",
+            UnusedReason::BelowMinNodes => "fewer than `min_nodes` nodes are healthy",
+            UnusedReason::NotProbed => "the nodes have not been probed yet",
+            UnusedReason::Drained => "all healthy nodes are drained",
+            UnusedReason::Down => "all nodes are down",
+            UnusedReason::Withdrawn => "all addresses are withdrawn from rotation",
         }
     }
 }
@@ -268,7 +269,7 @@ impl CoverageMap {
             parts.sort_by(|a, b| {
                 (Reverse(a.queries), b.clients)
                     .partial_cmp(&(Reverse(b.queries), a.clients))
-                    .expect("shares are numbers")
+                    .expect("client shares are never NaN")
             });
             parts
         };

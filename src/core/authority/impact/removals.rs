@@ -167,7 +167,7 @@ impl RemovalBaseline {
             if !removed.is_empty() {
                 removals
                     .destructive
-                    .push(format!("{} answered no more", format_names_with_verb(&Vec::from_iter(removed))));
+                    .push(format!("{} no longer served", format_names_with_verb(&Vec::from_iter(removed))));
             }
             for (key, old) in &old.addresses {
                 let counts = |addresses: Option<&BTreeSet<IpAddr>>| {
@@ -203,7 +203,7 @@ impl RemovalBaseline {
         }
         let mut destructive = Vec::new();
         if is_destructive {
-            destructive.push(format!("{} answered no more", format_names_with_verb(&services)));
+            destructive.push(format!("{} no longer served", format_names_with_verb(&services)));
         }
         let old = self.clusters.len();
         let removed = old.saturating_sub(next.clusters.len());
@@ -212,7 +212,7 @@ impl RemovalBaseline {
             let keys: Vec<_> = self.clusters.keys().filter(|key| !next.clusters.contains_key(*key)).collect();
             let verb = if removed == 1 { "is" } else { "are" };
             destructive
-                .push(format!("{removed} of {old} clusters {verb} gone ({})", format_name_list(&keys)));
+                .push(format!("{removed} of {old} clusters {verb} no longer used ({})", format_name_list(&keys)));
         }
         for (key, old) in &self.clusters {
             destructive
@@ -233,7 +233,7 @@ fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> 
     let family =
         IpFamily::ALL.into_iter().find(|family| new[*family as usize] * 2 < old[*family as usize])?;
     let (new, old) = (new[family as usize], old[family as usize]);
-    Some(format!("{cluster} has {new} of {old} {} addresses left", family.name()))
+    Some(format!("cluster {cluster} has {new} of {old} {} addresses left", family.name()))
 }
 
 /// Returns whether a name still has addresses or a CNAME, directly or through a wildcard.
@@ -309,11 +309,13 @@ mod tests {
         let truncated = build_baseline(&["a.x.test."], &[("fra", 1)]);
         assert_eq!(
             summarize_removals(&before, &truncated).unwrap(),
-            "b.x.test. is answered no more; 2 of 3 clusters are gone (iad and sin); fra has 1 of 4 IPv4 addresses left"
+            "b.x.test. is no longer served; 2 of 3 clusters are no longer used (iad and sin); \
+             cluster fra has 1 of 4 IPv4 addresses left"
         );
         assert_eq!(
             summarize_removals(&before, &RemovalBaseline::default()).unwrap(),
-            "a.x.test. and b.x.test. are answered no more; 3 of 3 clusters are gone (fra, iad and sin)"
+            "a.x.test. and b.x.test. are no longer served; 3 of 3 clusters are no longer used \
+             (fra, iad and sin)"
         );
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::assignment::FAIL_OPEN_LABEL;
 use super::report::{
     ClusterLoadImpact, DegradedCluster, FailoverMove, ImpactReport, QueryImpact, ServiceImpact,
     ShareBreakdown, WeightedPercentiles,
@@ -13,6 +14,8 @@ use crate::steering::choose::NoClusterReason;
 const LISTED_SERVICES_MAX: usize = 4;
 /// Smaller shares are omitted because they would display as 0.0%.
 pub(super) const VISIBLE_SHARE_MIN: f64 = 0.0005;
+/// Shown instead of a cluster name for clients that get no address.
+pub(super) const NO_CLUSTER: &str = "(none)";
 
 impl ImpactReport {
     /// Returns a one-line summary of what fails and its effect.
@@ -20,17 +23,17 @@ impl ImpactReport {
         let nodes = if self.nodes == 1 { "node" } else { "nodes" };
         let mut text = format!("{} down ({} {nodes})", self.killed.join(", "), self.nodes);
         if !self.down.is_empty() {
-            let _ = write!(text, ", on top of {}", self.down.join(", "));
+            let _ = write!(text, ", in addition to {}", self.down.join(", "));
         }
         let queries = |field: fn(&QueryImpact) -> f64| match &self.queries {
-            Some(queries) => format!(" ({} of the queries)", format_percent(field(queries))),
+            Some(queries) => format!(" ({} of queries)", format_percent(field(queries))),
             None => String::new(),
         };
         let moved = match self.moved {
-            0.0 => "nobody changes the cluster".into(),
+            0.0 => "no clients move to another cluster".into(),
             moved => {
                 let query_share = queries(|queries| queries.moved);
-                format!("{} of all clients{query_share} change the cluster", format_percent(moved))
+                format!("{} of clients{query_share} move to another cluster", format_percent(moved))
             }
         };
         let _ = write!(text, ": {moved}");
@@ -38,7 +41,7 @@ impl ImpactReport {
             let query_share = queries(|queries| queries.unanswered);
             let _ = write!(
                 text,
-                "; {} of a service's clients{query_share} are NOT ANSWERED",
+                "; in the worst-affected service, {} of clients{query_share} get NO USABLE ANSWER",
                 format_percent(self.unanswered)
             );
         }
@@ -48,7 +51,7 @@ impl ImpactReport {
         {
             let _ = write!(
                 text,
-                "; {} is at {}",
+                "; {} reaches {} of capacity",
                 overloaded.cluster,
                 format_percent(overloaded.full_after.unwrap_or(0.0))
             );
@@ -67,22 +70,22 @@ impl ImpactReport {
             write_service_effects(&mut out, group[0]);
         }
         if self.is_empty() {
-            out.push_str("\nno answer changes\n");
+            out.push_str("\nno DNS answers change\n");
         }
-        let immediate = if self.balanced { " at once" } else { "" };
+        let immediate = if self.balanced { "   on failover" } else { "" };
         out.push('\n');
         if self.clusters_with_load_change().next().is_some() {
-            let _ = writeln!(out, "cluster       demand before   after   full before{immediate}   after");
+            let _ = writeln!(out, "cluster       demand before   after   utilization before{immediate}   after");
         }
         for cluster in self.clusters_with_load_change() {
             let [before, after] = [cluster.share_before, cluster.share_after].map(format_percent);
             let [full, immediate, full_after] =
                 [cluster.full_before, cluster.full_at_once, cluster.full_after].map(format_utilization);
-            let immediate = if self.balanced { format!(" {immediate:>7}") } else { String::new() };
+            let immediate = if self.balanced { format!(" {immediate:>13}") } else { String::new() };
             let over = if cluster.is_overloaded() { "  OVER CAPACITY" } else { "" };
             let _ = writeln!(
                 out,
-                "{:<13} {before:>13} {after:>7} {full:>13}{immediate} {full_after:>7}{over}",
+                "{:<13} {before:>13} {after:>7} {full:>20}{immediate} {full_after:>7}{over}",
                 cluster.cluster
             );
         }
@@ -95,10 +98,11 @@ impl ImpactReport {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.services.is_empty() {
             let (title, line) =
-                if self.queries.is_some() { (" of the queries |", " ---: |") } else { ("", "") };
+                if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
                 out,
-                "\n| services | from | to | share |{title} added ms: median, p95, most |\n| --- | --- | --- | ---: |{line} --- |"
+                "\n| Services | From | To | Clients |{title} Added RTT |\n\
+                 | --- | --- | --- | ---: |{line} --- |"
             );
         }
         for group in group_by_effects(&self.services) {
@@ -107,15 +111,15 @@ impl ImpactReport {
                 group.iter().map(|affected| format_impact_heading(affected)).collect();
             let heading = escape_sentence(&headings.join("; "));
             for movement in &affected.moves {
-                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or("nobody"));
+                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
                 let (share, added) = (
                     format_percent(movement.part.share),
-                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "")),
+                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms")),
                 );
                 let outcome = if movement.outcome == "answered" {
                     String::new()
                 } else {
-                    format!(" (**{}**)", movement.outcome)
+                    format!(" (**{}**)", describe_outcome(movement.outcome))
                 };
                 let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
                 let queries = queries.unwrap_or_default();
@@ -132,11 +136,12 @@ impl ImpactReport {
             }
             for cluster in &affected.short {
                 let none = if self.queries.is_some() { " |" } else { "" };
-                let _ = writeln!(out, "| {heading} | {cluster} | | |{none} fewer nodes than its min_nodes |");
+                let _ = writeln!(out, "| {heading} | {cluster} | | |{none} below `min_nodes` |");
             }
         }
         out.push_str(
-            "\n| cluster | demand before | after | full before | at once | after |\n\
+            "\n| Cluster | Demand before | Demand after | Utilization before | Utilization on failover \
+             | Utilization after |\n\
              | --- | ---: | ---: | ---: | ---: | ---: |\n",
         );
         for cluster in self.clusters_with_load_change() {
@@ -184,7 +189,7 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     let (moves, others): (Vec<&FailoverMove>, Vec<&FailoverMove>) =
         affected.moves.iter().partition(|movement| movement.outcome == "answered");
     if !moves.is_empty() {
-        let _ = writeln!(out, "  moves       {}", format_share(&affected.moved));
+        let _ = writeln!(out, "  moved       {}", format_share(&affected.moved));
     }
     for movement in moves {
         let _ = writeln!(out, "              {}", format_failover_move(movement));
@@ -193,7 +198,7 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
         let (share, all_down) = (format_share(&affected.unanswered), &affected.all_down);
         let _ = match others.iter().all(|movement| movement.outcome == NoClusterReason::FamilyDown.name()) {
             true => {
-                writeln!(out, "  UNANSWERED  {share} (empty answer: clients use the other address family)")
+                writeln!(out, "  UNANSWERED  {share} (NODATA; only the other address family is available)")
             }
             false => writeln!(out, "  UNANSWERED  {share} (all_down: {all_down})"),
         };
@@ -202,10 +207,10 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
         let _ = writeln!(out, "              {}", format_failover_move(movement));
     }
     for cluster in &affected.short {
-        let _ = writeln!(out, "  short       {cluster} has fewer nodes than its min_nodes");
+        let _ = writeln!(out, "  min_nodes   {cluster} falls below its minimum number of healthy nodes");
     }
     for degraded in &affected.thinned {
-        let _ = writeln!(out, "  nodes       {}", format_degraded_cluster(degraded));
+        let _ = writeln!(out, "  degraded    {}", format_degraded_cluster(degraded));
     }
 }
 
@@ -228,39 +233,44 @@ fn format_failover_move(movement: &FailoverMove) -> String {
     let mut text =
         format_move([&movement.from, &movement.to], movement.outcome, &movement.part, movement.added_ms);
     if let Some(km) = movement.added_km {
-        let _ = write!(text, " (estimates: {} km)", format_percentiles(km, "+"));
+        let _ = write!(text, " (estimated from added distance: {})", format_percentiles(km, "km"));
     }
     text
 }
 
 /// Formats a move of clients between the two clusters in `keys`, with their share and added latency: `sin ->
-/// jkt  2.1 % (IPv4 2.0 %, IPv6 2.2 %), +12 median …`. An `outcome` other than `answered` is shown instead of
-/// the latency.
+/// jkt  2.1% (IPv4 2.0%, IPv6 2.2%), added RTT: p50 12 ms, …`. An `outcome` other than `answered` is shown
+/// instead of the latency.
 pub(super) fn format_move(
     keys: [&Option<String>; 2],
     outcome: &str,
     share: &ShareBreakdown,
     added_ms: Option<WeightedPercentiles>,
 ) -> String {
-    let [from, to] = keys.map(|key| key.as_deref().unwrap_or("nobody"));
+    let [from, to] = keys.map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
     let mut text = format!("{from} -> {to}  {}", format_share(share));
     let _ = match (outcome, added_ms) {
-        ("answered", Some(ms)) => write!(text, ", {} ms", format_percentiles(ms, "+")),
+        ("answered", Some(ms)) => write!(text, ", added RTT: {}", format_percentiles(ms, "ms")),
         ("answered", None) => Ok(()),
-        (outcome, _) => write!(text, ", {outcome}"),
+        (outcome, _) => write!(text, ", {}", describe_outcome(outcome)),
     };
     text
 }
 
-/// Formats the median, 95th percentile and maximum, with `sign` in front of values that are not negative.
-pub(super) fn format_percentiles(percentiles: WeightedPercentiles, sign: &str) -> String {
+/// Returns the display text for an outcome label. The labels themselves are released JSON values.
+pub(super) fn describe_outcome(label: &str) -> &str {
+    if label == FAIL_OPEN_LABEL { "fail open" } else { label }
+}
+
+/// Formats the median, 95th percentile and maximum: `p50 12 ms, p95 30 ms, max 41 ms`.
+pub(super) fn format_percentiles(percentiles: WeightedPercentiles, unit: &str) -> String {
     let format_value = |number: f64| match number.round() {
-        negative if negative < 0.0 => format!("{negative}"),
+        negative if negative < 0.0 => format!("{negative} {unit}"),
         // Avoid `-0`.
-        value => format!("{sign}{}", value.abs()),
+        value => format!("{} {unit}", value.abs()),
     };
     format!(
-        "{} median, {} p95, {} most",
+        "p50 {}, p95 {}, max {}",
         format_value(percentiles.median),
         format_value(percentiles.p95),
         format_value(percentiles.max)
@@ -271,15 +281,16 @@ pub(super) fn format_percentiles(percentiles: WeightedPercentiles, sign: &str) -
 /// node.
 fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     let busiest = match degraded.largest_node_increase() {
-        Some((node, factor)) => format!("; {} then gets {factor:.2} times what it had", node.node),
+        Some((node, factor)) => format!("; {} gets {factor:.2}x its previous traffic", node.node),
         None => String::new(),
     };
-    format!("{}: {} of its answers lose a node{busiest}", degraded.cluster, format_percent(degraded.lost))
+    let (share, cluster) = (format_percent(degraded.lost), &degraded.cluster);
+    format!("{share} of answers pointing to {cluster} contained a failed node{busiest}")
 }
 
 /// Formats a client share as percentages: overall, by address family and, if known, of the queries.
 pub(super) fn format_share(share: &ShareBreakdown) -> String {
-    let queries = share.queries.map(|queries| format!("; of the queries {}", format_percent(queries)));
+    let queries = share.queries.map(|queries| format!("; {} of queries", format_percent(queries)));
     let (ipv4, ipv6) = (format_percent(share.ipv4), format_percent(share.ipv6));
     format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{})", format_percent(share.share), queries.unwrap_or_default())
 }
@@ -287,8 +298,8 @@ pub(super) fn format_share(share: &ShareBreakdown) -> String {
 /// Formats a share in 0..=1 as a percentage.
 pub(crate) fn format_percent(share: f64) -> String {
     match share {
-        small if small > 0.0 && small < VISIBLE_SHARE_MIN => "<0.1 %".into(),
-        share => format!("{:.1} %", share * 100.0),
+        small if small > 0.0 && small < VISIBLE_SHARE_MIN => "<0.1%".into(),
+        share => format!("{:.1}%", share * 100.0),
     }
 }
 

@@ -95,6 +95,8 @@ impl DynamicZoneConfig {
     }
 
     /// Describes who may write what, one rule per line.
+    ///
+    /// Do not reword: these lines are part of the configuration digest that fleet members compare.
     pub(crate) fn describe_permissions(&self) -> Vec<String> {
         let cluster_keys = self.clusters.iter().flat_map(|cluster| {
             cluster.keys.iter().map(|key| format!("key {key} writes for {}", cluster.key))

@@ -80,10 +80,10 @@ impl Plan {
             let ipv6 = self.dynamic_config(zone).and_then(|config| config.services.get(service)?.ipv6);
             return self.dynamic_route(zone, service, family).ok_or_else(|| match (family, ipv6) {
                 (IpFamily::V6, Some(Ipv6Mode::Off)) => {
-                    format!("`{name}` has no AAAA because of `ipv6 = \"off\"`")
+                    format!("`{name}` has no AAAA records because `ipv6 = \"off\"` is set")
                 }
                 _ => format!(
-                    "`{name}` is in a dynamic zone into which no cluster may write an {}",
+                    "`{name}` is in a dynamic zone where no cluster is allowed to add {} records",
                     family.rtype()
                 ),
             });
@@ -93,19 +93,19 @@ impl Plan {
             LookupResult::Template(template) => Err(self.describe_unsteered(name, family, template)),
             LookupResult::OutOfZone => Err(match self.complete_service_name(name) {
                 Some(full_name) => {
-                    format!("`{name}` is in none of this server's zones (there is a `{full_name}`)")
+                    format!("`{name}` is not in any configured zone; did you mean `{full_name}`?")
                 }
-                None => format!("`{name}` is in none of this server's zones"),
+                None => format!("`{name}` is not in any configured zone"),
             }),
             LookupResult::Binding(binding) => Err(match self.computed_answer(binding) {
                 ComputedAnswer::MultiCluster(MultiClusterAnswer { route, .. }) => {
                     let service = &self.services[self.route(*route).service.0 as usize].owner;
-                    format!("steerdns made `{name}` for a cluster of `{service}`: ask for that name")
+                    format!("`{name}` is a generated name for one cluster of a service; use `{service}` instead")
                 }
-                _ => format!("`{name}` is not steered in this family"),
+                _ => format!("`{name}` is not steered for this address family"),
             }),
             LookupResult::Steered(_) | LookupResult::Dname(_) => {
-                Err(format!("`{name}` is not steered in this family"))
+                Err(format!("`{name}` is not steered for this address family"))
             }
         }
     }
@@ -117,14 +117,14 @@ impl Plan {
         let (header, rtype) = (self.zones.template(template).header(), family.rtype());
         if header.rcode() == rcode::NXDOMAIN {
             return match self.suggest_service_name(name) {
-                Some(suggestion) => format!("`{name}` does not exist (there is a `{suggestion}`)"),
+                Some(suggestion) => format!("`{name}` does not exist; did you mean `{suggestion}`?"),
                 None => format!("`{name}` does not exist"),
             };
         }
         match (header.is_authoritative(), header.answer_count()) {
             (false, _) => format!("`{name}` is delegated to other nameservers"),
-            (true, 0) => format!("`{name}` has no {rtype}"),
-            (true, _) => format!("`{name}` is not steered: its {rtype} is in the zone file"),
+            (true, 0) => format!("`{name}` has no {rtype} records"),
+            (true, _) => format!("`{name}` is not steered: it has static {rtype} records in the zone file"),
         }
     }
 

@@ -56,8 +56,8 @@ pub fn describe_load_reporting(plan: &Plan) -> Option<String> {
     let reporting = load_reporting_clusters(plan);
     let count = reporting.iter().filter(|reports| **reports).count();
     Some(match count {
-        0 => "no cluster tells its load, so nobody moves because of it".into(),
-        _ => format!("load is balanced, {count} of {} clusters tell theirs", reporting.len()),
+        0 => "no cluster reports load, so load balancing moves no clients".into(),
+        _ => format!("load balancing is enabled ({count}/{} clusters report load)", reporting.len()),
     })
 }
 

@@ -99,13 +99,13 @@ impl Snapshot {
                 return Ok(self.service_view(route));
             }
             Some(entry) if entry.unsteered_rrset(rtype::CNAME).is_some() => {
-                format!("`{name}` is not steered: it has a CNAME, which all clients get")
+                format!("`{name}` is not steered: all clients get the same CNAME")
             }
             Some(entry) if entry.unsteered_rrset(qtype).is_some() => {
-                format!("`{name}` is not steered: an ordinary key wrote its {type_name}")
+                format!("`{name}` is not steered: its {type_name} records were not written with a cluster's key")
             }
-            Some(_) => format!("no cluster wrote an {type_name} at `{name}`"),
-            None => format!("`{name}` does not exist: `steerdns records` lists what was written"),
+            Some(_) => format!("no cluster has added {type_name} records for `{name}`"),
+            None => format!("`{name}` does not exist; run `steerdns records` to list dynamic records"),
         })
     }
 }

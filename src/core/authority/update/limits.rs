@@ -44,24 +44,24 @@ macro_rules! update_responses {
 }
 
 update_responses! {
-    KEY_NOT_AUTHORIZED = REFUSED, EDE_PROHIBITED, "this key does not write this zone: see `[dynamic]` of the zone";
-    OUTSIDE_ZONE = NOTZONE, EDE_NOT_AUTHORITATIVE, "a name is outside the zone";
-    CATCHING_UP = SERVFAIL, EDE_OTHER, "the server has just started, and still gets the records of its fleet: try again";
-    MALFORMED = FORMERR, EDE_OTHER, "a record is malformed";
-    READ_ONLY_TYPE = REFUSED, EDE_NOT_SUPPORTED, "UPDATE changes no SOA, NS, DNAME or DNSSEC record";
-    OUTSIDE_NETWORKS = REFUSED, EDE_PROHIBITED, "an address is outside `networks` of `[dynamic]`";
-    CNAME_CONFLICT = REFUSED, EDE_PROHIBITED, "another key wrote this name, and a CNAME cannot be steered: it must stand alone, or have the same target";
-    SVCB_TARGET_CONFLICT = REFUSED, EDE_PROHIBITED, "another key wrote addresses at this name: the target of a cluster's HTTPS or SVCB record must be `.`";
-    SINGLETON = REFUSED, EDE_PROHIBITED, "a name has at most one record of this type";
-    NAME_HAS_CNAME = REFUSED, EDE_PROHIBITED, "another key wrote a CNAME at this name, which must stand alone";
-    NAME_HAS_STEERED_ADDRESSES = REFUSED, EDE_PROHIBITED, "clusters wrote addresses at this name: ordinary ones cannot stand beside them";
-    NAME_HAS_ORDINARY_ADDRESSES = REFUSED, EDE_PROHIBITED, "an ordinary key wrote addresses at this name: steered ones cannot stand beside them";
-    RRSET_TOO_LARGE = REFUSED, EDE_PROHIBITED, "an RRset has at most 256 records and 16 KiB, and 32 KiB with those of other keys";
-    TOO_MANY_TYPES = REFUSED, EDE_PROHIBITED, "a name has at most 32 types";
-    TOO_MANY_RECORDS = REFUSED, EDE_PROHIBITED, "this key has as many records as `max_records` of `[dynamic]` allows, or 64 MiB";
-    TOO_MANY_PARENTS = REFUSED, EDE_PROHIBITED, "the names of this key are nested too deeply: use fewer labels, or raise `max_records` of `[dynamic]`";
-    TOO_MANY_NAMES = REFUSED, EDE_PROHIBITED, "a zone has at most 2,000,000 names";
-    TOO_MANY_ADDRESSES = REFUSED, EDE_PROHIBITED, "the names of a cluster lead to at most 128 addresses of a family; under a pattern with a `check`, each name counts separately";
+    KEY_NOT_AUTHORIZED = REFUSED, EDE_PROHIBITED, "key is not authorized to update this zone; see the zone's `[dynamic]` settings";
+    OUTSIDE_ZONE = NOTZONE, EDE_NOT_AUTHORITATIVE, "name is outside the zone";
+    CATCHING_UP = SERVFAIL, EDE_OTHER, "server is starting and still syncing records from the fleet; try again later";
+    MALFORMED = FORMERR, EDE_OTHER, "malformed record";
+    READ_ONLY_TYPE = REFUSED, EDE_NOT_SUPPORTED, "SOA, NS, DNAME and DNSSEC records cannot be updated";
+    OUTSIDE_NETWORKS = REFUSED, EDE_PROHIBITED, "address is outside the `networks` allowed in `[dynamic]`";
+    CNAME_CONFLICT = REFUSED, EDE_PROHIBITED, "CNAME conflicts with another key's records at this name; CNAMEs are not steered, so all keys must use the same target";
+    SVCB_TARGET_CONFLICT = REFUSED, EDE_PROHIBITED, "another key has addresses at this name, so a cluster's HTTPS or SVCB target must be `.`";
+    SINGLETON = REFUSED, EDE_PROHIBITED, "only one record of this type is allowed per name";
+    NAME_HAS_CNAME = REFUSED, EDE_PROHIBITED, "record conflicts with another key's CNAME at this name";
+    NAME_HAS_STEERED_ADDRESSES = REFUSED, EDE_PROHIBITED, "cannot add unsteered addresses: the name has steered addresses from clusters";
+    NAME_HAS_ORDINARY_ADDRESSES = REFUSED, EDE_PROHIBITED, "cannot add steered addresses: the name has unsteered addresses from another key";
+    RRSET_TOO_LARGE = REFUSED, EDE_PROHIBITED, "RRset too large (limit: 256 records and 16 KiB per key, 32 KiB across all keys)";
+    TOO_MANY_TYPES = REFUSED, EDE_PROHIBITED, "too many record types at this name (limit: 32)";
+    TOO_MANY_RECORDS = REFUSED, EDE_PROHIBITED, "record quota exceeded for this key (limit: `max_records` in `[dynamic]`, or 64 MiB)";
+    TOO_MANY_PARENTS = REFUSED, EDE_PROHIBITED, "this key's names are nested too deeply; use fewer labels or increase `max_records` in `[dynamic]`";
+    TOO_MANY_NAMES = REFUSED, EDE_PROHIBITED, "too many names in the zone (limit: 2,000,000)";
+    TOO_MANY_ADDRESSES = REFUSED, EDE_PROHIBITED, "too many addresses for this cluster (limit: 128 per address family; counted separately for each name under a pattern with `check`)";
 }
 
 /// Why an UPDATE of a dynamic zone was rejected.

@@ -22,21 +22,21 @@ use crate::dns::zone::acme_challenge::{AcmeClientId, AddTokenError, TokenChange}
 use crate::dns::zone::record::rtype;
 
 static NOT_A_ZONE: ExtendedError =
-    ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "no zone here has this name" };
+    ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "not authoritative for this zone" };
 static KEY_DENIED: ExtendedError = ExtendedError {
     code: EDE_PROHIBITED,
-    text: "this key may not change this name: see `[challenge]` of the zone",
+    text: "key is not authorized to update this name; see the zone's `[challenge]` settings",
 };
 static NOT_A_CHALLENGE: ExtendedError = ExtendedError {
     code: EDE_PROHIBITED,
-    text: "UPDATE can only change the TXT of challenge names: see `[challenge]` of the zone",
+    text: "only TXT records of ACME challenge names can be updated; see the zone's `[challenge]` settings",
 };
 static UNSUPPORTED_PREREQUISITE: ExtendedError =
-    ExtendedError { code: EDE_NOT_SUPPORTED, text: "records that hold names are not compared here" };
+    ExtendedError { code: EDE_NOT_SUPPORTED, text: "prerequisites on RDATA that contains domain names are not supported" };
 static TOO_MANY_TEXTS: ExtendedError =
-    ExtendedError { code: EDE_PROHIBITED, text: "the name has as many texts as it may have" };
+    ExtendedError { code: EDE_PROHIBITED, text: "too many TXT records at this name" };
 static TEXT_TOO_LONG: ExtendedError =
-    ExtendedError { code: EDE_PROHIBITED, text: "this is no text of at most 255 octets" };
+    ExtendedError { code: EDE_PROHIBITED, text: "TXT data is malformed or longer than 255 bytes" };
 
 /// Changes to ACME challenge names.
 pub type ChallengeChanges = Vec<(Name, TokenChange)>;

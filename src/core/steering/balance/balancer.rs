@@ -224,7 +224,7 @@ impl LoadBalancer {
         changed_lists.sort_unstable();
         changed_lists.dedup();
         for list in changed_lists {
-            let placement = self.placements[list].as_ref().expect("made where a parcel moved");
+            let placement = self.placements[list].as_ref().expect("a placement was created for every changed list");
             self.table.set_start_ranks(list, &placement.ranks);
         }
         let quiet_time = self.config.hold_time.max(self.config.follow_time);
@@ -345,7 +345,7 @@ mod tests {
         });
         let mut without_history = LoadBalancer::new(BalanceConfig::default());
         step(&mut without_history, home_fraction);
-        assert!(count_shed(&without_history) < before / 2, "an eighth at a time");
+        assert!(count_shed(&without_history) < before / 2, "only an eighth of the load is shed at a time");
         let mut restarted = LoadBalancer::new(BalanceConfig::default());
         restarted.restore_demand(saved.collect());
         for second in 0..120 {

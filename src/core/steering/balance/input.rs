@@ -242,10 +242,10 @@ mod tests {
         let (ids, costs) = ([ClusterId(0), ClusterId(1)], [1.0, 2.0]);
         let list = WeightedList::new(&ids, &costs, 1.0, 0).unwrap();
         let one = [ClusterCapacity::new(1.0, &[], None).unwrap()];
-        assert!(BalanceInput::new(&[list], &one).is_none(), "cluster 1 is not there");
+        assert!(BalanceInput::new(&[list], &one).is_none(), "cluster 1 does not exist");
         assert!(BalanceInput::new(&[list], &[one[0], one[0]]).is_some());
         assert!(WeightedList::new(&ids, &costs[..1], 1.0, 0).is_none());
-        assert!(WeightedList::new(&ids, &[2.0, 1.0], 1.0, 0).is_none(), "costs fall");
+        assert!(WeightedList::new(&ids, &[2.0, 1.0], 1.0, 0).is_none(), "decreasing costs");
         assert!(WeightedList::new(&ids, &[1.0, f32::NAN], 1.0, 0).is_none());
         for weight in [-1.0, f64::NAN, f64::INFINITY] {
             assert!(WeightedList::new(&ids, &costs, weight, 0).is_none());

@@ -129,7 +129,7 @@ mod tests {
         let slot = 60.0 / 64.0;
         let loads = loads_with_reports(None, [60.0, 30.0], 0);
         assert!(loads[1] <= 0.8 * 50.0 && loads[1] > 0.8 * 50.0 - slot, "{loads:?}");
-        assert_eq!(loads_with_reports(None, [34.0, 30.0], 0), [60.0, 0.0], "for 4 ms nobody moves");
+        assert_eq!(loads_with_reports(None, [34.0, 30.0], 0), [60.0, 0.0], "a 4 ms gain moves no clients");
     }
 
     #[test]

@@ -45,6 +45,6 @@ mod tests {
         let classes = SlotClasses::new(&clusters);
         assert_eq!(classes.masks_for_kind(0), [0xf0, 0x0f, 0xff00, !0xffff]);
         assert_eq!(classes.masks_for_kind(1), [1, !1]);
-        assert_eq!(classes.masks_for_kind(7), [u64::MAX], "a kind that nobody has");
+        assert_eq!(classes.masks_for_kind(7), [u64::MAX], "unused pool kind");
     }
 }

@@ -169,7 +169,7 @@ impl ChangeReport {
         }
         let gone = objects::find_unanswered(before, after);
         let (records, stale_serials) = objects::diff_records(before, after);
-        let mut broken: Vec<String> = gone.iter().map(|name| format!("{name} is answered no more")).collect();
+        let mut broken: Vec<String> = gone.iter().map(|name| format!("{name} is no longer served")).collect();
         broken.extend(moves.iter().filter(|group| group.unanswered.share > 0.0).map(text::format_unanswered));
         broken.extend(stale_serials);
         let mut change = ChangeReport {

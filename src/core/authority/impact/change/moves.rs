@@ -105,8 +105,9 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
     let count = new.1.rtt_rows.len();
     let file = new.1.rtt_date.as_ref().map(|table| format!(" in {}", table.file));
     (rows(old) != rows(new)).then(|| match count {
-        0 => "round-trip times are measured no more".into(),
-        _ => format!("round-trip times were measured anew: {count} rows{}", file.unwrap_or_default()),
+        0 => "measured RTTs are no longer used".into(),
+        1 => format!("the RTT table changed (now 1 row{})", file.unwrap_or_default()),
+        _ => format!("the RTT table changed (now {count} rows{})", file.unwrap_or_default()),
     })
 }
 
@@ -114,7 +115,7 @@ impl DiffSide<'_> {
     /// Returns the policy that `map` was compiled from.
     fn policy(&self, map: &RoutingMap) -> &Policy {
         let mut policies = self.snapshot.plan.policies.iter();
-        policies.find(|policy| policy.key == map.policy).expect("a map is of a policy")
+        policies.find(|policy| policy.key == map.policy).expect("every map is compiled from a policy in the plan")
     }
 
     /// Returns a calculator for the latency from clients to the clusters of `map`, under its policy in this

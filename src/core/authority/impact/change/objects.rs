@@ -81,7 +81,10 @@ fn find_stale_serials(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String
             && sorted(old_records) != sorted(records);
         is_stale.then(|| {
             let (old, new) = (old.serial, new.serial);
-            format!("the serial of {origin} is {new}, and was {old}: its secondaries do not see the change")
+            format!(
+                "the serial of {origin} did not increase ({old} -> {new}), so secondaries will not \
+                 transfer the change"
+            )
         })
     });
     messages.collect()
@@ -101,9 +104,9 @@ fn describe_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
         let check = service.check.map(|check| &*plan.checks[usize::from(check.0)].key);
         let mut details = vec![
             format!("policy {}", policy.key),
-            format!("check {}", check.unwrap_or("of each cluster")),
-            format!("ttl {} s", service.ttl_secs),
-            format!("{} answers", service.max_addresses),
+            format!("check {}", check.unwrap_or("(cluster default)")),
+            format!("ttl {}s", service.ttl_secs),
+            format!("answers {}", service.max_addresses),
             match service.all_down {
                 AllDownAction::ServeAll => "all_down serve-all".into(),
                 AllDownAction::ServFail => "all_down servfail".into(),
@@ -183,9 +186,9 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
     let cluster_details = |cluster: &Cluster| {
         let mut details = Vec::new();
         details.extend(
-            cluster.location.map(|location| format!("at {:.2}, {:.2}", location.lat(), location.lon())),
+            cluster.location.map(|location| format!("location ({:.2}, {:.2})", location.lat(), location.lon())),
         );
-        details.extend(cluster.target.as_ref().map(|target| format!("reached by {target}")));
+        details.extend(cluster.target.as_ref().map(|target| format!("target {target}")));
         details.extend(cluster.region.as_ref().map(|region| format!("region {region}")));
         details.extend(cluster.capacity.map(|capacity| format!("capacity {capacity}")));
         details.extend((cluster.min_nodes > 1).then(|| format!("min_nodes {}", cluster.min_nodes)));
@@ -223,7 +226,7 @@ pub(super) fn diff_dynamic_settings(before: &DiffSide<'_>, after: &DiffSide<'_>)
         |zone: &ServedZone| Some((zone.origin.to_string(), zone.dynamic.as_ref()?.describe_permissions()));
     let [old, new] =
         [before, after].map(|side| side.snapshot.plan.served_zones.iter().filter_map(details).collect());
-    diff_details(&old, &new, |zone: &String| format!("[dynamic] of {zone}"))
+    diff_details(&old, &new, |zone: &String| format!("{zone} [dynamic]"))
 }
 
 /// Returns the zones whose `[dnssec]` settings changed, by name.

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use super::{ChangeReport, ConfigMove, ObjectChange, ObjectChangeKind, OriginShare, ServiceMoves};
 use crate::authority::impact::text::{
-    VISIBLE_SHARE_MIN, format_heading, format_move, format_percent, format_percentiles, format_share,
+    NO_CLUSTER, VISIBLE_SHARE_MIN, describe_outcome, format_heading, format_move, format_percent,
+    format_percentiles, format_share,
 };
 use crate::base::markdown::escape_sentence;
 
@@ -20,31 +21,31 @@ impl ChangeReport {
         let mut parts = Vec::new();
         if !self.gone.is_empty() {
             let are = if self.gone.len() == 1 { "is" } else { "are" };
-            parts.push(format!("{} {are} ANSWERED NO MORE", abbreviate_names(&self.gone)));
+            parts.push(format!("{} {are} NO LONGER SERVED", abbreviate_names(&self.gone)));
         }
         let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0);
         if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
-            parts.push(format!("{share} of the clients of {} are NOT ANSWERED", group.format_names()));
+            parts.push(format!("{share} of the clients of {} get NO USABLE ANSWER", group.format_names()));
         }
         if let Some(group) = self.most_moved_group() {
-            let queries = self.queries.map(|share| format!(" ({} of the queries)", format_percent(share)));
+            let queries = self.queries.map(|share| format!(" ({} of queries)", format_percent(share)));
             let (share, queries) = (format_percent(self.moved), queries.unwrap_or_default());
             parts.push(format!(
-                "{share} of the clients of {}{queries} change the cluster",
+                "{share} of the clients of {}{queries} move to another cluster",
                 group.format_names()
             ));
         }
         if parts.is_empty() {
-            parts.push("nobody changes the cluster".into());
+            parts.push("no clients move to another cluster".into());
         }
         let mut text = parts.join("; ");
         let counts = [
-            (self.records.len(), "record set changes", "record sets change"),
-            (self.services.len(), "service changes", "services change"),
-            (self.clusters.len(), "cluster or node changes", "clusters and nodes change"),
-            (self.signing.len(), "zone is signed in another way", "zones are signed in another way"),
-            (self.broken.len(), "promise BROKEN", "promises BROKEN"),
+            (self.records.len(), "RRset changed", "RRsets changed"),
+            (self.services.len(), "service changed", "services changed"),
+            (self.clusters.len(), "cluster or node changed", "clusters or nodes changed"),
+            (self.signing.len(), "zone with DNSSEC changes", "zones with DNSSEC changes"),
+            (self.broken.len(), "guarantee BROKEN", "guarantees BROKEN"),
         ];
         for (count, one, many) in counts.into_iter().filter(|(count, ..)| *count > 0) {
             let _ = write!(text, "; {count} {}", if count == 1 { one } else { many });
@@ -62,13 +63,13 @@ impl ChangeReport {
                 format_heading(&group.services, &group.types.join(" and "), &group.policy)
             );
             if group.moved.share > 0.0 {
-                let _ = writeln!(out, "  moves       {}", format_share(&group.moved));
+                let _ = writeln!(out, "  moved       {}", format_share(&group.moved));
             }
             if group.unanswered.share > 0.0 {
                 let _ = writeln!(out, "  UNANSWERED  {}", format_share(&group.unanswered));
             }
             if let Some(because) = &group.because {
-                let _ = writeln!(out, "  because     {because}");
+                let _ = writeln!(out, "  cause       {because}");
             }
             let (listed, others) = select_listed_moves(&group.moves);
             for movement in listed {
@@ -88,7 +89,7 @@ impl ChangeReport {
                 }
             }
             if others > 0 {
-                let _ = writeln!(out, "              and {others} more, each less than 0.1 %");
+                let _ = writeln!(out, "              and {others} more below 0.1%");
             }
         }
         for (title, changes) in self.change_sections() {
@@ -101,7 +102,7 @@ impl ChangeReport {
             }
         }
         if !self.broken.is_empty() {
-            out.push_str("\nbroken promises\n");
+            out.push_str("\nbroken guarantees\n");
             self.broken.iter().for_each(|broken| _ = writeln!(out, "  ! {broken}"));
         }
         out
@@ -112,15 +113,15 @@ impl ChangeReport {
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.broken.is_empty() {
-            out.push_str("\n**Broken promises**\n\n");
+            out.push_str("\n**Broken guarantees**\n\n");
             self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", escape_sentence(broken)));
         }
         if !self.moves.is_empty() {
             let (title, rule) =
-                if self.queries.is_some() { (" of the queries |", " ---: |") } else { ("", "") };
+                if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
                 out,
-                "\n| services | from | to | share |{title} added ms: median, p95, most | who |\n\
+                "\n| Services | From | To | Clients |{title} Added RTT | Top countries and ASNs |\n\
                  | --- | --- | --- | ---: |{rule} --- | --- |"
             );
         }
@@ -129,16 +130,16 @@ impl ChangeReport {
                 escape_sentence(&format_heading(&group.services, &group.types.join(" and "), &group.policy));
             let (listed, others) = select_listed_moves(&group.moves);
             for movement in listed {
-                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or("nobody"));
+                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
                 let outcome = if movement.gets == "answered" {
                     String::new()
                 } else {
-                    format!(" (**{}**)", movement.gets)
+                    format!(" (**{}**)", describe_outcome(movement.gets))
                 };
                 let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
                 let (queries, added) = (
                     queries.unwrap_or_default(),
-                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "")),
+                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms")),
                 );
                 let (share, origins) =
                     (format_percent(movement.part.share), escape_sentence(&format_origins(movement)));
@@ -149,7 +150,7 @@ impl ChangeReport {
             }
             if others > 0 {
                 let none = if self.queries.is_some() { " |" } else { "" };
-                let _ = writeln!(out, "| {heading} | and {others} more | | each <0.1 % |{none} | |");
+                let _ = writeln!(out, "| {heading} | and {others} more | | <0.1% each |{none} | |");
             }
         }
         for (group, because) in self.moves.iter().filter_map(|group| Some((group, group.because.as_ref()?))) {
@@ -160,7 +161,7 @@ impl ChangeReport {
             );
         }
         for (title, changes) in self.change_sections() {
-            let _ = writeln!(out, "\n<details><summary>{title}: {}</summary>\n\n```diff", changes.len());
+            let _ = writeln!(out, "\n<details><summary>{title} ({})</summary>\n\n```diff", changes.len());
             for change in changes.iter().take(LISTED_MAX) {
                 change.removed.iter().for_each(|removed| _ = writeln!(out, "- {} {removed}", change.object));
                 change.added.iter().for_each(|added| _ = writeln!(out, "+ {} {added}", change.object));
@@ -179,7 +180,7 @@ impl ChangeReport {
             ("records", &self.records),
             ("services", &self.services),
             ("clusters and nodes", &self.clusters),
-            ("signing", &self.signing),
+            ("DNSSEC", &self.signing),
         ];
         all.into_iter().map(|(title, changes)| (title, &**changes)).filter(|(_, changes)| !changes.is_empty())
     }
@@ -197,7 +198,7 @@ pub(super) fn abbreviate_names(names: &[String]) -> String {
 /// Formats a message about the clients of a service group that lose their answer.
 pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
-    format!("{share} of the clients of {} {types} are not answered any more", group.format_names())
+    format!("{share} of the clients of {} {types} no longer get a usable answer", group.format_names())
 }
 
 /// Number of moves to list if all of them are small.
@@ -217,12 +218,12 @@ fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
     (listed, others)
 }
 
-/// Formats the countries and ASes that a move's clients come from: `ID 62 %, MY 20 %; AS7713 58 %`.
+/// Formats the countries and ASes that a move's clients come from: `ID 62%, MY 20%; AS7713 58%`.
 fn format_origins(movement: &ConfigMove) -> String {
     let list = |origins: &[OriginShare]| {
         let visible = origins.iter().filter(|origin| origin.part >= ORIGIN_SHARE_MIN);
         visible
-            .map(|origin| format!("{} {:.0} %", origin.name, origin.part * 100.0))
+            .map(|origin| format!("{} {:.0}%", origin.name, origin.part * 100.0))
             .collect::<Vec<_>>()
             .join(", ")
     };
@@ -238,7 +239,7 @@ fn format_change_line(change: &ObjectChange) -> String {
         (ObjectChangeKind::Added, ..) => format!("+ {}: {added}", change.object),
         (ObjectChangeKind::Removed, ..) => format!("- {}: {removed}", change.object),
         (ObjectChangeKind::Modified, true, _) => format!("~ {}: {added}", change.object),
-        (ObjectChangeKind::Modified, _, true) => format!("~ {}: no more {removed}", change.object),
+        (ObjectChangeKind::Modified, _, true) => format!("~ {}: removed {removed}", change.object),
         (ObjectChangeKind::Modified, ..) => format!("~ {}: {removed} -> {added}", change.object),
     }
 }
