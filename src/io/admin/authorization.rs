@@ -31,7 +31,7 @@ impl FromRequestParts<SharedBackend> for AdminPeer {
         let unknown = || {
             ApiError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                "the other end of the connection is unknown: this is a bug",
+                "internal error: the peer address of the connection is unavailable (this is a bug)",
             )
         };
         peer.map(|ConnectInfo(peer)| peer.clone()).ok_or_else(unknown)
@@ -168,10 +168,11 @@ fn check_host(parts: &Parts, names: &[String]) -> Result<(), ApiError> {
     if authority.as_ref().is_some_and(|authority| is_allowed_host(authority.host(), names)) {
         return Ok(());
     }
-    let authority = authority.map_or_else(|| "that".into(), |authority| format!("`{}`", authority.host()));
-    let message = format!(
-        "{authority} is no name of this listener: ask by its address, or write the name into `[admin] names`"
+    let problem = authority.map_or_else(
+        || "invalid Host header".into(),
+        |authority| format!("host `{}` is not allowed", authority.host()),
     );
+    let message = format!("{problem}: connect by IP address, or add the hostname to `[admin] names`");
     Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, message))
 }
 
@@ -205,7 +206,7 @@ fn reject_cross_site(headers: &HeaderMap, host: Option<Authority>, names: &[Stri
         }
     };
     match is_cross_site {
-        true => Err(ApiError::new(StatusCode::FORBIDDEN, "requests from pages of other sites are rejected")),
+        true => Err(ApiError::new(StatusCode::FORBIDDEN, "cross-site requests are not allowed")),
         false => Ok(()),
     }
 }

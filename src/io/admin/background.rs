@@ -32,8 +32,11 @@ pub(super) async fn run_in_background<T: Send + 'static>(
     };
     let internal_error = |message: String| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, message);
     let spawned = thread::Builder::new().name("reader".into()).spawn(body);
-    spawned.map_err(|error| internal_error(format!("no thread for it: {error}")))?;
-    receiver.await.map_err(|_| internal_error("that failed: this is a bug".into()))
+    spawned
+        .map_err(|error| internal_error(format!("cannot start a thread to handle the request: {error}")))?;
+    receiver
+        .await
+        .map_err(|_| internal_error("internal error: the request handler panicked (this is a bug)".into()))
 }
 
 /// Coalesces concurrent requests for large responses. Responses are built one at a time, and each is shared
@@ -159,6 +162,6 @@ mod tests {
         for other in others {
             assert_eq!(other.await.unwrap().unwrap(), b"2");
         }
-        assert!(coalescer.lock_responses().is_empty(), "nobody waits any more");
+        assert!(coalescer.lock_responses().is_empty(), "responses are cleared once no request is waiting");
     }
 }

@@ -54,32 +54,37 @@ pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
     let dir_name = directory.display();
     private_dir::create_private_dir(directory).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
-            ControlBindError::Fatal(format!("`state`: `{dir_name}` is no directory"))
+            ControlBindError::Fatal(format!("invalid `state`: `{dir_name}` is not a directory"))
         }
-        _ => ControlBindError::Transient(format!("`{dir_name}` cannot be made: {error}")),
+        _ => ControlBindError::Transient(format!("cannot create state directory `{dir_name}`: {error}")),
     })?;
     if path.exists() {
         if UnixStream::connect(path).await.is_ok() {
             return Err(ControlBindError::Fatal(format!(
-                "another server runs with `state = \"{dir_name}\"`"
+                "another server is already running with `state = \"{dir_name}\"`"
             )));
         }
         std::fs::remove_file(path).map_err(|error| {
-            ControlBindError::Transient(format!("an old socket stays in `{dir_name}`: {error}"))
+            ControlBindError::Transient(format!(
+                "cannot remove the stale control socket in `{dir_name}`: {error}"
+            ))
         })?;
     }
     let listener = UnixListener::bind(path).map_err(|error| match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            ControlBindError::Transient(format!("`{dir_name}` cannot be written to by this user"))
+        io::ErrorKind::PermissionDenied => ControlBindError::Transient(format!(
+            "cannot create the control socket in `{dir_name}`: permission denied"
+        )),
+        io::ErrorKind::InvalidInput => ControlBindError::Fatal(format!(
+            "invalid `state`: path `{dir_name}` is too long for a Unix socket"
+        )),
+        _ => {
+            ControlBindError::Transient(format!("cannot create the control socket in `{dir_name}`: {error}"))
         }
-        io::ErrorKind::InvalidInput => {
-            ControlBindError::Fatal(format!("`state`: `{dir_name}` is too long a path for a socket"))
-        }
-        _ => ControlBindError::Transient(format!("no socket can be made in `{dir_name}`: {error}")),
     })?;
     let owner_only = std::fs::Permissions::from_mode(0o600);
-    std::fs::set_permissions(path, owner_only)
-        .map_err(|error| ControlBindError::Transient(format!("`{}`: {error}", path.display())))?;
+    std::fs::set_permissions(path, owner_only).map_err(|error| {
+        ControlBindError::Transient(format!("cannot set the permissions of `{}`: {error}", path.display()))
+    })?;
     Ok(listener)
 }
 

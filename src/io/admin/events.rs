@@ -179,8 +179,7 @@ impl EventLog {
         let id = if id > newest_id { 0 } else { id };
         let lost = (id < ring.last_evicted_id).then(|| {
             let unix_time = Duration::from_millis(ring.last_evicted_id);
-            let message =
-                "what happened between the last event that was read and the next is not kept any more";
+            let message = "some events were missed because they are no longer in the event buffer";
             Arc::new(ServerEvent::new(ring.last_evicted_id, unix_time, EventKind::Lost, message, Value::Null))
         });
         let start = ring.events.partition_point(|event| event.id <= id);
@@ -242,7 +241,7 @@ mod tests {
         assert_eq!(
             relative_ids(&events.recent_events(10)),
             [5, 6, 7, 8, 9],
-            "numbers grow, whatever the clock does"
+            "IDs increase even if the clock goes backward"
         );
         assert_eq!(relative_ids(&events.recent_events(2)), [8, 9]);
         assert_eq!(relative_ids(&events.events_after(START_MS + 6, 2)), [7, 8]);
@@ -262,7 +261,11 @@ mod tests {
             assert_eq!(relative_ids(&after), [0, 1], "{earlier}");
             assert!(after[0].json.contains("\"kind\":\"lost\""), "{:?}", after[0]);
         }
-        assert_eq!(relative_ids(&events.events_after(START_MS, 10)), [1], "nothing was before the first one");
+        assert_eq!(
+            relative_ids(&events.events_after(START_MS, 10)),
+            [1],
+            "no events were lost before the first one"
+        );
     }
 
     #[test]
@@ -289,6 +292,6 @@ mod tests {
         events.publish(time_at(7), EventKind::Drill, "a", Value::Null);
         events.close();
         assert_eq!(task.await.unwrap(), (true, false));
-        assert!(events.wait_for_newer(START_MS).await, "what was told before the end is read yet");
+        assert!(events.wait_for_newer(START_MS).await, "events published before closing can still be read");
     }
 }

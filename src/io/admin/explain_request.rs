@@ -38,16 +38,17 @@ impl ExplainRequest {
             let values = pairs.filter(|(name, param)| name == key && !param.is_empty());
             values.last().map(|(_, param)| param.into_owned())
         };
-        let name = param("name").ok_or("`name` is missing")?;
-        let name = Name::parse(&name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}"))?;
+        let name = param("name").ok_or("missing required parameter `name`")?;
+        let name = Name::parse(&name, Some(&Name::root()))
+            .map_err(|error| format!("invalid name `{name}`: {error}"))?;
         let family = match param("type").unwrap_or_default().to_ascii_uppercase().as_str() {
             "" | "A" => IpFamily::V4,
             "AAAA" => IpFamily::V6,
-            other => return Err(format!("`{other}` is not steered: A and AAAA are")),
+            other => return Err(format!("unsupported record type `{other}`: expected A or AAAA")),
         };
         let client = param("client").map(|client| parse_client_subnet(&client)).transpose()?;
         let resolver = param("resolver").unwrap_or_else(|| "127.0.0.1".into());
-        let resolver = resolver.parse().map_err(|_| format!("`{resolver}` is not an address"))?;
+        let resolver = resolver.parse().map_err(|_| format!("invalid resolver address `{resolver}`"))?;
         Ok(ExplainRequest {
             name,
             family,
@@ -104,7 +105,7 @@ impl ExplainRequest {
 /// Parses a client prefix or address into an address and prefix length. A bare address gets /24 or /56, as
 /// resolvers send it.
 fn parse_client_subnet(text: &str) -> Result<(IpAddr, u8), String> {
-    let invalid = || format!("`{text}` is not an address or network");
+    let invalid = || format!("invalid client `{text}`: expected an IP address or prefix");
     let (address, prefix_len) = match text.split_once('/') {
         Some((address, prefix_len)) => (address, Some(prefix_len.parse().map_err(|_| invalid())?)),
         None => (text, None),

@@ -139,7 +139,7 @@ mod tests {
         }
 
         fn check_ready(&self) -> Result<(), AdminError> {
-            Err(AdminError::unavailable("it warms up"))
+            Err(AdminError::unavailable("warming up"))
         }
 
         fn status(&self) -> ServerStatus {
@@ -285,7 +285,7 @@ mod tests {
         let admin = start_listener().await;
         let response = fetch(&admin, "GET /metricz").await;
         assert!(response.starts_with("HTTP/1.1 404 Not Found\r\n"), "{response}");
-        assert!(response.contains("there is no `/metricz`, only /"), "{response}");
+        assert!(response.contains("path `/metricz` not found; valid paths: /"), "{response}");
         assert!(
             response.contains("/metrics, ") && response.contains("content-type: application/problem+json"),
             "{response}"
@@ -311,7 +311,7 @@ mod tests {
         );
         assert!(
             fetch_status_line(&admin, reload, "Authorization: Bearer secret\r\n", "").await.contains("403"),
-            "a node's"
+            "a `push` token cannot trigger a reload"
         );
         assert!(fetch_status_line(&admin, reload, token, "").await.contains("200"));
         assert!(fetch_status_line(&admin, reload, token, "[]").await.contains("400"));
@@ -465,7 +465,7 @@ mod tests {
             held.push(TcpStream::connect(admin.address).await.unwrap());
         }
         assert!(fetch(&admin, "GET /healthz").await.ends_with("ok\n"));
-        assert_eq!(held[0].read(&mut [0]).await.unwrap(), 0, "its time was over");
+        assert_eq!(held[0].read(&mut [0]).await.unwrap(), 0, "the connection has expired");
     }
 
     #[tokio::test]
@@ -483,7 +483,7 @@ mod tests {
                 held.push(client);
             }
             let response = tokio::time::timeout(CONNECTION_LIFETIME / 2, fetch(&admin, "GET /healthz"));
-            assert!(response.await.expect("it is answered at once").ends_with("ok\n"), "{head}");
+            assert!(response.await.expect("the request is answered immediately").ends_with("ok\n"), "{head}");
         }
     }
 

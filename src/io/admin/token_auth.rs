@@ -91,10 +91,13 @@ impl TokenAuthenticator {
         let role_name = required_role.as_str();
         let Some(token) = token else {
             return Err(unauthorized(match access.has_token_for(required_role) {
-                true => format!("this takes a token of role `{role_name}`: `Authorization: Bearer …`"),
+                true => format!(
+                    "a token with role `{role_name}` is required: send `Authorization: Bearer <token>`"
+                ),
                 false => {
                     format!(
-                        "this takes a token of role `{role_name}`, and none is set up: see `[admin.token]`"
+                        "a token with role `{role_name}` is required, but none is configured: add one under \
+                         `[admin.token]`"
                     )
                 }
             }));
@@ -106,11 +109,11 @@ impl TokenAuthenticator {
                 let (name, role) = (&granted.name, granted.role.as_str());
                 Err(ApiError::new(
                     StatusCode::FORBIDDEN,
-                    format!("token `{name}` has role `{role}`, this takes `{role_name}`"),
+                    format!("token `{name}` has role `{role}`, but this request requires `{role_name}`"),
                 ))
             }
             None if self.lock_limiter().is_rate_limited(client_ip, now) => {
-                let message = "too many wrong tokens came from this address";
+                let message = "too many invalid tokens from this address; retry later";
                 Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message)
                     .with_header(header::RETRY_AFTER, "6"))
             }
@@ -124,7 +127,7 @@ impl TokenAuthenticator {
                         is_rate_limited,
                     });
                 }
-                Err(unauthorized("the token is wrong".into()))
+                Err(unauthorized("invalid token".into()))
             }
         }
     }
@@ -251,7 +254,7 @@ mod tests {
         assert_eq!(
             reports,
             [(1, false), (u64::from(MAX_FAILURE_BURST) - 1, true)],
-            "many are told at once, and the last try"
+            "failures are reported in batches, and when the rate limit is reached"
         );
     }
 

@@ -68,7 +68,7 @@ impl AuditLog {
             }
         };
         if self.state_writer.write_blocking(AUDIT_FILE, write).is_err() {
-            tracing::error!(target: "steerdns::server::clerk", "the audit log cannot be written, and lacks a change until then: {entry}");
+            tracing::error!(target: "steerdns::server::clerk", "failed to write the audit log; this entry will be retried: {entry}");
         }
     }
 
@@ -107,11 +107,14 @@ impl AuditLog {
             is_rate_limited: is_throttled,
         } = misuse;
         let mut message = match attempts {
-            1 => format!("a wrong token for `{}`", permission.as_str()),
-            _ => format!("{attempts} wrong tokens, the last for `{}`", permission.as_str()),
+            1 => format!("rejected an invalid admin token (required role `{}`)", permission.as_str()),
+            _ => format!(
+                "rejected {attempts} invalid admin tokens (the last request required role `{}`)",
+                permission.as_str()
+            ),
         };
         if is_throttled {
-            message += "; further ones from this address are logged every 6 s at most";
+            message += "; further attempts from this address are logged at most once every 6 s";
         }
         tracing::warn!(target: "steerdns::server::clerk", %from, "{message}");
         let actor =
@@ -125,7 +128,7 @@ impl AuditLog {
     /// Returns the latest `count` entries, oldest first.
     pub(crate) fn read_recent(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         let entries = state::read_audit_entries(&self.state_dir, count);
-        entries.map_err(|error| AdminError::storage(format!("the audit log cannot be read: {error}")))
+        entries.map_err(|error| AdminError::storage(format!("cannot read the audit log: {error}")))
     }
 
     /// Runs a reload initiated by the server itself, waits for the result, and records it with `cause` as its

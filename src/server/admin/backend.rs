@@ -126,7 +126,7 @@ impl AdminBackend for ServerBackend {
     /// Fails until the first health checks after startup have finished.
     fn check_ready(&self) -> Result<(), AdminError> {
         match self.context.snapshot_cell.load().is_warming_up {
-            true => Err(AdminError::unavailable("the first probes have not ended yet")),
+            true => Err(AdminError::unavailable("not ready: waiting for the initial health checks")),
             false => Ok(()),
         }
     }
@@ -197,7 +197,7 @@ impl AdminBackend for ServerBackend {
             (Some(server), Some(fleet)) => {
                 fleet.fetch_history_page(&server, period, cursor).await.map_err(AdminError::unavailable)
             }
-            (Some(_), None) => Err(AdminError::conflict("this server is in no fleet")),
+            (Some(_), None) => Err(AdminError::conflict("this server is not part of a fleet")),
         }
     }
 
@@ -244,13 +244,13 @@ fn record_load_report(
 ) -> Result<(Arc<str>, Arc<str>), AdminError> {
     if !(0.0..=UTILIZATION_MAX).contains(&report.utilization) {
         return Err(AdminError::invalid(format!(
-            "a load is from 0 to {UTILIZATION_MAX}: the used share of what the node can carry"
+            "invalid load: expected a value from 0 to {UTILIZATION_MAX}, where 1 is the node's full capacity"
         )));
     }
     let (cluster, node) = find_reporting_node(&report.reporter, &plan.inventory)?;
     if plan.balance.is_none() {
         return Err(AdminError::conflict(
-            "load is not balanced: see `[balance]` and `capacity` in clusters.toml",
+            "load balancing is not enabled: see `[balance]` and `capacity` in clusters.toml",
         ));
     }
     lock_quality(quality).record_pushed_load(
@@ -273,7 +273,7 @@ fn find_reporting_node<'p>(
     };
     let find_by_key =
         |cluster: &str, node: &str| all_nodes().find(|(c, n)| *c.key == *cluster && *n.key == *node);
-    let unknown = || AdminError::not_found("no node of this key or address");
+    let unknown = || AdminError::not_found("no node matches the name or address in the load report");
     let (device, ip) = match reporter {
         LoadReporter::Node { cluster, node } => return find_by_key(cluster, node).ok_or_else(unknown),
         LoadReporter::SrsDevice(device, ip) => (device, ip),
@@ -290,11 +290,17 @@ fn find_reporting_node<'p>(
     match (&by_key[..], &by_address[..]) {
         ([one], _) | ([], [one]) => Ok(*one),
         ([], []) => Err(unknown()),
-        ([], _) => Err(AdminError::not_found(format!("{} nodes have this address", by_address.len()))),
+        ([], _) => Err(AdminError::not_found(format!(
+            "address matches {} nodes; set `device_id` to `CLUSTER/NODE`",
+            by_address.len()
+        ))),
         (several, _) => {
             let names: Vec<_> =
                 several.iter().map(|(cluster, node)| format!("{}/{}", cluster.key, node.key)).collect();
-            Err(AdminError::not_found(format!("say which `{device}`: {}", names.join(", "))))
+            Err(AdminError::not_found(format!(
+                "node name `{device}` is ambiguous; set `device_id` to one of: {}",
+                names.join(", ")
+            )))
         }
     }
 }
@@ -344,11 +350,11 @@ mod tests {
                 .ok()
         };
         assert_eq!(find_node("fra/a", "10.0.0.1").as_deref(), Some("fra/a"));
-        assert_eq!(find_node("a", "192.0.2.21"), None, "two are called so");
+        assert_eq!(find_node("a", "192.0.2.21"), None, "two nodes have this name");
         assert_eq!(
             find_node("fra-2", "192.0.2.11").as_deref(),
             Some("fra/fra-2"),
-            "the key before the address"
+            "the name takes precedence over the address"
         );
         assert_eq!(find_node("", "192.0.2.12").as_deref(), Some("sin/sin-2"));
         assert_eq!(find_node("srs", "198.51.100.1"), None);

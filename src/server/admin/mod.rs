@@ -43,7 +43,7 @@ pub(crate) fn start_admin_listener(
     });
     let task = runtime.spawn(async move {
         if let Err(error) = http::serve(listener, backend, stopped).await {
-            tracing::error!(target: "steerdns::server::desks", "the admin listener ended: {error}");
+            tracing::error!(target: "steerdns::server::desks", "the admin listener failed: {error}");
         }
     });
     Ok(Some((address, task)))
@@ -67,10 +67,10 @@ pub(crate) fn start_control_socket(
         Err(ControlBindError::Fatal(message)) => return Err(StartError(message)),
         Err(ControlBindError::Transient(message)) => {
             let fallback = match &config.admin {
-                Some(admin) => format!("by the admin listener alone, {}", admin.listen),
-                None => "not, since no `[admin]` is set up".into(),
+                Some(admin) => format!("commands are accepted only on the admin listener ({})", admin.listen),
+                None => "no commands can be accepted because `[admin]` is not configured".into(),
             };
-            tracing::error!(target: "steerdns::server::desks", "nothing is kept for a restart, and commands reach this server {fallback}: {message}");
+            tracing::error!(target: "steerdns::server::desks", "{message}; state will not be saved across restarts, and {fallback}");
             stats.write_errors().record_failure(SOCKET_FILE, &message, unix_now());
             None
         }
@@ -89,7 +89,7 @@ pub(crate) fn start_control_socket(
             bound = control::bind(&path).await.ok();
         };
         if stats.write_errors().record_success(SOCKET_FILE, Instant::now()) {
-            tracing::info!(target: "steerdns::server::desks", "commands reach this server again by `{}`", path.display());
+            tracing::info!(target: "steerdns::server::desks", "the control socket `{}` is now available", path.display());
         }
         let events = Arc::clone(backend.events());
         let stopped = async move {
@@ -98,7 +98,7 @@ pub(crate) fn start_control_socket(
             events.close();
         };
         if let Err(error) = control::serve(listener, &path, backend, stopped).await {
-            tracing::error!(target: "steerdns::server::desks", "the control socket ended: {error}");
+            tracing::error!(target: "steerdns::server::desks", "the control socket failed: {error}");
         }
     }))
 }

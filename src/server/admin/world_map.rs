@@ -73,7 +73,9 @@ impl WorldMapBuilder {
             None | Some("A") => IpFamily::V4,
             Some("AAAA") => IpFamily::V6,
             Some(other) => {
-                return Err(AdminError::invalid(format!("`{other}` is not steered: A and AAAA are")));
+                return Err(AdminError::invalid(format!(
+                    "unsupported record type `{other}`: expected A or AAAA"
+                )));
             }
         };
         let snapshot = arc_swap::Guard::into_inner(self.snapshot_cell.load());
@@ -105,7 +107,7 @@ impl WorldMapBuilder {
                 last_used: Instant::now(),
             });
         }
-        let Some(cache) = cache.as_mut() else { return Err("the map is not known".into()) };
+        let Some(cache) = cache.as_mut() else { return Err("client locations are unavailable".into()) };
         // An error does not refresh `last_used`, so it expires and the load is retried even if maps are
         // requested constantly.
         let locations = cache.locations.clone()?;
@@ -142,8 +144,9 @@ fn find_route<'s>(
     family: IpFamily,
 ) -> Result<&'s ServiceRoute, AdminError> {
     let plan = &*snapshot.plan;
-    let wanted_name = service
-        .map(|name| Name::parse(name, Some(&Name::root())).map_err(|error| format!("`{name}`: {error}")));
+    let wanted_name = service.map(|name| {
+        Name::parse(name, Some(&Name::root())).map_err(|error| format!("invalid name `{name}`: {error}"))
+    });
     let wanted_name = wanted_name.transpose().map_err(AdminError::invalid)?;
     let service_for = |route: &ServiceRoute| &plan.services[route.service.0 as usize];
     let is_match = |route: &&ServiceRoute| {
@@ -157,7 +160,7 @@ fn find_route<'s>(
         a.is_steering().cmp(&b.is_steering()).then(service_for(a).demand.total_cmp(&service_for(b).demand))
     };
     routes.max_by(order).ok_or_else(|| match service {
-        Some(name) => AdminError::not_found(format!("no service is called `{name}` in this family")),
-        None => AdminError::not_found("nothing is steered in this family"),
+        Some(name) => AdminError::not_found(format!("no service `{name}` with {} records", family.rtype())),
+        None => AdminError::not_found(format!("no service steers {} queries", family.rtype())),
     })
 }

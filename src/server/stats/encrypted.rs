@@ -35,7 +35,7 @@ impl EncryptedStats {
             quic::QuicCounters::write_metrics(&self.quic_counters, text);
         }
         if let Some(identity) = &self.identity {
-            let help = "For how long the certificate of the encrypted listeners is still valid.";
+            let help = "Time until the TLS certificate of the encrypted listeners expires, in seconds.";
             let remaining_secs = identity.remaining_validity().as_secs();
             text.family("steerdns_tls_certificate_left_seconds", MetricKind::Gauge, help)
                 .add_sample(&[], remaining_secs);

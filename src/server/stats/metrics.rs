@@ -21,15 +21,17 @@ impl ServerStats {
     pub fn render_metrics(&self, snapshot: &Snapshot, now: Instant) -> Exposition {
         let mut text = Exposition::default();
         let version = env!("CARGO_PKG_VERSION");
-        text.family("steerdns_build_info", MetricKind::Gauge, "1; what runs.")
-            .add_sample(&[("version", version)], 1u64);
+        let help = "Build information. Always 1; `version` is the steerdns version.";
+        text.family("steerdns_build_info", MetricKind::Gauge, help).add_sample(&[("version", version)], 1u64);
         if let Some(commit) = &snapshot.commit {
             let labels =
                 [("commit", &*commit.id), ("modified", if commit.is_modified { "true" } else { "false" })];
-            text.family("steerdns_commit_info", MetricKind::Gauge, "1; the commit of the files in force.")
-                .add_sample(&labels, 1u64);
+            let help = "Git commit of the active configuration, if it is in a repository. Always 1; `commit` \
+                        is the commit ID, and `modified` is `true` if the configuration differs from that \
+                        commit.";
+            text.family("steerdns_commit_info", MetricKind::Gauge, help).add_sample(&labels, 1u64);
         }
-        let help = "When the process started, in seconds since 1970.";
+        let help = "Start time of the process since the Unix epoch, in seconds.";
         text.family("process_start_time_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.to_unix_time(self.started).as_secs_f64());
         let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
@@ -63,20 +65,24 @@ impl ServerStats {
         if let Some(balance) = balance {
             write_balance_metrics(&mut text, &balance);
         }
-        let help = "The delay of probes and verdicts: the worst of the last 10 s.";
+        let help = "Maximum scheduling delay of probes and health status updates over the last 10 seconds, \
+                    in seconds.";
         text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.probe_lag(now).as_secs_f64());
-        let help = "Whether the server doubts its own network and has frozen the verdicts.";
+        let help = "Whether this nameserver suspects that it is isolated from the network and has frozen the \
+                    health status of all nodes (1) or not (0).";
         let is_isolated = u64::from(snapshot.isolated_since.is_some());
         text.family("steerdns_vantage_in_doubt", MetricKind::Gauge, help).add_sample(&[], is_isolated);
-        let help = "Services without a node up in one of their address families.";
+        let help = "Number of services whose nodes are all down in at least one address family.";
         text.family("steerdns_services_all_down", MetricKind::Gauge, help)
             .add_sample(&[], all_down_services(snapshot).len());
-        let help = "DNSSEC signatures that were made; answers use each again until it is renewed.";
+        let help = "Total number of DNSSEC signatures generated. Each signature is cached and reused until \
+                    it is renewed.";
         text.family("steerdns_signatures_total", MetricKind::Counter, help)
             .add_sample(&[], snapshot.signing.cache.generated.count());
-        let mut serials =
-            text.family("steerdns_zone_serial", MetricKind::Gauge, "The SOA serial of a zone in force.");
+        let help = "Current SOA serial number of a zone. Zones that other metrics count as `zone=\"other\"` \
+                    are omitted.";
+        let mut serials = text.family("steerdns_zone_serial", MetricKind::Gauge, help);
         // Include only zones that are counted by name, because there may be thousands.
         let is_counted =
             |index: &u32| snapshot.plan.zone_counter_ids.get(*index as usize) != Some(&ZoneCounterId::OTHER);
@@ -90,15 +96,17 @@ impl ServerStats {
     /// Writes the reload counts, whether the last reload was rejected, and when the configuration was loaded.
     fn write_reload_metrics(&self, text: &mut Exposition) {
         let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.reloads;
-        let mut reloads =
-            text.family("steerdns_reloads_total", MetricKind::Counter, "Reloads, taken and refused.");
+        let help =
+            "Total number of configuration reloads, by `outcome`: `taken` (applied) or `refused` (rejected).";
+        let mut reloads = text.family("steerdns_reloads_total", MetricKind::Counter, help);
         for (label, count) in ["taken", "refused"].into_iter().zip(counts) {
             reloads.add_sample(&[("outcome", label)], count.count());
         }
-        let help = "Whether the last reload was refused: earlier files are in force.";
+        let help = "Whether the last reload was rejected, leaving the previous configuration active (1), or \
+                    not (0).";
         let rejected = u64::from(rejected.load(Ordering::Relaxed));
         text.family("steerdns_reload_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
-        let help = "When the files in force were read, in seconds since 1970.";
+        let help = "Time when the active configuration was loaded, in seconds since the Unix epoch.";
         let loaded = self.to_unix_time(*lock_ignore_poison(loaded)).as_secs_f64();
         text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);
     }
@@ -107,26 +115,29 @@ impl ServerStats {
     /// repository.
     fn write_git_metrics(&self, text: &mut Exposition) {
         let Some(repository) = self.repository_state() else { return };
-        let help = "Fetches of the repository, by outcome.";
+        let help = "Total number of fetches from the Git repository, by `outcome`: `good` (succeeded) or \
+                    `failed`.";
         let mut fetches = text.family("steerdns_git_fetches_total", MetricKind::Counter, help);
         for (outcome, count) in ["good", "failed"].iter().zip(&self.fetches) {
             fetches.add_sample(&[("outcome", outcome)], count.count());
         }
-        let help = "Whether the newest commit of the repository is refused.";
+        let help = "Whether the latest commit in the Git repository was rejected (1) or not (0).";
         let rejected = u64::from(repository.rejected.is_some());
         text.family("steerdns_git_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
-        let help = "Whether an operator has pinned a commit.";
+        let help = "Whether a commit is pinned by `steerdns rollback` (1) or not (0).";
         text.family("steerdns_git_pinned", MetricKind::Gauge, help)
             .add_sample(&[], u64::from(repository.pin.is_some()));
     }
 
     /// Writes the dnstap and query log counters.
     fn write_query_log_metrics(&self, text: &mut Exposition) {
-        let help = "Messages for the dnstap reader: sent, or dropped because it was too slow or not there.";
+        let help = "Total number of dnstap messages, by `outcome`: `sent`, or `dropped` because the receiver \
+                    was too slow or not connected.";
         text.family("steerdns_dnstap_messages_total", MetricKind::Counter, help)
             .add_sample(&[("outcome", "sent")], self.dnstap.sent.count())
             .add_sample(&[("outcome", "dropped")], self.dnstap.dropped.count());
-        let help = "Queries for the log: logged, or dropped for lack of room.";
+        let help = "Total number of queries selected for the query log, by `outcome`: `logged`, or `dropped` \
+                    because the buffer was full.";
         text.family("steerdns_logged_queries_total", MetricKind::Counter, help)
             .add_sample(&[("outcome", "logged")], self.query_log[0].count())
             .add_sample(&[("outcome", "dropped")], self.query_log[1].count());
@@ -141,7 +152,8 @@ impl ServerStats {
             .filter_map(|socket| steerdns_net::udp::options::kernel_drop_count(socket))
             .map(u64::from)
             .sum();
-        let help = "Queries that the kernel dropped because the sockets' queues were full.";
+        let help = "Total number of UDP queries dropped by the kernel because a socket or XDP receive queue \
+                    was full. Linux only.";
         text.family("steerdns_udp_kernel_drops_total", MetricKind::Counter, help)
             .add_sample(&[], drops + self.udp.xdp_drops());
     }
@@ -157,7 +169,8 @@ fn write_geoip_metrics(
     databases: &[DatabaseBuildDate],
     builtin: Option<BuiltinTable>,
 ) {
-    let help = "When a GeoIP database in force was built, in seconds since 1970.";
+    let help = "Build time of an active GeoIP database, in seconds since the Unix epoch. `database` is the \
+                name of the database, or `built-in` for the built-in table.";
     let mut built = text.family("steerdns_geoip_build_timestamp_seconds", MetricKind::Gauge, help);
     for database in databases {
         built.add_sample(&[("database", &database.name)], database.built_at.as_secs());
@@ -180,7 +193,8 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut rise = text.family(
         "steerdns_way_rise_seconds",
         MetricKind::Gauge,
-        "The rise of a cluster's latency and loss over the usual, minus the rise common to all clusters.",
+        "Increase in the network path cost to a cluster (probe latency plus a packet loss penalty) over its \
+         baseline, in seconds, excluding any increase common to all clusters. `family` is `ipv4` or `ipv6`.",
     );
     for (labels, path) in paths() {
         rise.add_sample(&labels, f64::from(path.rise_ms) / 1000.0);
@@ -188,30 +202,33 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut loss = text.family(
         "steerdns_way_loss_ratio",
         MetricKind::Gauge,
-        "The share of a cluster's probes that lost a packet.",
+        "Fraction of probes to a cluster that experienced packet loss, from 0 to 1. `family` is `ipv4` or \
+         `ipv6`.",
     );
     for (labels, path) in paths() {
         loss.add_sample(&labels, f64::from(path.loss));
     }
     let shares = || clusters().zip(&balance.reranking.cluster_balances);
-    let help = "The load that the balance assigns to a cluster, in units of capacity.";
+    let help = "Client demand that load balancing assigns to a cluster, in the same unit as its `capacity`.";
     let mut assigned = text.family("steerdns_load_assigned", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         assigned.add_sample(&[("cluster", &cluster.key)], share.assigned);
     }
-    let help = "The capacity of a cluster's nodes that are up.";
+    let help = "Combined capacity of a cluster's healthy nodes, in the same unit as its `capacity`.";
     let mut capacity = text.family("steerdns_load_capacity", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
     }
-    let help = "The demand that exceeds the capacity of all clusters.";
+    let help = "Client demand in excess of the combined capacity of all clusters, in the same unit as \
+                `capacity`.";
     text.family("steerdns_capacity_short", MetricKind::Gauge, help)
         .add_sample(&[], balance.reranking.shortage);
 }
 
 /// Writes this server's own verdict for each target: 1 if up or suspect, 0 if down, NaN if unknown.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "1: up or suspect; 0: down; not a number: unknown.";
+    let help = "Health status of a node address under a health check, as probed by this nameserver: 1 if up \
+                or suspect, 0 if down, NaN if unknown.";
     let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let up = match target_state.local_verdict.verdict {
@@ -226,7 +243,8 @@ fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes one sample for each node that has an override.
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "1: an override is in force for a node, whatever its probes say.";
+    let help = "Active override of a node, set by a command or in the configuration. Always 1; `verdict` is \
+                `drain`, `down` (forced down) or `up` (forced up).";
     let mut overrides = text.family("steerdns_override", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for (node, node_override) in cluster.nodes.iter().zip(&pools.overrides) {
@@ -240,7 +258,8 @@ fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes the number of dynamic records by zone and writer.
 fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "The records that a cluster, or the `keys`, wrote into a dynamic zone.";
+    let help = "Number of dynamic records in a zone. `by` is the cluster that owns the records, or `keys` \
+                for records added with one of the zone's `keys`.";
     let mut records = text.family("steerdns_dynamic_records", MetricKind::Gauge, help);
     for zone in snapshot.dynamic.iter() {
         for (writer, used) in zone.usage() {
@@ -252,7 +271,7 @@ fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes whether each cluster is waiting for a manual failback.
 fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "1: a cluster is up again, but its clients wait for an operator (`failback`).";
+    let help = "Whether a cluster has recovered and is awaiting manual failback (1) or not (0).";
     let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         held_back
@@ -262,7 +281,8 @@ fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes the seconds until each probed certificate expires, or 0 if it has expired.
 fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
-    let help = "The time until the certificate that the address last presented expires; 0: it has.";
+    let help = "Time until the TLS certificate last presented by a node address expires, in seconds, or 0 if \
+                it has expired.";
     let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let Some(certificate) = target_state.certificate else { continue };

@@ -53,10 +53,12 @@ impl UdpStats {
     /// Writes the XDP metrics.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let is_failing = self.active_engine().why_not_xdp.is_some();
-        let help = "Whether sockets answer UDP although the files ask for XDP.";
+        let help = "Whether UDP is served through regular sockets although XDP is configured (1) or not (0). \
+                    `steerdns status` shows the reason.";
         text.family("steerdns_xdp_fallback", MetricKind::Gauge, help).add_sample(&[], u64::from(is_failing));
         let received: u64 = lock_ignore_poison(&self.queues).iter().map(|queue| queue.received.count()).sum();
-        let help = "Packets that XDP took in front of the sockets.";
+        let help = "Total number of packets received through XDP, bypassing the sockets. All other metrics \
+                    count these packets as UDP.";
         text.family("steerdns_xdp_packets_total", MetricKind::Counter, help).add_sample(&[], received);
     }
 }

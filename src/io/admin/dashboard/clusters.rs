@@ -49,12 +49,12 @@ impl ClusterUtilization {
         })
     }
 
-    /// Formats how much of the cluster's capacity is in use for the dashboard, marking estimates as assumed.
+    /// Formats how much of the cluster's capacity is in use for the dashboard, marking estimates as such.
     /// Returns a dash if it has no capacity.
     pub(super) fn to_label(self) -> String {
         match self {
-            ClusterUtilization::Reported(fraction) => format!("{} full", format_percent(fraction)),
-            ClusterUtilization::Estimated(fraction) => format!("~{:.0} %, assumed", 100.0 * fraction),
+            ClusterUtilization::Reported(fraction) => format!("{} used", format_percent(fraction)),
+            ClusterUtilization::Estimated(fraction) => format!("~{:.0}% (estimated)", 100.0 * fraction),
             ClusterUtilization::NoCapacity => "–".into(),
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) 
         div.clusters {
             // Hidden from screen readers, which read each cluster's row as a whole.
             div.columns aria-hidden="true" {
-                span { "State" } span { "Cluster" } span.region { "Region" } span { "Nodes up" } span { "Viewers" }
+                span { "State" } span { "Cluster" } span.region { "Region" } span { "Nodes up" } span { "Clients" }
                 span { @if status.clusters.iter().any(|cluster| cluster.load.is_some()) { "Load" } }
             }
             @for cluster in &status.clusters {
@@ -102,7 +102,7 @@ pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) 
                         }
                         // Only a cluster that is up needs a reason for having no viewers.
                         @if let Some(reason) = coverage.and_then(|(coverage, _)| coverage.unused).filter(|_| health == DisplayState::Up) {
-                            span.unused { "No viewers: " (reason.description()) }
+                            span.unused { "No clients: " (reason.description()) }
                         }
                     }
                     (render_node_table(cluster))
@@ -116,7 +116,7 @@ pub(super) fn render_clusters(status: &ServerStatus, map: Option<&CoverageMap>) 
 fn render_node_table(cluster: &ClusterStatus) -> Markup {
     html! {
         div.wide { table {
-            thead { tr { th.key scope="col" { "Node" } th.held scope="col" { "State" } th.addresses scope="col" { "Addresses" } th scope="col" { "What checks say" } } }
+            thead { tr { th.key scope="col" { "Node" } th.held scope="col" { "State" } th.addresses scope="col" { "Addresses" } th scope="col" { "Health checks" } } }
             tbody {
                 @for NodeStatus { node, state: health } in cluster.node_statuses().iter() {
                     @let targets: Vec<&TargetStatus> = cluster.targets.iter().filter(|target| target.node == *node).collect();
@@ -185,14 +185,14 @@ fn render_check_results(targets: &[&TargetStatus]) -> Markup {
                     @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
                     ": " (target.verdict.display_name()) " for " (format_duration(target.age_s))
                     @if let Some(cause) = &target.cause { ", " q { (cause) } }
-                    @if let Some(remaining_secs) = target.held_down_for_s { ", held down for " (format_duration(remaining_secs)) " more, since it keeps failing" }
-                    @if is_in_rotation_despite_failures(target) { "; still in answers, since too few others are up" }
+                    @if let Some(remaining_secs) = target.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
+                    @if is_in_rotation_despite_failures(target) { "; kept in rotation because too few other nodes are up" }
                 }
             }
-            @if problems.is_empty() { li.quiet { "all well for " (format_duration(healthy_secs)) } }
-            @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "override " b { (pinned.verdict) } ": " (pinned.why) } }
-            @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "warns: " q { (warning) } } }
-            @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "its certificate expires in " (days) " days" } }
+            @if problems.is_empty() { li.quiet { "Passing for " (format_duration(healthy_secs)) } }
+            @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "Override " b { (pinned.verdict) } ": " (pinned.why) } }
+            @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "Warning: " q { (warning) } } }
+            @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "Certificate expires in " (days) @if days == 1 { " day" } @else { " days" } } }
         }
     }
 }

@@ -82,12 +82,12 @@ fn describe_group(group: &[&Value]) -> String {
     // Non-breaking spaces around an arrow.
     let message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
     match (event["kind"] == "override", json_str(&event["who"]), json_str(&event["why"])) {
-        (true, who, reason) if !who.is_empty() => format!("{message}, set by {who}: {reason}"),
+        (true, who, reason) if !who.is_empty() => format!("{message} (set by {who}: {reason})"),
         _ => message,
     }
 }
 
-/// Summarizes a group of similar node health events in one cluster, such as `sin-1, sin-2 and sin-3 of sin
+/// Summarizes a group of similar node health events in one cluster, such as `sin-1, sin-2 and sin-3 in sin
 /// are down: connect: refused`.
 fn describe_verdict_changes(group: &[&Value]) -> String {
     let mut nodes: Vec<&str> = group.iter().map(|event| json_str(&event["node"])).collect();
@@ -97,9 +97,9 @@ fn describe_verdict_changes(group: &[&Value]) -> String {
     let subject = match &nodes[..] {
         [one] => format!("{cluster}/{one} is"),
         [all @ .., last] if nodes.len() <= MAX_NAMED_NODES => {
-            format!("{} and {last} of {cluster} are", all.join(", "))
+            format!("{} and {last} in {cluster} are", all.join(", "))
         }
-        all => format!("{} nodes of {cluster} are", all.len()),
+        all => format!("{} nodes in {cluster} are", all.len()),
     };
     match (to, cause) {
         ("up", _) => format!("{subject} up again"),
@@ -108,18 +108,28 @@ fn describe_verdict_changes(group: &[&Value]) -> String {
     }
 }
 
+/// Returns the dashboard's label for the `kind` of an event.
+fn kind_label(kind: &str) -> &str {
+    match kind {
+        "verdict" => "health",
+        "vantage" => "network",
+        "refused" => "rejected",
+        other => other,
+    }
+}
+
 /// Renders recent events, omitting nodes that were only briefly suspect.
 pub(super) fn render_events(events: &[Value]) -> Markup {
     let groups = group_events(events);
     html! {
-        (render_heading("What happened", "/events?format=json"))
-        @if groups.is_empty() { p.quiet { @if events.is_empty() { "No events." } @else { "No events but nodes that were suspect for a moment." } } }
+        (render_heading("Recent events", "/events?format=json"))
+        @if groups.is_empty() { p.quiet { @if events.is_empty() { "No events." } @else { "No significant events. Nodes that were only briefly suspect are not shown." } } }
         ol.events {
             @for group in groups {
                 @let timestamp = json_str(&group[0]["at"]);
                 li {
                     time datetime=(timestamp) title=(date_part(timestamp)) { (time_part(timestamp)) }
-                    span.kind { (json_str(&group[0]["kind"])) }
+                    span.kind { (kind_label(json_str(&group[0]["kind"]))) }
                     span { (describe_group(&group)) }
                 }
             }
@@ -132,19 +142,19 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
     html! {
         (render_heading("Overrides", "/overrides"))
         @if overrides.is_empty() {
-            p.quiet { "None: checks alone decide. To take a node out: " (render_command("steerdns drain sin/sin-1 --for 30m --why 'new kernel'")) }
+            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain sin/sin-1 --for 30m --why 'new kernel'")) }
         } @else {
             div.wide { table {
-                thead { tr { th scope="col" { "Nodes" } th scope="col" { "Held" } th scope="col" { "Why, by whom" } th scope="col" { "Ends in" } } }
+                thead { tr { th scope="col" { "Target" } th scope="col" { "Action" } th scope="col" { "Reason" } th scope="col" { "Expires" } } }
                 tbody {
                     @for entry in overrides {
                         tr {
                             th scope="row" { (entry.target) }
                             td { (entry.verdict)
-                                @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " " span.small { "from " (humanize_rfc3339(start_time)) " on" } } }
+                                @if let Some(start_time) = entry.begins.as_ref().filter(|_| entry.begins_in_s.is_some()) { " " span.small { "starts " (humanize_rfc3339(start_time)) } } }
                             td { (entry.why) " " span.small { "by " (entry.who) ", " (format_duration(entry.age_s)) " ago" }
-                                @if !entry.is_persisted { " " span.small { "Not on the disk yet: a restart would forget it." } } }
-                            td { @if let Some(remaining_secs) = entry.ends_in_s { (format_duration(remaining_secs)) } @else { "not by itself" } }
+                                @if !entry.is_persisted { " " span.small { "Not saved to disk yet; a restart would lose this override." } } }
+                            td { @if let Some(remaining_secs) = entry.ends_in_s { "in " (format_duration(remaining_secs)) } @else { "never" } }
                         }
                     }
                 }
@@ -157,16 +167,16 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
 /// each address took to leave the answers and to return.
 pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
     let format_seconds =
-        |seconds: Option<f64>| seconds.map_or("not yet".into(), |seconds| format!("{seconds:.1} s"));
+        |seconds: Option<f64>| seconds.map_or("pending".into(), |seconds| format!("{seconds:.1} s"));
     html! {
         (render_heading("Drill", if drill.is_some() { "/drill" } else { "" }))
         @if let Some(drill) = drill {
             p {
                 @if drill.state == DrillState::Running { b { "Running" } " for " (format_duration(drill.elapsed_secs as u64)) }
-                @else { b { "Over" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (drill.end_reason.as_deref().unwrap_or_default()) }
+                @else { b { "Ended" } " after " (format_duration(drill.ended_secs.unwrap_or(0.0) as u64)) ": " (drill.end_reason.as_deref().unwrap_or_default()) }
             }
             div.wide { table {
-                thead { tr { th scope="col" { "Address" } th scope="col" { "Out of the answers after" } th scope="col" { "Back, after the end" } } }
+                thead { tr { th scope="col" { "Address" } th scope="col" { "Time to removal" } th scope="col" { "Time to recovery" } } }
                 tbody {
                     @for address in &drill.addresses {
                         // All times are relative to the start of the drill.
@@ -176,7 +186,7 @@ pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
                 }
             } }
         } @else {
-            p.quiet { "None since this server began. What would happen if a cluster failed: " (render_command("steerdns drill --worst cluster")) }
+            p.quiet { "No drills since the server started. To simulate a cluster failure, run " (render_command("steerdns drill --worst cluster")) }
         }
     }
 }

@@ -10,11 +10,11 @@ use super::{DashboardParams, render_heading, render_state};
 pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup {
     let example = services.last().copied().unwrap_or_default();
     html! {
-        (render_heading("Who gets what, and why", ""))
+        (render_heading("Query lookup", ""))
         form method="get" action="/#explain" {
             label { "Name" input name="name" list="services" value=[non_empty(&params.name)] placeholder=(strip_trailing_dot(example)) required autocomplete="off" spellcheck="false"; }
             datalist #services { @for service in services { option value=(strip_trailing_dot(service)) {} } }
-            label { "Client’s address" input name="client" value=[non_empty(&params.client)] placeholder="175.139.142.1" autocomplete="off" spellcheck="false" inputmode="url"; }
+            label { "Client address" input name="client" value=[non_empty(&params.client)] placeholder="175.139.142.1" autocomplete="off" spellcheck="false" inputmode="url"; }
             label { "Type" select name="type" { @for rtype in ["A", "AAAA"] { option selected[params.rtype == rtype] { (rtype) } } } }
             @if !params.map.is_empty() { input type="hidden" name="map" value=(params.map); }
             button { "Explain" }
@@ -41,7 +41,7 @@ pub(super) fn render_explanation(
             (render_details(explanation))
             (render_ranked_list(explanation))
             @let client = if params.client.is_empty() { String::new() } else { format!(" --client {}", params.client) };
-            p.small { a.twin href={ "/explain?" (params.explain_query()) } { "JSON" } " The same at a terminal: " (render_command(&format!("steerdns explain {} {}{client}", strip_trailing_dot(json_str(&explanation["service"])), json_str(&explanation["family"])))) }
+            p.small { a.twin href={ "/explain?" (params.explain_query()) } { "JSON" } " Equivalent command: " (render_command(&format!("steerdns explain {} {}{client}", strip_trailing_dot(json_str(&explanation["service"])), json_str(&explanation["family"])))) }
         },
     }
 }
@@ -52,12 +52,12 @@ fn render_answer(explanation: &Value) -> Markup {
     html! {
         p.answer {
             @if let Some(cluster) = explanation["cluster"].as_str() {
-                b { (cluster) } " answers " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": "
+                b { (cluster) } " serves " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": "
                 @for address in json_items(&explanation["answer"]) { code { (json_str(address)) } " " }
             } @else if reason == "nodata" {
-                (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) " gets an " b { "empty answer" } " (NODATA)"
+                (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) " returns an " b { "empty answer" } " (NODATA)"
             } @else {
-                b { "Nobody" } " answers " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": SERVFAIL, all down"
+                b { "No cluster" } " can serve " (strip_trailing_dot(json_str(&explanation["service"]))) " " (json_str(&explanation["family"])) ": SERVFAIL"
             }
         }
         p { "Reason " b #reason { (reason) } ": " (describe_skipped_best(explanation)) (describe_reason(reason)) "." }
@@ -75,27 +75,32 @@ fn describe_skipped_best(explanation: &Value) -> String {
     let reason = match json_str(&best["standing"]) {
         "dead" => "is down",
         "drained" => "is drained",
-        "withdrawn" => "is taken out",
-        _ if !best["held_back_s"].is_null() => "has failed, and waits for “steerdns clear”",
+        "withdrawn" => "has no addresses in rotation",
+        _ if !best["held_back_s"].is_null() => "is awaiting manual failback (“steerdns clear”)",
         _ => return String::new(),
     };
-    format!("{}, the best, {reason}; ", json_str(&best["cluster"]))
+    format!("top-ranked cluster {} {reason}; ", json_str(&best["cluster"]))
 }
 
 /// Returns the dashboard's description of a code for why a cluster was chosen for an answer, such as `first`
 /// or `fallback`. The code itself is the same in `explain`, dig, metrics and logs.
 fn describe_reason(reason: &str) -> &'static str {
     match reason {
-        "first" => "the best on the client’s list",
-        "load" => "this slot begins here, so that no cluster is overrun",
-        "next" => "the next on the list: those before it are down, or closed for this slot",
-        "closed" => "the first that is up, though closed for this slot, as all others are",
-        "short" => "the first with any node up: all are short of nodes, or drained",
-        "unknown" => "never probed yet, and no other is known to be up",
-        "serve-all" => "all are down: the best one’s nodes, as if they were up",
-        "fallback" => "all are down: the service’s fallback",
-        "nodata" => "this address family is down, so clients use the other one",
-        _ => "all are down",
+        "first" => "this is the client’s top-ranked cluster",
+        "load" => "load balancing assigns the client’s slot to this cluster to prevent overload",
+        "next" => "this is the next cluster in the ranking that is healthy and accepting the client’s slot",
+        "closed" => "no healthy cluster is accepting the client’s slot, so the first healthy one is used",
+        "short" => {
+            "all remaining clusters are drained or below their minimum number of healthy nodes, so the first \
+             one with a healthy node is used"
+        }
+        "unknown" => "no cluster is known to be up, and this one has not been probed yet",
+        "serve-all" => {
+            "all clusters are down, so the nodes of the best-ranked one are returned anyway (fail open)"
+        }
+        "fallback" => "all clusters are down, so the service’s fallback is used",
+        "nodata" => "this address family is down, so clients are directed to the other family",
+        _ => "all clusters are down",
     }
 }
 
@@ -106,17 +111,17 @@ fn render_details(explanation: &Value) -> Markup {
     let field = |key: &str| Some(json_str(&explanation[key])).filter(|field| !field.is_empty());
     html! {
         dl {
-            dt { "client" } dd { (json_str(&explanation["client"])) }
-            @if let Some(follows) = field("follows") { dt { "follows" } dd { (follows) } }
-            @if let Some(place) = field("place") { dt { "place" } dd { (place) @for known in json_items(&explanation["known"]) { br; span.small { (json_str(known)) } } } }
-            @if let Some(unknown) = field("unknown") { dt { "place" } dd { "not known: " (unknown) } }
-            @if let Some(rule) = field("rule") { dt { "rule" } dd { (rule) " (policy " (json_str(&explanation["policy"])) ")" } }
-            @if let Some(basis) = field("basis") { dt { "costs" } dd { (basis) } }
-            dt { "slot" } dd {
+            dt { "Client" } dd { (json_str(&explanation["client"])) }
+            @if let Some(follows) = field("follows") { dt { "Routed as" } dd { (follows) } }
+            @if let Some(place) = field("place") { dt { "Location" } dd { (place) @for known in json_items(&explanation["known"]) { br; span.small { (json_str(known)) } } } }
+            @if let Some(unknown) = field("unknown") { dt { "Location" } dd { "unknown: " (unknown) } }
+            @if let Some(rule) = field("rule") { dt { "Rule" } dd { (rule) " (policy " (json_str(&explanation["policy"])) ")" } }
+            @if let Some(basis) = field("basis") { dt { "Cost basis" } dd { (basis) } }
+            dt { "Slot" } dd {
                 (explanation["slot"])
-                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { ", which begins at " (rank + 1) " because of load" }
+                @if let Some(rank) = explanation["begins"].as_u64().filter(|rank| *rank > 0) { " (load balancing starts this slot at rank " (rank + 1) ")" }
             }
-            dt { "scope" } dd { "/" (explanation["scope"]) ": " (json_str(&explanation["scope_why"])) }
+            dt { "ECS scope" } dd { "/" (explanation["scope"]) ": " (json_str(&explanation["scope_why"])) }
             dt { "TTL" } dd { (explanation["ttl_s"]) " s: " (json_str(&explanation["ttl_why"])) }
         }
     }
@@ -157,7 +162,7 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
                 @let pool_status = json_str(&entry["standing"]);
                 li.chosen[entry["cluster"] == explanation["cluster"]] {
                     b { (json_str(&entry["cluster"])) } " "
-                    (render_state(pool_status_icon(pool_status), pool_status)) " "
+                    (render_state(pool_status_icon(pool_status), pool_status_label(pool_status))) " "
                     @if show_costs { (format!("{:.1} ms", cost_ms(entry))) " " }
                     @if let Some(penalty) = entry["penalty_ms"].as_f64().filter(|ms| *ms > 0.0) { (format!("+ {penalty:.0} ms penalty ")) }
                     span.small { (json_str(&entry["why"])) }
@@ -170,6 +175,15 @@ fn render_ranked_entries(entries: &[&Value], explanation: &Value, show_costs: bo
                     }
                 }
             }
+    }
+}
+
+/// Returns the dashboard's label for a cluster's availability in the `/explain` JSON.
+fn pool_status_label(pool_status: &str) -> &str {
+    match pool_status {
+        "dead" => "down",
+        "short" => "below minimum",
+        other => other,
     }
 }
 

@@ -46,13 +46,13 @@ pub(super) fn format_number(count: u64) -> String {
     formatted
 }
 
-/// Formats a fraction as a percentage: 0.048 becomes `4.8 %`.
+/// Formats a fraction as a percentage: 0.048 becomes `4.8%`.
 pub(super) fn format_percent(share: f64) -> String {
     match share * 100.0 {
-        percent if percent <= 0.0 => "0 %".into(),
-        percent if percent < 0.1 => "<0.1 %".into(),
-        percent if percent < 10.0 => format!("{percent:.1} %"),
-        percent => format!("{percent:.0} %"),
+        percent if percent <= 0.0 => "0%".into(),
+        percent if percent < 0.1 => "<0.1%".into(),
+        percent if percent < 10.0 => format!("{percent:.1}%"),
+        percent => format!("{percent:.0}%"),
     }
 }
 
@@ -80,6 +80,6 @@ mod tests {
         let formatted = [0, 119, 120, 7199, 7200, 172_800].map(format_duration);
         assert_eq!(formatted, ["0 s", "119 s", "2 min", "119 min", "2 h 0 min", "2 days"]);
         assert_eq!(format_count(1_234_567, "answer", "answers"), "1,234,567 answers");
-        assert_eq!([0.0, 0.0001, 0.051, 0.48].map(format_percent), ["0 %", "<0.1 %", "5.1 %", "48 %"]);
+        assert_eq!([0.0, 0.0001, 0.051, 0.48].map(format_percent), ["0%", "<0.1%", "5.1%", "48%"]);
     }
 }

@@ -31,7 +31,7 @@ const MAX_LISTED_COUNTRIES: usize = 12;
 
 /// Renders the map section: the service selector, the map, and its text version.
 pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Markup {
-    let title = "Who is served by whom";
+    let title = "Routing map";
     let map = match &data.map {
         Ok(map) => map,
         Err(message) => {
@@ -45,16 +45,16 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
         figure {
             (render_svg(map, &data.status))
             figcaption {
-                "A dot is land, in the hue of the cluster that most clients there get. "
-                @if map.unanswered + map.dead > 0.0 { "Red dashes are clients who get no answer, or nodes that are down. " }
+                "Colors show the cluster that serves most clients in each area. "
+                @if map.unanswered + map.dead > 0.0 { "Red dashes mark areas where clients get no answer or are sent to nodes that are down. " }
                 @if data.status.clusters.iter().any(|cluster| matches!(ClusterUtilization::from_cluster(cluster), Some(ClusterUtilization::Reported(_)))) {
-                    "The ring around a cluster is how full it is. "
+                    "The ring around a cluster shows its utilization. "
                 }
-                @if map.queries > 0 { "Circles are where queries of the last 15 minutes came from, by a sample of " (format_number(map.queries)) "." }
+                @if map.queries > 0 { "Circles show query sources in the last 15 minutes (sample size: " (format_number(map.queries)) ")." }
             }
         }
         details {
-            summary { "The same in words" }
+            summary { "Show as text" }
             (render_text_summary(map))
         }
     }
@@ -68,7 +68,7 @@ fn render_service_selector(services: &[&str], selected: &str) -> Markup {
     html! {
         form.inline method="get" action="/#map" {
             label { "Service" select name="map" {
-                @if !choices().any(|choice| choice == selected) { option value="" selected disabled { "choose one" } }
+                @if !choices().any(|choice| choice == selected) { option value="" selected disabled { "Select a service" } }
                 @for choice in choices() {
                     option value=(choice) selected[choice == selected] { (choice.replacen(". ", " ", 1)) }
                 }
@@ -91,8 +91,8 @@ fn render_text_summary(map: &CoverageMap) -> Markup {
     let share = |part: &AreaCoverage| format_percent(part.queries as f64 / map.queries.max(1) as f64);
     html! {
         @if map.queries > 0 {
-            p { "Queries come from " @for (index, part) in sources.enumerate() {
-                @if index > 0 { ", " } (part.country.as_deref().unwrap_or("an unknown place")) " " (share(part))
+            p { "Top query sources: " @for (index, part) in sources.enumerate() {
+                @if index > 0 { ", " } (part.country.as_deref().unwrap_or("unknown location")) " " (share(part))
             } "." }
         }
         dl { @for served_by in &map.clusters {
@@ -134,7 +134,7 @@ fn render_svg(map: &CoverageMap, status: &ServerStatus) -> Markup {
     let client_share =
         |index: usize| map.clusters.get(index).map_or(0.0, |client_share| client_share.clients);
     html! {
-        svg.world viewBox={ "0 " (FIRST_ROW * CELL_SIZE) " " (width) " " (height) } role="group" aria-label="Map of the world: clusters and whom they serve" {
+        svg.world viewBox={ "0 " (FIRST_ROW * CELL_SIZE) " " (width) " " (height) } role="group" aria-label="World map of clusters and the areas they serve" {
             path.land.unknown d=(land_path(map, CellOwner::Unknown)) {}
             path.land.nobody d=(land_path(map, CellOwner::Unserved)) {}
             @for (index, marker) in markers.iter().enumerate() {

@@ -118,15 +118,15 @@ pub fn render_dashboard(data: &DashboardData) -> Markup {
                 script src="page.js" defer {}
             }
             body {
-                a.skip href="#wrong" { "To what is wrong" }
+                a.skip href="#wrong" { "Skip to current problems" }
                 (render_icon_definitions())
                 header {
                     div.head data-live="head" { (render_header(status)) }
                     p #fresh {
                         span.dot aria-hidden="true" {}
-                        span #contact role="status" { "as of" } " "
+                        span #contact role="status" { "Last updated" } " "
                         time datetime=(data.timestamp) { (time_part(&data.timestamp)) " UTC" }
-                        " " a #again href="" { "reload" }
+                        " " a #again href="" { "Refresh" }
                     }
                 }
                 main {
@@ -174,12 +174,12 @@ fn render_header(status: &ServerStatus) -> Markup {
     html! {
         h1 { a href="/" { "steerdns" } @if let Some(server) = &status.server { " " b { (server) } } }
         p.facts {
-            span { "up " (format_duration(status.uptime_s)) }
-            span { "files loaded " (format_duration(status.loaded_s_ago)) " ago" }
+            span { "uptime " (format_duration(status.uptime_s)) }
+            span { "configuration loaded " (format_duration(status.loaded_s_ago)) " ago" }
             @if let Some(commit) = &status.commit {
-                span { "commit " code { (short_commit_id(&commit.id)) } @if commit.modified { ", modified" } }
+                span { "commit " code { (short_commit_id(&commit.id)) } @if commit.modified { " (modified)" } }
             }
-            span { (format_count(status.answered, "answer", "answers")) }
+            span { (format_count(status.answered, "query answered", "queries answered")) }
         }
     }
 }
@@ -213,5 +213,5 @@ fn render_state(state: &str, label: &str) -> Markup {
 /// Renders a section heading with a link to `json_url`, the route that serves the section's data. An empty
 /// URL omits the link.
 fn render_heading(title: &str, json_url: &str) -> Markup {
-    html! { h2 { (title) @if !json_url.is_empty() { " " a.twin href=(json_url) title="The same for programs" { "JSON" } } } }
+    html! { h2 { (title) @if !json_url.is_empty() { " " a.twin href=(json_url) title="View this data as JSON" { "JSON" } } } }
 }

@@ -63,7 +63,7 @@ function showStatus(state) {
   const fresh = document.getElementById("fresh");
   if (fresh.className === state) return;
   fresh.className = state;
-  document.getElementById("contact").textContent = state === "live" ? "live," : "No contact. This is old: as of";
+  document.getElementById("contact").textContent = state === "live" ? "Live, updated" : "Disconnected. Last updated";
 }
 
 // `isFull` includes the query explanation. Periodic refreshes skip it, since the server may have to read its databases.

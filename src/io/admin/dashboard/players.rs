@@ -22,9 +22,9 @@ pub(super) fn render_players(players: &[PlayerReportStatus]) -> Markup {
     let mut rows: Vec<&PlayerReportStatus> = players.iter().collect();
     rows.sort_by_key(|row| Reverse(row.reports));
     html! {
-        (render_heading("What players get", "status"))
+        (render_heading("Player throughput", "status"))
         div.wide { table {
-            thead { tr { th scope="col" { "From" } th scope="col" { "In" } th scope="col" { "Reports" } th scope="col" { "Throughput" } } }
+            thead { tr { th scope="col" { "Cluster" } th scope="col" { "Country" } th scope="col" { "Reports" } th scope="col" { "Mean throughput" } } }
             tbody {
                 @for row in rows.iter().take(MAX_ROWS) {
                     tr {

@@ -14,8 +14,9 @@ use steerdns_core::observability::status::ServerStatus;
 pub(super) fn tab_title(status: &ServerStatus) -> String {
     let server = status.server.as_deref().unwrap_or("steerdns");
     match status.account.problem_count() {
-        0 => format!("all is well · {server}"),
-        count => format!("{count} wrong · {server}"),
+        0 => format!("Healthy · {server}"),
+        1 => format!("1 problem · {server}"),
+        count => format!("{count} problems · {server}"),
     }
 }
 
@@ -48,7 +49,7 @@ pub(super) fn render_problems(status: &ServerStatus, map: Option<&CoverageMap>) 
             @if let Some(map) = map { (render_client_impact(map, has_problems && summary.are_viewers_served())) }
         }
         @if !summary.problems.is_empty() { ol.things { @for problem in &summary.problems { li id=(element_id(problem)) { (render_problem(problem)) } } } }
-        @if !resolving.is_empty() { h3.quiet { "Over" } ol.things { @for problem in resolving { li id=(element_id(problem)) { (render_problem(problem)) } } } }
+        @if !resolving.is_empty() { h3.quiet { "Resolved" } ol.things { @for problem in resolving { li id=(element_id(problem)) { (render_problem(problem)) } } } }
     }
 }
 
@@ -57,9 +58,9 @@ pub(super) fn render_problems(status: &ServerStatus, map: Option<&CoverageMap>) 
 fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
     let service = format!("{} {}", super::format::strip_trailing_dot(&map.service), map.family);
     html! {
-        @if map.unanswered > 0.0 { p.refused { (format_percent(map.unanswered)) " of the clients of " (service) " get no answer." } }
-        @if map.dead > 0.0 { p.refused { (format_percent(map.dead)) " of the clients of " (service) " get nodes that are down." } }
-        @if confirm_healthy && map.unanswered + map.dead == 0.0 { p { "Every client of " (service) " gets nodes that are up." } }
+        @if map.unanswered > 0.0 { p.refused { (format_percent(map.unanswered)) " of clients for " (service) " get no answer." } }
+        @if map.dead > 0.0 { p.refused { (format_percent(map.dead)) " of clients for " (service) " are sent to nodes that are down." } }
+        @if confirm_healthy && map.unanswered + map.dead == 0.0 { p { "All clients for " (service) " are sent to healthy nodes." } }
     }
 }
 
@@ -75,7 +76,7 @@ fn element_id(problem: &ActiveProblem) -> String {
 fn render_problem(problem: &ActiveProblem) -> Markup {
     let is_resolved = problem.stage == AlertStage::Ending;
     let (icon, label) = match problem.severity {
-        _ if is_resolved => ("up", "over"),
+        _ if is_resolved => ("up", "resolved"),
         AlertSeverity::Critical => ("down", "critical"),
         AlertSeverity::Warning => ("partly", "warning"),
         AlertSeverity::Info => ("unknown", "info"),
@@ -86,14 +87,14 @@ fn render_problem(problem: &ActiveProblem) -> Markup {
         div {
             p { (problem.summary) }
             p.small {
-                "since " time datetime=(problem.since) title=(date_part(&problem.since)) { (time_part(&problem.since)) " UTC" }
-                @if is_resolved { ", and over: its resolution will be sent soon" } @else { ": viewers " (problem.viewers.description()) }
-                @if problem.stage == AlertStage::Pending { ", not alerted yet" }
-                @if !cluster.is_empty() { " · " a href={ "#cluster-" (cluster) } { "nodes of " (cluster) } }
+                "Since " time datetime=(problem.since) title=(date_part(&problem.since)) { (time_part(&problem.since)) " UTC" }
+                @if is_resolved { " · resolved, notification pending" } @else { " · clients " (problem.viewers.description()) }
+                @if problem.stage == AlertStage::Pending { " · alert pending" }
+                @if !cluster.is_empty() { " · " a href={ "#cluster-" (cluster) } { "view nodes in " (cluster) } }
             }
             @if !problem.more.is_empty() {
                 details {
-                    summary { "and " (problem.more.len()) " more of the same" }
+                    summary { "and " (problem.more.len()) " more" }
                     ul { @for other in &problem.more { li { (other) } } }
                 }
             }

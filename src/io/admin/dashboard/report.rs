@@ -60,7 +60,7 @@ fn render_section(section: &ReportSection, timeline_ms: (u64, u64)) -> Markup {
                 table {
                     thead { tr {
                         @for column in &section.columns { th scope="col" { (column) } }
-                        @if has_timeline { th scope="col" { "timeline" } }
+                        @if has_timeline { th scope="col" { "Timeline" } }
                     } }
                     tbody { @for row in &section.rows { (render_row(row, timeline_ms)) } }
                 }

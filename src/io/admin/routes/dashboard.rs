@@ -58,9 +58,8 @@ async fn get_dashboard(
 ) -> Result<Response, ApiError> {
     // This challenge makes a browser prompt for the token and send it with all of the dashboard's requests.
     access.map_err(|error| match error.status {
-        StatusCode::UNAUTHORIZED => {
-            error.with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: the token is the password\"")
-        }
+        StatusCode::UNAUTHORIZED => error
+            .with_header(header::WWW_AUTHENTICATE, "Basic realm=\"steerdns: enter a token as the password\""),
         _ => error,
     })?;
     let query = query.unwrap_or_default();

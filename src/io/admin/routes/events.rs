@@ -67,8 +67,9 @@ async fn get_events(
         return Ok(read::json_response(format!("[{}]\n", events.join(",\n"))));
     }
     let permit = subscriber_permits.try_acquire_owned().map_err(|_| {
-        let message =
-            format!("{MAX_SUBSCRIBERS} clients follow events already: ask for `application/json`, or later");
+        let message = format!(
+            "too many event streams (limit {MAX_SUBSCRIBERS}): retry later, or request `application/json`"
+        );
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })?;
     let streaming_guard = match &peer {

@@ -59,7 +59,8 @@ async fn put_load(
         node.map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))?;
     authorize_push(&backend, &peer, bearer_token(&headers))?;
     let utilization = parse_body::<LoadBody>(&body).load;
-    let hint = "say `{\"load\": 0.42}`: the used share of what the node can carry";
+    let hint = "invalid load report: expected a body such as `{\"load\": 0.42}`, where `load` is the \
+                fraction of the node's capacity in use";
     submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
 }
 
@@ -75,7 +76,8 @@ async fn post_srs_heartbeat(
     let SrsHeartbeat { device_id, ip, summaries } = parse_body(&body);
     // SRS reports 1.0 when all CPUs are busy.
     let utilization = summaries["data"]["system"]["cpu_percent"].as_f64();
-    let hint = "no `summaries.data.system.cpu_percent`: is `summaries on`?";
+    let hint =
+        "missing `summaries.data.system.cpu_percent`: set `summaries on` in the SRS heartbeat settings";
     submit_load(&backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
 }
 

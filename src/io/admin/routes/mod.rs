@@ -64,12 +64,12 @@ async fn add_nosniff_header(mut response: Response) -> Response {
 async fn handle_not_found(uri: Uri) -> Response {
     let spec: Value = serde_json::from_str(OPENAPI_SPEC).unwrap_or_default();
     let paths: Vec<&str> = spec["paths"].as_object().into_iter().flatten().map(|(path, _)| &**path).collect();
-    let message = format!("there is no `{}`, only {}", uri.path(), paths.join(", "));
+    let message = format!("path `{}` not found; valid paths: {}", uri.path(), paths.join(", "));
     ApiError::new(StatusCode::NOT_FOUND, message).into_response()
 }
 
 async fn handle_method_not_allowed(method: Method, uri: Uri) -> ApiError {
-    let message = format!("`{}` does not take `{method}`: see /openapi.json", uri.path());
+    let message = format!("method `{method}` is not allowed for `{}`; see /openapi.json", uri.path());
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, message)
 }
 
@@ -102,7 +102,11 @@ fn query_param(query: Option<&str>, key: &str) -> Option<String> {
 
 /// Parses the value of `key` in a URL query string as a number. Returns `None` if the key is missing.
 fn query_param_u64(query: Option<&str>, key: &str) -> Result<Option<u64>, ApiError> {
-    let invalid =
-        |value| ApiError::new(StatusCode::BAD_REQUEST, format!("`{key}` must be a number, is `{value}`"));
+    let invalid = |value| {
+        ApiError::new(
+            StatusCode::BAD_REQUEST,
+            format!("invalid `{key}`: expected a non-negative integer, found `{value}`"),
+        )
+    };
     query_param(query, key).map(|value| value.parse().map_err(|_| invalid(value))).transpose()
 }

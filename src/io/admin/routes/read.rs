@@ -224,7 +224,7 @@ async fn get_history(
         let invalid = |text| {
             ApiError::new(
                 StatusCode::BAD_REQUEST,
-                format!("`{key}` must be a time as in RFC 3339, is `{text}`"),
+                format!("invalid `{key}`: expected an RFC 3339 timestamp, found `{text}`"),
             )
         };
         query_param(query, key)

@@ -79,27 +79,26 @@ async fn handle_change(
 
 /// Parses the body of `POST /reload` into a request to reload the configuration.
 fn parse_reload(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "a reload", Some("reload")).map(ChangeRequest::Reload)
+    deserialize(params, "reload", Some("reload")).map(ChangeRequest::Reload)
 }
 
 /// Parses the body of `POST /overrides` into a request to drain nodes, force them up or down, or clear such
 /// an override.
 fn parse_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "an override", Some("override")).map(ChangeRequest::Override)
+    deserialize(params, "override", Some("override")).map(ChangeRequest::Override)
 }
 
 /// Parses the query of a DELETE request that clears an override. Rewrites `params` to the equivalent POST
 /// body, from which lost overrides can be replayed.
 fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    let ClearOverrideRequest { target, here, who, why } =
-        deserialize(params, "an override", Some("override"))?;
+    let ClearOverrideRequest { target, here, who, why } = deserialize(params, "override", Some("override"))?;
     *params = json!({ "target": target, "verdict": "clear", "why": why, "who": who, "here": here });
     parse_override(params)
 }
 
 /// Parses the parameters of `/challenges` into a request to publish or remove an ACME challenge.
 fn parse_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "a change of a challenge", None).map(ChangeRequest::Challenge)
+    deserialize(params, "ACME challenge", None).map(ChangeRequest::Challenge)
 }
 
 /// Parses the query of `DELETE /challenges` into a request to remove an ACME challenge. Sets `stands`
@@ -112,17 +111,17 @@ fn parse_remove_challenge(params: &mut Value) -> Result<ChangeRequest, Malformed
 /// Parses the body of `POST /rollback` into a request to serve an earlier Git commit, or to resume following
 /// the branch.
 fn parse_rollback(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "a rollback", Some("rollback")).map(ChangeRequest::Rollback)
+    deserialize(params, "rollback", Some("rollback")).map(ChangeRequest::Rollback)
 }
 
 /// Parses the query of `DELETE /records` into a request to delete the matching dynamic records.
 fn parse_delete_records(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "a record query", None).map(ChangeRequest::DeleteRecords)
+    deserialize(params, "record deletion", None).map(ChangeRequest::DeleteRecords)
 }
 
 /// Parses the body of `POST /fleet/remove` into a request to remove a nameserver from the fleet.
 fn parse_remove_server(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "a server removal", Some("fleet")).map(ChangeRequest::RemoveServer)
+    deserialize(params, "nameserver removal", Some("fleet")).map(ChangeRequest::RemoveServer)
 }
 
 /// Parses the body of `POST /drill` into a request to start a drill (a failover test that makes chosen nodes
@@ -130,23 +129,23 @@ fn parse_remove_server(params: &mut Value) -> Result<ChangeRequest, MalformedReq
 fn parse_start_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     // A dry run is never audited.
     let audit_action = (params["dry"] != true).then_some("drill");
-    deserialize(params, "a drill", audit_action).map(ChangeRequest::StartDrill)
+    deserialize(params, "drill", audit_action).map(ChangeRequest::StartDrill)
 }
 
 /// Parses the query of `DELETE /drill` into a request to stop a drill (failover test).
 fn parse_stop_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
-    deserialize(params, "a drill", Some("drill")).map(ChangeRequest::StopDrill)
+    deserialize(params, "drill", Some("drill")).map(ChangeRequest::StopDrill)
 }
 
-/// Deserializes the parameters of an operator's change request. On failure, `expected` names the request in
-/// the error message, and `audit_action`, if given, is the action under which the audit log records it.
+/// Deserializes the parameters of an operator's change request. On failure, `request_name` appears in the
+/// error message, and `audit_action`, if given, is the action under which the audit log records it.
 fn deserialize<T: DeserializeOwned>(
     params: &Value,
-    expected: &str,
+    request_name: &str,
     audit_action: Option<&'static str>,
 ) -> Result<T, MalformedRequest> {
     T::deserialize(params).map_err(|error| MalformedRequest {
-        error: AdminError::invalid(format!("not {expected}: {error}")),
+        error: AdminError::invalid(format!("invalid {request_name} request: {error}")),
         audit_action,
     })
 }
@@ -169,8 +168,12 @@ impl<S: Send + Sync> FromRequest<S> for JsonParams {
         if text.trim().is_empty() {
             return Ok(JsonParams(Map::new()));
         }
-        let invalid_json =
-            |error| ApiError::new(StatusCode::BAD_REQUEST, format!("the body is no JSON object: {error}"));
+        let invalid_json = |error| {
+            ApiError::new(
+                StatusCode::BAD_REQUEST,
+                format!("request body is not a valid JSON object: {error}"),
+            )
+        };
         serde_json::from_str(&text).map(JsonParams).map_err(invalid_json)
     }
 }
