@@ -73,7 +73,7 @@ pub(crate) fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
     for diagnostic in diagnostics.iter_mut().filter(|diagnostic| diagnostic.severity == Severity::Error) {
         diagnostic.severity = Severity::Warning;
         diagnostic.message =
-            format!("an error once these nodes have public addresses: {}", diagnostic.message);
+            format!("{} (this becomes an error once the nodes have public addresses)", diagnostic.message);
     }
 }
 

@@ -48,7 +48,7 @@ pub fn render_diagnostics(diagnostics: &[Diagnostic], format: DiagnosticFormat) 
         }
     }
     if format != DiagnosticFormat::Json && sorted.len() > RENDERED_MAX {
-        writeln!(out, "and {} more", sorted.len() - RENDERED_MAX).expect("a String takes all");
+        writeln!(out, "and {} more", sorted.len() - RENDERED_MAX).expect("writing to a String cannot fail");
     }
     out
 }
@@ -145,12 +145,12 @@ fn severity_label(severity: Severity) -> &'static str {
 fn render_short<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, out: &mut String) {
     if let Some(span) = &diagnostic.span {
         let LineColumn { line, column } = locator.start_position(span);
-        write!(out, "{}:{line}:{column}: ", span.source.path).expect("a String takes all");
+        write!(out, "{}:{line}:{column}: ", span.source.path).expect("writing to a String cannot fail");
     }
     write!(out, "{}: {}", severity_label(diagnostic.severity), diagnostic.message)
-        .expect("a String takes all");
+        .expect("writing to a String cannot fail");
     if let Some(hint) = &diagnostic.hint {
-        write!(out, " ({hint})").expect("a String takes all");
+        write!(out, " ({hint})").expect("writing to a String cannot fail");
     }
     out.push('\n');
 }
@@ -207,7 +207,7 @@ fn render_json<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, ou
             .as_ref()
             .map(|(span, label)| JsonRelatedSpan { span: to_json_span(span), message: label }),
     };
-    out.push_str(&serde_json::to_string(&object).expect("strings and numbers are JSON"));
+    out.push_str(&serde_json::to_string(&object).expect("a diagnostic always serializes to JSON"));
     out.push('\n');
 }
 
@@ -287,11 +287,11 @@ mod tests {
     fn diagnostic_is_rendered_with_its_source_line() {
         let text = "a = 1\nbé = 22\n";
         let diagnostic =
-            Diagnostic::error(span_in(text, 12..14), "`b` must be 1 to 9, is `22`").with_hint("less");
+            Diagnostic::error(span_in(text, 12..14), "`b` must be 1 to 9, but is `22`").with_hint("less");
         let diagnostic = diagnostic.with_related(span_in(text, 4..5), "as here");
         let rendered = render_diagnostics(&[diagnostic], DiagnosticFormat::Full);
         let expected = "\
-error: `b` must be 1 to 9, is `22`
+error: `b` must be 1 to 9, but is `22`
  --> a.zone:2:6
   |
 2 | bé = 22

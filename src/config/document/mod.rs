@@ -76,7 +76,7 @@ pub(crate) fn reject_duplicates<T: Clone + Eq + Hash + ToString>(
     let mut unique = Vec::new();
     for element in list {
         if let Some(span) = first_spans.get(&element.value) {
-            let message = format!("`{}` is listed twice", format_value(&element.value.to_string()));
+            let message = format!("duplicate entry `{}`", format_value(&element.value.to_string()));
             diagnostics.push(
                 Diagnostic::error(element.span, message).with_related(span.clone(), "first listed here"),
             );
@@ -98,10 +98,10 @@ pub(crate) fn reject_case_collisions<'k>(
     for key in keys {
         if let Some(first) = seen.insert(key.value.to_ascii_lowercase(), key) {
             let (name, first_name) = (format_value(&key.value), format_value(&first.value));
-            let message = format!("{noun} `{name}` differs from `{first_name}` in case alone");
+            let message = format!("{noun} `{name}` differs from `{first_name}` only in case");
             diagnostics.push(
                 Diagnostic::error(key.span.clone(), message)
-                    .with_related(first.span.clone(), "the other one"),
+                    .with_related(first.span.clone(), "first defined here"),
             );
         }
     }
@@ -116,7 +116,9 @@ pub(crate) fn enforce_max_count(
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     if count > max {
-        diagnostics
-            .push(Diagnostic::error(span.clone(), format!("{count} {plural_noun} are more than {max}")));
+        diagnostics.push(Diagnostic::error(
+            span.clone(),
+            format!("too many {plural_noun}: {count} (the maximum is {max})"),
+        ));
     }
 }

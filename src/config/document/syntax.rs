@@ -56,13 +56,14 @@ impl SyntaxReport {
         if let Some((_, error)) = sorted.get(SYNTAX_ERRORS_MAX) {
             let span = SourceSpan { source: source.clone(), range: error_offset(error)..error_offset(error) };
             diagnostics.push(
-                Diagnostic::error(span, "more mistakes of syntax follow").with_hint("is this a TOML file?"),
+                Diagnostic::error(span, "too many syntax errors; the rest are not shown")
+                    .with_hint("check that this is a TOML file"),
             );
         }
         if let Some((_, open)) = open {
             let span = SourceSpan { source: source.clone(), range: open..open + 1 };
-            let diagnostic = Diagnostic::error(span, "this is not TOML: a list that is not closed");
-            diagnostics.push(diagnostic.with_hint("write `]` behind its last element"));
+            let diagnostic = Diagnostic::error(span, "invalid TOML: unclosed list");
+            diagnostics.push(diagnostic.with_hint("add `]` after the last element"));
             invalid_lines.extend(lines.line_at_offset(open)..lines.line_count());
             invalid_lines.sort_unstable();
             invalid_lines.dedup();
@@ -216,50 +217,50 @@ fn diagnose_syntax_error(
     let source_span = SourceSpan { source: source.clone(), range: range.clone() };
     let text = source.text.get(range.clone()).unwrap_or_default();
     if error.message() == DUPLICATE_KEY_MESSAGE {
-        let diagnostic = Diagnostic::error(source_span, format!("`{}` is written twice", format_value(text)));
+        let diagnostic = Diagnostic::error(source_span, format!("duplicate key `{}`", format_value(text)));
         return match find_first_definition(source, lines, root, text, range.start) {
             Some(first) => diagnostic
-                .with_related(SourceSpan { source: source.clone(), range: first }, "first written here"),
+                .with_related(SourceSpan { source: source.clone(), range: first }, "first defined here"),
             None => diagnostic,
         };
     }
     if let Some((character, lookalike)) =
         find_invisible_char(lines.line_text(lines.line_at_offset(range.start)))
     {
-        let message = format!("this is not TOML: the line has {}", lookalike.describe(character));
+        let message = format!("invalid TOML: the line contains {}", lookalike.describe(character));
         return Diagnostic::error(source_span, message).with_hint(lookalike.hint());
     }
     if let Some(token) = find_unquoted_address(&source.text, range.start) {
-        let diagnostic = Diagnostic::error(source_span, "this is not TOML: an address stands in quotes");
-        return diagnostic.with_hint(format!("write `\"{token}\"`"));
+        let diagnostic = Diagnostic::error(source_span, "invalid TOML: addresses must be quoted");
+        return diagnostic.with_hint(format!("use `\"{token}\"`"));
     }
     if let Some(token) = find_unquoted_value(lines.line_text(lines.line_at_offset(range.start))) {
-        let diagnostic = Diagnostic::error(source_span, "this is not TOML: a string stands in quotes");
+        let diagnostic = Diagnostic::error(source_span, "invalid TOML: strings must be quoted");
         return diagnostic.with_hint(format!(
-            "write `\"{}\"`",
+            "use `\"{}\"`",
             format_value(&redact_value(&source.text, range.start, token))
         ));
     }
     let message = error.message();
     let unquoted = message.starts_with("string values must be quoted");
     let message = match (unquoted, text.trim()) {
-        (true, "") => "a value is missing",
-        (true, _) => "a string stands in quotes",
+        (true, "") => "missing value",
+        (true, _) => "strings must be quoted",
         (false, _) => message,
     };
-    let diagnostic =
-        Diagnostic::error(source_span, format!("this is not TOML: {}", message.replace('\n', " ")));
+    let diagnostic = Diagnostic::error(source_span, format!("invalid TOML: {}", message.replace('\n', " ")));
     match message {
         _ if unquoted && text.trim().is_empty() => diagnostic,
         _ if unquoted && text.split_whitespace().all(|token| token.parse::<f64>().is_ok()) => {
-            diagnostic.with_hint("between the elements of a list stands a comma")
+            diagnostic.with_hint("separate list elements with commas")
         }
         _ if unquoted => {
             let text = redact_value(&source.text, range.start, text.trim());
-            diagnostic.with_hint(format!("write `\"{}\"`", format_value(&text)))
+            diagnostic.with_hint(format!("use `\"{}\"`", format_value(&text)))
         }
-        m if m.starts_with("invalid unquoted key") => diagnostic
-            .with_hint("a key with other characters than letters, digits, `-` and `_` stands in quotes"),
+        m if m.starts_with("invalid unquoted key") => {
+            diagnostic.with_hint("quote keys that contain characters other than letters, digits, `-` and `_`")
+        }
         _ => diagnostic,
     }
 }

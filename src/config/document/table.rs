@@ -72,7 +72,7 @@ impl<'d> TableReader<'d> {
         let mut allowed_keys = self.schema.keys_for_kind(self.kind);
         allowed_keys
             .find(|key| key.name == name)
-            .expect("each key that a reader takes has its line in config/schema/")
+            .expect("every key that is read must be defined in config/schema/")
     }
 
     /// Returns the value of a key without consuming it.
@@ -109,10 +109,10 @@ impl<'d> TableReader<'d> {
             return;
         }
         let message = match &*self.title {
-            "" => format!("`{name}` is missing"),
-            title => format!("{title} has no `{name}`"),
+            "" => format!("missing required key `{name}`"),
+            title => format!("missing required key `{name}` in {title}"),
         };
-        let hint = format!("e.g. `{}`", self.key_schema(name).example());
+        let hint = format!("for example, `{}`", self.key_schema(name).example());
         diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(hint));
     }
 
@@ -123,7 +123,7 @@ impl<'d> TableReader<'d> {
             KeyPresence::HasDefault(default) => parse(default),
             KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
         };
-        default.expect("the line of a key that is read with its default has one of its form")
+        default.expect("the key must have a valid default in config/schema/")
     }
 
     /// Takes a non-empty string. Returns the default if the key is absent or invalid.
@@ -302,7 +302,7 @@ impl<'d> TableReader<'d> {
         let unread = known_keys.iter().find(|name| !self.requested_keys.contains(name));
         debug_assert!(
             unread.is_none() || has_kinds && self.kind.is_none(),
-            "nobody reads {unread:?} of {}",
+            "the parser never reads key {unread:?} of {}",
             self.title
         );
         for (key, _) in &self.remaining {
@@ -314,27 +314,27 @@ impl<'d> TableReader<'d> {
                 None if !kinds.is_empty() => continue,
                 Some(kind) if !kinds.is_empty() => {
                     let noun = self.title.split(' ').next().unwrap_or_default();
-                    let message = format!("`{name}` is not a key of a {noun} of kind `{kind}`");
-                    let hint = format!("it is one of kind {}", format_list(&kinds, "or"));
+                    let message = format!("key `{name}` is not valid for a {noun} of kind `{kind}`");
+                    let hint = format!("`{name}` requires kind {}", format_list(&kinds, "or"));
                     diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
                     continue;
                 }
                 _ => {}
             }
             let title_suffix =
-                if self.title.is_empty() { String::new() } else { format!(" of {}", self.title) };
+                if self.title.is_empty() { String::new() } else { format!(" in {}", self.title) };
             let diagnostic =
-                Diagnostic::error(span, format!("`{}` is not a key{title_suffix}", format_value(name)));
+                Diagnostic::error(span, format!("unknown key `{}`{title_suffix}", format_value(name)));
             diagnostics.push(
                 if !self.title.is_empty() && self.document.root_schema.all_keys().any(|key| key.name == name)
                 {
-                    diagnostic.with_hint("it stands at the beginning of the file, above the first `[table]`")
+                    diagnostic.with_hint("move this key to the top of the file, above the first `[table]`")
                 } else if let Some(files) = list_files_with_root_key(name).filter(|_| self.title.is_empty()) {
-                    diagnostic.with_hint(format!("it belongs into {files}"))
+                    diagnostic.with_hint(format!("this key belongs in {files}"))
                 } else if let Some(suggestion) = closest_match(name, known_keys.iter().copied()) {
-                    diagnostic.with_hint(format!("there is `{suggestion}`"))
+                    diagnostic.with_hint(format!("did you mean `{suggestion}`?"))
                 } else {
-                    diagnostic.with_hint(format!("there is {}", format_list(&known_keys, "and")))
+                    diagnostic.with_hint(format!("valid keys: {}", format_list(&known_keys, "and")))
                 },
             );
         }
@@ -357,7 +357,7 @@ fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema 
         .alternatives()
         .iter()
         .find_map(table)
-        .expect("a key that is read as a table is one in config/schema/")
+        .expect("a key that is read as a table must be defined as a table in config/schema/")
 }
 
 impl<'d> ConfigValue<'d> {

@@ -35,7 +35,7 @@ pub(crate) struct ConfigValue<'d> {
 /// A number with no range limit.
 const ANY_NUMBER: ValueType = ValueType::Number(f64::MIN, f64::MAX, &[]);
 /// Panic message for a parser that disagrees with the schema about a key's type.
-const SCHEMA_MISMATCH: &str = "a key is read as what its line in config/schema/ says";
+const SCHEMA_MISMATCH: &str = "a key must be parsed as the type that config/schema/ defines for it";
 
 impl<'d> ConfigValue<'d> {
     /// Wraps a TOML value with its key, the source spans of both, and its type in the schema.
@@ -65,15 +65,15 @@ impl<'d> ConfigValue<'d> {
         let actual = match self.value {
             DeValue::String(_) => "a string",
             DeValue::Integer(_) => "an integer",
-            DeValue::Float(_) => "a fraction",
-            DeValue::Boolean(_) => "true or false",
+            DeValue::Float(_) => "a floating-point number",
+            DeValue::Boolean(_) => "a boolean",
             DeValue::Datetime(_) => "a date",
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
         let diagnostic = Diagnostic::error(
             self.span.clone(),
-            format!("`{}` must be {expected}, is {actual}", format_value(self.key)),
+            format!("`{}` must be {expected}, but is {actual}", format_value(self.key)),
         );
         diagnostics.push(Diagnostic { hint, ..diagnostic });
     }
@@ -98,7 +98,7 @@ impl<'d> ConfigValue<'d> {
         let actual = if self.may_contain_secret() {
             String::new()
         } else {
-            format!(", is `{}`", self.format_redacted())
+            format!(", but is `{}`", self.format_redacted())
         };
         Diagnostic::error(
             self.span.clone(),
@@ -146,7 +146,7 @@ impl<'d> ConfigValue<'d> {
     pub(crate) fn parse_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
         let Some(text) = self.as_str() else {
             let hint = (self.value.is_integer() || self.value.is_float())
-                .then(|| format!("write `{} = \"{}\"`", self.key, self.format_redacted()));
+                .then(|| format!("use `{} = \"{}\"`", self.key, self.format_redacted()));
             self.report_type_mismatch("a string", hint, diagnostics);
             return None;
         };
@@ -161,8 +161,10 @@ impl<'d> ConfigValue<'d> {
     pub(crate) fn parse_non_empty_string(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<&'d str> {
         let text = self.parse_string(diagnostics)?;
         if text.is_empty() {
-            diagnostics
-                .push(Diagnostic::error(self.span.clone(), format!("`{}` is empty", format_value(self.key))));
+            diagnostics.push(Diagnostic::error(
+                self.span.clone(),
+                format!("`{}` must not be empty", format_value(self.key)),
+            ));
             return None;
         }
         Some(text)
@@ -177,7 +179,7 @@ impl<'d> ConfigValue<'d> {
         let expected = format!("an integer from {min} to {max}");
         if !self.value.is_integer() {
             let digits = self.as_str().filter(|text| text.parse::<i64>().is_ok());
-            let hint = digits.map(|digits| format!("write `{} = {digits}`", self.key));
+            let hint = digits.map(|digits| format!("use `{} = {digits}`, without quotes", self.key));
             self.report_type_mismatch(&expected, hint, diagnostics);
             return None;
         }
@@ -198,7 +200,7 @@ impl<'d> ConfigValue<'d> {
             DeValue::Float(float) => float.as_str().parse().ok(),
             _ => {
                 let digits = self.as_str().filter(|text| text.parse::<f64>().is_ok());
-                let hint = digits.map(|digits| format!("write `{digits}`, without quotes"));
+                let hint = digits.map(|digits| format!("use `{digits}`, without quotes"));
                 self.report_type_mismatch("a number", hint, diagnostics);
                 return None;
             }
@@ -210,13 +212,13 @@ impl<'d> ConfigValue<'d> {
         let is_in_range = (*min..=*max).contains(&number) && !excluded.contains(&number);
         if !is_in_range {
             let range = value_type.describe();
-            let diagnostic = self.invalid_value_error(&if excluded.contains(min) {
+            let diagnostic = self.invalid_value_error(&if excluded.contains(min) || excluded.contains(max) {
                 range
             } else {
-                format!("from {range}")
+                format!("a number from {range}")
             });
             let is_percent = *max == 1.0 && (2.0..=100.0).contains(&number);
-            let hint = is_percent.then(|| format!("`{}` is {number} %", number / 100.0));
+            let hint = is_percent.then(|| format!("for {number}%, use `{}`", number / 100.0));
             diagnostics.push(Diagnostic { hint, ..diagnostic });
         }
         is_in_range.then_some(number)
@@ -227,8 +229,8 @@ impl<'d> ConfigValue<'d> {
         let boolean = self.value.as_bool();
         if boolean.is_none() {
             let keyword = self.as_str().filter(|text| ["true", "false"].contains(text));
-            let hint = keyword.map(|keyword| format!("write `{} = {keyword}`, without quotes", self.key));
-            self.report_type_mismatch("true or false", hint, diagnostics);
+            let hint = keyword.map(|keyword| format!("use `{} = {keyword}`, without quotes", self.key));
+            self.report_type_mismatch("`true` or `false`", hint, diagnostics);
         }
         boolean
     }
@@ -240,17 +242,19 @@ impl<'d> ConfigValue<'d> {
             _ => None,
         });
         let Some(text) = self.as_str() else {
-            let hint = (self.value.is_integer() || self.value.is_float())
-                .then(|| format!("write it with its unit: `{} = \"{}s\"`", self.key, self.format_redacted()));
-            self.report_type_mismatch("a string with a unit", hint, diagnostics);
+            let hint = (self.value.is_integer() || self.value.is_float()).then(|| {
+                format!("add a unit and quotes, such as `{} = \"{}s\"`", self.key, self.format_redacted())
+            });
+            self.report_type_mismatch("a duration string", hint, diagnostics);
             return None;
         };
         let Some(parsed) = duration::parse_duration(text) else {
             let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             let hint = if is_digits {
-                format!("write its unit: `\"{text}s\"` or `\"{text}ms\"`")
+                format!("add a unit, such as `\"{text}s\"` or `\"{text}ms\"`")
             } else {
-                "numbers with the units d, h, m, s, ms, down to whole milliseconds: `\"1m30s\"`, `\"2.5s\"`"
+                "use the units d, h, m, s and ms (at most millisecond precision), such as `\"1m30s\"` or \
+                 `\"2.5s\"`"
                     .into()
             };
             diagnostics
@@ -261,7 +265,7 @@ impl<'d> ConfigValue<'d> {
             [min, max].map(|end| duration::parse_duration(end).expect(SCHEMA_MISMATCH));
         let is_in_range = (min_duration..=max_duration).contains(&parsed);
         if !is_in_range {
-            diagnostics.push(self.invalid_value_error(&format!("from {min} to {max}")));
+            diagnostics.push(self.invalid_value_error(&format!("a duration from {min} to {max}")));
         }
         is_in_range.then_some(parsed)
     }
@@ -282,7 +286,7 @@ impl<'d> ConfigValue<'d> {
         };
         if !keywords.contains(&text) {
             let suggestion = closest_match(text, keywords.iter().copied());
-            let hint = suggestion.map(|suggestion| format!("there is `{suggestion}`"));
+            let hint = suggestion.map(|suggestion| format!("did you mean `{suggestion}`?"));
             diagnostics.push(Diagnostic { hint, ..self.invalid_value_error(&format_list(keywords, "or")) });
             return None;
         }
@@ -303,7 +307,7 @@ impl<'d> ConfigValue<'d> {
                 if is_element_type && !self.is_table() { self.redacted_source() } else { example };
             self.report_type_mismatch(
                 "a list",
-                Some(format!("write `{} = [{suggested_element}]`", self.key)),
+                Some(format!("use `{} = [{suggested_element}]`", self.key)),
                 diagnostics,
             );
             // Treat a single value of the right type as the only element, so that its own errors are reported
@@ -317,7 +321,7 @@ impl<'d> ConfigValue<'d> {
         if is_non_empty && elements.is_empty() {
             diagnostics.push(Diagnostic::error(
                 self.span.clone(),
-                format!("`{}` is an empty list", format_value(self.key)),
+                format!("`{}` must not be an empty list", format_value(self.key)),
             ));
         }
         let element = |element: &'d Spanned<DeValue<'d>>| {
@@ -335,7 +339,7 @@ impl<'d> ConfigValue<'d> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> SpannedValue<Arc<str>> {
         if let Some(problem) = invalid_key_reason(self.key) {
-            let message = format!("the key of {noun} `{}` {problem}", format_value(self.key));
+            let message = format!("{noun} name `{}` {problem}", format_value(self.key));
             diagnostics.push(Diagnostic::error(self.key_span.clone(), message).with_hint(LABEL_HINT));
         }
         SpannedValue { value: self.key.into(), span: self.key_span.clone() }
@@ -345,7 +349,7 @@ impl<'d> ConfigValue<'d> {
     pub(crate) fn parse_label(&self, diagnostics: &mut Vec<Diagnostic>) -> Option<SpannedValue<Arc<str>>> {
         let text = self.parse_string(diagnostics)?;
         if let Some(problem) = invalid_key_reason(text) {
-            let message = format!("`{}` `{}` {problem}", format_value(self.key), format_value(text));
+            let message = format!("`{}` value `{}` {problem}", format_value(self.key), format_value(text));
             diagnostics.push(Diagnostic::error(self.span.clone(), message).with_hint(LABEL_HINT));
         }
         Some(self.with_span(text.into()))
@@ -378,4 +382,5 @@ pub(super) fn lookup_variant<T: Copy>(keyword: &str, variants: &[(&'static str, 
 }
 
 /// The hint for a name that is not a single label.
-const LABEL_HINT: &str = "keys are one label each: letters, digits, hyphens between";
+const LABEL_HINT: &str =
+    "use a single DNS label: letters, digits and hyphens, with no leading or trailing hyphen";

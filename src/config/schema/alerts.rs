@@ -12,45 +12,46 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
         "hold",
         Duration("0s", "1h"),
         "30s",
-        "A condition is reported once it has lasted this long. Turn it up where alerts end before anybody has read them.",
+        "Time a condition must persist before its alert fires. Increase this if brief problems cause noise.",
     ),
     optional_key(
         "resolve_after",
         Duration("0s", "1d"),
         "60s",
-        "Its end is reported once it has been gone this long. Turn it up where a flapping condition sends many alerts.",
+        "Time a condition must be absent before its alert resolves. Increase this if alerts flap.",
     ),
     optional_key(
         "group_wait",
         Duration("0s", "10m"),
         "10s",
-        "Related alerts that begin within this time are one notification.",
+        "Window for grouping related alerts into one notification.",
     ),
     optional_key(
         "repeat",
         Duration("1m", "30d"),
         "4h",
-        "An alert that still fires is sent again after this long.",
+        "Interval for resending an alert that is still firing.",
     ),
-    optional_key("database_age", Duration("1d", "3650d"), "180d", "An older GeoIP database is an alert."),
+    optional_key(
+        "database_age",
+        Duration("1d", "3650d"),
+        "180d",
+        "Alert if a GeoIP database is older than this.",
+    ),
     optional_key(
         "measurements_age",
         Duration("1h", "3650d"),
         "3d",
-        "A table of round-trip times whose newest measurement is older is an alert, if the table has its date.",
+        "Alert if the newest measurement in a dated RTT table is older than this.",
     ),
     optional_key(
         "runbook",
         Text("URL", "https://wiki.example.com/steerdns/runbook.html"),
         DEFAULT_RUNBOOK_PATH,
-        "Where your people read the runbook. Alerts link it with `#` and their name in lower case, or with their name in place of `{{alert}}`.",
+        "Runbook URL for alerts. The alert name replaces `{{alert}}`, or is appended as a lowercase `#` \
+         fragment.",
     ),
-    optional_key(
-        "to",
-        Map("oncall", &ValueType::Table(&RECEIVER)),
-        "",
-        "The receivers, by a name of your own; at most 64.",
-    ),
+    optional_key("to", Map("oncall", &ValueType::Table(&RECEIVER)), "", "Receivers, by name (at most 64)."),
 ]);
 
 /// The receiver kinds that use HTTP.
@@ -62,104 +63,199 @@ const BODY: ValueType = Secret("JSON with placeholders", "{\"text\": \"{{summary
 static RECEIVER: TableSchema = TableSchema::new(&[
     required_key(
         "kind",
-        Enum(&["alertmanager", "webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom", "exec", "email"]),
-        "The kind of the receiver: [receivers](receivers.md).",
+        Enum(&[
+            "alertmanager",
+            "webhook",
+            "slack",
+            "pagerduty",
+            "dingtalk",
+            "feishu",
+            "wecom",
+            "exec",
+            "email",
+        ]),
+        "Receiver type. See [Receivers](receivers.md).",
     ),
-    optional_key("severity", Enum(&enum_keywords(&AlertSeverity::ALL)), "info", "The least severe alerts that it gets."),
-    optional_key("alerts", NonEmptyList(&Text("name of an alert", "ClusterDown")), "", "The only [alerts](alerts.md#all-alerts) that it gets."),
+    optional_key("severity", Enum(&enum_keywords(&AlertSeverity::ALL)), "info", "Minimum severity to send."),
+    optional_key(
+        "alerts",
+        NonEmptyList(&Text("alert name", "ClusterDown")),
+        "",
+        "Send only these alerts. See [Alerts](alerts.md).",
+    ),
     optional_key(
         "regions",
         NonEmptyList(&Text("region", "southeast-asia")),
         "",
-        "It gets alerts about the clusters of these regions alone, and those about no cluster, such as `AllDown`.",
+        "Send cluster alerts only for these regions. Global alerts, such as `AllDown`, are still sent.",
     ),
-    optional_key("send_resolved", Boolean, "true", "Whether it gets the ends of alerts. Turn it off where a phone rings.")
-        .for_kinds(&["webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom", "exec", "email"]),
-    optional_key("roots", Text("path", "ca.pem"), "", "Root certificates (PEM) that are trusted instead of those built in.")
-        .for_kinds(&["alertmanager", "webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom", "email"]),
-    required_key("url", URL, "The URL. A secret in its path is written `{{token}}`.").for_kinds(&["alertmanager", "webhook", "slack"]),
-    optional_key("url", URL, "https://events.pagerduty.com/v2/enqueue", "The URL; that of another service with the same API, such as Flashduty.")
-        .for_kinds(&["pagerduty"]),
-    required_key("url", URL, "The URL of the robot, with `{{token}}` in place of its token or key.")
+    optional_key(
+        "send_resolved",
+        Boolean,
+        "true",
+        "Notify when an alert resolves. Disable this for phone calls.",
+    )
+    .for_kinds(&["webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom", "exec", "email"]),
+    optional_key(
+        "roots",
+        Text("path", "ca.pem"),
+        "",
+        "PEM root certificates to trust instead of the built-in roots.",
+    )
+    .for_kinds(&[
+        "alertmanager",
+        "webhook",
+        "slack",
+        "pagerduty",
+        "dingtalk",
+        "feishu",
+        "wecom",
+        "email",
+    ]),
+    required_key("url", URL, "Endpoint URL. Use `{{token}}` in place of a secret.").for_kinds(&[
+        "alertmanager",
+        "webhook",
+        "slack",
+    ]),
+    optional_key(
+        "url",
+        URL,
+        "https://events.pagerduty.com/v2/enqueue",
+        "Events API URL. Change this for a compatible service, such as Flashduty.",
+    )
+    .for_kinds(&["pagerduty"]),
+    required_key("url", URL, "Bot URL, with `{{token}}` in place of the token or key.")
         .for_kinds(CHAT_BOT_KINDS)
         .with_example("\"https://oapi.dingtalk.com/robot/send?access_token={{token}}\""),
     optional_key(
         "headers",
-        Map("X-Api-Key", &Secret("text", "of ours")),
+        Map("X-Api-Key", &Secret("text", "value")),
         "{}",
-        "Headers of the request; `{{token}}` stands for the secret.",
+        "Request headers. `{{token}}` expands to the secret.",
     )
     .for_kinds(HTTP_KINDS),
     optional_key(
         "token_file",
         SECRET_FILE,
         "",
-        "The file of the secret; where `{{token}}` is written nowhere, it is sent as `Authorization: Bearer …`.",
+        "File with the secret for `{{token}}`. Without that placeholder, it is sent as a bearer token.",
     )
     .for_kinds(&["alertmanager", "webhook", "slack"]),
-    required_key("token_file", SECRET_FILE, "The file of the routing key.").for_kinds(&["pagerduty"]),
-    optional_key("token_file", SECRET_FILE, "", "The file of the secret that replaces `{{token}}` in `url`.").for_kinds(CHAT_BOT_KINDS),
-    optional_key("secret_file", Text("path", "robot.secret"), "", "The file of the secret with which requests are signed. WeCom has none.")
+    required_key("token_file", SECRET_FILE, "File with the routing key.").for_kinds(&["pagerduty"]),
+    optional_key("token_file", SECRET_FILE, "", "File with the secret for `{{token}}` in `url`.")
         .for_kinds(CHAT_BOT_KINDS),
+    optional_key(
+        "secret_file",
+        Text("path", "bot.secret"),
+        "",
+        "File with the request signing secret. Not supported by WeCom.",
+    )
+    .for_kinds(CHAT_BOT_KINDS),
     optional_key(
         "mobiles",
         List(&Text("phone number", "13800000000")),
         "",
-        "The members of the group whom each message mentions, or `@all`; at most 64. Feishu has `open_ids` instead.",
+        "Group members to mention (at most 64), or `@all`. For Feishu, use `open_ids`.",
     )
     .for_kinds(CHAT_BOT_KINDS),
-    optional_key("open_ids", List(&Text("ID of a user", "ou_7d8a6e6d")), "", "The members of the group whom each message mentions, or `all`; at most 64.")
-        .for_kinds(&["feishu"]),
-    required_key("command", NonEmptyList(&Secret("word", "/usr/local/bin/call")), "The program by its absolute path, and its arguments.").for_kinds(&["exec"]),
-    optional_key("env_file", Text("path", "call.env"), "", "A file of lines `NAME=value`: variables for the program, such as credentials.").for_kinds(&["exec"]),
-    optional_key("timeout", Duration("1s", "10m"), "30s", "The program is killed after this long, and the notification is retried.").for_kinds(&["exec"]),
+    optional_key(
+        "open_ids",
+        List(&Text("user ID", "ou_7d8a6e6d")),
+        "",
+        "Group members to mention (at most 64), or `all`.",
+    )
+    .for_kinds(&["feishu"]),
+    required_key(
+        "command",
+        NonEmptyList(&Secret("argument", "/usr/local/bin/call")),
+        "Absolute path of the program, followed by its arguments.",
+    )
+    .for_kinds(&["exec"]),
+    optional_key(
+        "env_file",
+        Text("path", "call.env"),
+        "",
+        "File of `NAME=value` environment variables, such as credentials.",
+    )
+    .for_kinds(&["exec"]),
+    optional_key(
+        "timeout",
+        Duration("1s", "10m"),
+        "30s",
+        "Time after which the program is killed and the notification is retried.",
+    )
+    .for_kinds(&["exec"]),
     optional_key(
         "body",
         BODY,
         "",
-        "The body of the request, instead of the default; a form if `headers` has that `Content-Type`: [placeholders](receivers.md#webhook).",
+        "Request body template. Form-encoded if `headers` sets that `Content-Type`. See \
+         [Receivers](receivers.md).",
     )
     .for_kinds(&["webhook"]),
-    optional_key("body", BODY, "", "The standard input of the program, instead of the default body of webhooks.").for_kinds(&["exec"]),
-    optional_key("expect", ValueType::Table(&EXPECT), "", "The response that means \"delivered\". Write it for a service that refuses with status 200.")
-        .for_kinds(HTTP_KINDS),
-    optional_key("expect", ValueType::Table(&EXPECT), "", "The output that means \"delivered\". Write it for a program that exits with 0 after a refusal.")
+    optional_key("body", BODY, "", "Template for the program's standard input. Default: the webhook body.")
         .for_kinds(&["exec"]),
-    required_key("server", Text("host, or host and port", "smtp.example.com"), "The mail server.").for_kinds(&["email"]),
+    optional_key(
+        "expect",
+        ValueType::Table(&EXPECT),
+        "",
+        "Response that confirms delivery. Set this if the service reports errors with status 200.",
+    )
+    .for_kinds(HTTP_KINDS),
+    optional_key(
+        "expect",
+        ValueType::Table(&EXPECT),
+        "",
+        "Output that confirms delivery. Set this if the program exits with 0 on errors.",
+    )
+    .for_kinds(&["exec"]),
+    required_key("server", Text("host[:port]", "smtp.example.com"), "SMTP server.").for_kinds(&["email"]),
     optional_key(
         "tls",
         Enum(&enum_keywords(&MailTls::ALL)),
         "starttls",
-        "How the connection is encrypted; the port is 587, 465 or 25 where none is written.",
+        "Encryption mode. The default port is 587, 465 or 25, respectively.",
     )
     .for_kinds(&["email"]),
-    optional_key("user", Text("text", "AC0123456789abcdef"), "", "The user for Basic authentication, whose password is in `token_file`.")
-        .for_kinds(&["webhook"]),
-    optional_key("user", Text("text", "alerts@example.com"), "", "The user for the login; with `password_file`.").for_kinds(&["email"]),
-    optional_key("password_file", Text("path", "smtp.password"), "", "The file of the password; with `user`.").for_kinds(&["email"]),
-    required_key("from", Text("mail address", "steerdns@example.com"), "The sender.").for_kinds(&["email"]),
-    required_key("to", NonEmptyList(&Text("mail address", "oncall@example.com")), "The recipients; at most 64.").for_kinds(&["email"]),
+    optional_key(
+        "user",
+        Text("text", "AC0123456789abcdef"),
+        "",
+        "Basic authentication username. The password is in `token_file`.",
+    )
+    .for_kinds(&["webhook"]),
+    optional_key("user", Text("text", "alerts@example.com"), "", "SMTP username. Requires `password_file`.")
+        .for_kinds(&["email"]),
+    optional_key(
+        "password_file",
+        Text("path", "smtp.password"),
+        "",
+        "File with the SMTP password. Requires `user`.",
+    )
+    .for_kinds(&["email"]),
+    required_key("from", Text("email address", "steerdns@example.com"), "Sender.").for_kinds(&["email"]),
+    required_key(
+        "to",
+        NonEmptyList(&Text("email address", "oncall@example.com")),
+        "Recipients (at most 64).",
+    )
+    .for_kinds(&["email"]),
 ]);
 
 static EXPECT: TableSchema = TableSchema::new(&[
-    optional_key(
-        "status",
-        STATUS_CODES,
-        "200-299",
-        "The status of the response: one, a range, or a list of both. Not for a program.",
-    ),
+    optional_key("status", STATUS_CODES, "200-299", "Accepted HTTP status codes. Not valid for `exec`."),
     optional_key(
         "body",
         Text("text", "queued"),
         "",
-        "A text that the first 64 KiB of the body, or of a program's output, must contain.",
+        "Text required in the first 64 KiB of the body or program output.",
     ),
     optional_key(
         "json",
         JSON_VALUES,
         "{}",
-        "JSON pointers (RFC 6901) into the body or the output, and the value that each must have.",
+        "Required values in the body or program output, by JSON pointer (RFC 6901).",
     ),
 ]);
 
-const URL: ValueType = Secret("URL of http or https", "http://127.0.0.1:9093");
+const URL: ValueType = Secret("HTTP(S) URL", "http://127.0.0.1:9093");

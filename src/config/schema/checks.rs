@@ -32,124 +32,278 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     required_key(
         "kind",
         Enum(&[
-            "tcp", "tls", "http", "https", "hls", "flv", "rtmp", "rtmps", "srt", "whip", "stun", "dns", "grpc", "icmp",
-            "exec", "agent", "all", "any", "at-least",
+            "tcp", "tls", "http", "https", "hls", "flv", "rtmp", "rtmps", "srt", "whip", "stun", "dns",
+            "grpc", "icmp", "exec", "agent", "all", "any", "at-least",
         ]),
-        "What a probe does, and when it succeeds: [health](health.md).",
+        "Health check type. See [Health checks](health.md).",
     ),
-    required_key("port", PORT, "The probed port.").for_kinds(&["tcp", "srt", "agent"]).with_example("1935"),
-    required_key("port", PORT, "The probed port.").for_kinds(&["grpc"]).with_example("50051"),
-    optional_key("port", PORT, "80", "The probed port.").for_kinds(&["http"]),
-    optional_key("port", PORT, "443", "The probed port.").for_kinds(&["https", "tls", "rtmps"]),
-    optional_key("port", PORT, "1935", "The probed port.").for_kinds(&["rtmp"]),
-    optional_key("port", PORT, "3478", "The probed port.").for_kinds(&["stun"]),
-    optional_key("port", PORT, "53", "The probed port.").for_kinds(&["dns"]),
-    optional_key("port", PORT, "", "The probed port; without it 80, or 443 with `tls`.").for_kinds(&["hls", "flv", "whip"]),
-    optional_key("port", PORT, "", "The value of `${PORT}` in the command.").for_kinds(&["exec"]),
-    optional_key("port", PORT, "", "The port in SRV records; without it that of the last layer.").for_kinds(COMPOSITE_KINDS),
+    required_key("port", PORT, "Port to probe.").for_kinds(&["tcp", "srt", "agent"]).with_example("1935"),
+    required_key("port", PORT, "Port to probe.").for_kinds(&["grpc"]).with_example("50051"),
+    optional_key("port", PORT, "80", "Port to probe.").for_kinds(&["http"]),
+    optional_key("port", PORT, "443", "Port to probe.").for_kinds(&["https", "tls", "rtmps"]),
+    optional_key("port", PORT, "1935", "Port to probe.").for_kinds(&["rtmp"]),
+    optional_key("port", PORT, "3478", "Port to probe.").for_kinds(&["stun"]),
+    optional_key("port", PORT, "53", "Port to probe.").for_kinds(&["dns"]),
+    optional_key("port", PORT, "", "Port to probe. Default: 80, or 443 with `tls`.")
+        .for_kinds(&["hls", "flv", "whip"]),
+    optional_key("port", PORT, "", "Value of `${PORT}` in `command`.").for_kinds(&["exec"]),
+    optional_key("port", PORT, "", "Port for SRV records. Default: the port of the last check in `of`.")
+        .for_kinds(COMPOSITE_KINDS),
     optional_key(
         "interval",
         Duration("100ms", "1h"),
         "1s",
-        "The time between probes while the verdict is clear; with `publish` the default is `10s`. Turn it down where dead nodes are found too late.",
+        "Time between regular probes (default `10s` with `publish`). Decrease this to detect failures \
+         sooner.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "timeout",
         Duration("50ms", "1m"),
         "2.5s",
-        "The longest that a probe may take; with `publish` the default is `3.5s`. The deadline follows the usual time of each \
-         address, up to this. Turn it up where nodes that are up are suspected.",
+        "Maximum probe duration (default `3.5s` with `publish`). The actual deadline adapts to each \
+         address's usual response time. Increase this if healthy nodes become suspect.",
     )
     .for_kinds(PROBE_KINDS),
-    optional_key("fall", Integer(1, 100), "5", "Failures in a row after which a node is down.").for_kinds(PROBE_KINDS),
-    optional_key("rise", Integer(1, 100), "5", "Successes in a row after which a node is up; with `publish` the default is 2.").for_kinds(PROBE_KINDS),
+    optional_key(
+        "fall",
+        Integer(1, 100),
+        "5",
+        "Consecutive failures that mark a node down. Below 3, packet loss causes false positives.",
+    )
+    .for_kinds(PROBE_KINDS),
+    optional_key(
+        "rise",
+        Integer(1, 100),
+        "5",
+        "Consecutive successes that mark a node up (default 2 with `publish`).",
+    )
+    .for_kinds(PROBE_KINDS),
     optional_key(
         "hold_down",
         Duration("0s", "1d"),
         "30s",
-        "A node that fails again soon after it recovered stays down this long, twice as long each time. Turn it up where a node \
-         keeps failing under viewers.",
+        "Time a node stays down if it fails again soon after recovering. Doubles with each flap; `0s` \
+         disables it. Increase this if nodes flap under load.",
     )
     .for_kinds(PROBE_KINDS),
-    optional_key("hold_down_max", Duration("0s", "1d"), "10m", "The longest that a node is held down.").for_kinds(PROBE_KINDS),
-    required_key("of", NonEmptyList(&Text("check", "ping")), "The checks that it is made of, from the lowest layer up; at most 16.").for_kinds(COMPOSITE_KINDS).with_example(r#"["ping", "rtmp"]"#),
-    required_key("least", Integer(1, 16), "How many of them must succeed.").for_kinds(&["at-least"]).with_example("2"),
-    optional_key("proxy_protocol", Enum(&["v1", "v2"]), "", "The version of the PROXY protocol header that starts each connection.").for_kinds(TCP_KINDS),
-    optional_key("method", Enum(&["GET", "HEAD"]), "GET", "The request's method.").for_kinds(HTTP_KINDS),
-    optional_key("path", PATH, "/", "The path of the request. Spaces and non-ASCII characters are percent-encoded.").for_kinds(HTTP_KINDS),
-    required_key("path", PATH, "The path of the request. Spaces and non-ASCII characters are percent-encoded.").for_kinds(&["hls", "flv", "whip"]).with_example(r#""/live/stream.m3u8""#),
-    optional_key("host", HOST, "", "The Host of the request; without it the node's address.")
+    optional_key(
+        "hold_down_max",
+        Duration("0s", "1d"),
+        "10m",
+        "Maximum hold-down time. A failure within this time after recovery counts as a flap.",
+    )
+    .for_kinds(PROBE_KINDS),
+    required_key(
+        "of",
+        NonEmptyList(&Text("check", "ping")),
+        "Health checks to combine (at most 16), lowest layer first.",
+    )
+    .for_kinds(COMPOSITE_KINDS)
+    .with_example(r#"["ping", "rtmp"]"#),
+    required_key("least", Integer(1, 16), "Number of checks in `of` that must pass.")
+        .for_kinds(&["at-least"])
+        .with_example("2"),
+    optional_key(
+        "proxy_protocol",
+        Enum(&["v1", "v2"]),
+        "",
+        "PROXY protocol header to send, for listeners that require one.",
+    )
+    .for_kinds(TCP_KINDS),
+    optional_key("method", Enum(&["GET", "HEAD"]), "GET", "Request method.").for_kinds(HTTP_KINDS),
+    optional_key("path", PATH, "/", "Request path. Spaces and non-ASCII characters are percent-encoded.")
+        .for_kinds(HTTP_KINDS),
+    required_key("path", PATH, "Request path. Spaces and non-ASCII characters are percent-encoded.")
+        .for_kinds(&["hls", "flv", "whip"])
+        .with_example(r#""/live/stream.m3u8""#),
+    optional_key("host", HOST, "", "Hostname to send in the request. Default: the node's address.")
         .for_kinds(&["http", "https", "rtmp", "rtmps", "hls", "flv", "whip", "grpc"]),
-    optional_key("headers", HEADERS, "{}", "Headers of the request.").for_kinds(&["http", "https", "hls", "flv", "whip", "grpc"]),
-    optional_key("http", Enum(&["1.1", "2"]), "1.1", "The version of HTTP.").for_kinds(&["http"]),
-    optional_key("http", Enum(&["1.1", "2", "any"]), "1.1", "The version of HTTP; `any`: the server chooses.").for_kinds(&["https"]),
-    optional_key("expect", ValueType::Table(&EXPECT), "{}", "The expected answer.").for_kinds(HTTP_KINDS),
-    optional_key("load", ValueType::Table(&LOAD), "", "Where the answer reports the load of the node.").for_kinds(HTTP_KINDS),
-    optional_key("tls", Boolean, "false", "Whether the probe uses TLS.").for_kinds(HTTP_RESOURCE_KINDS),
-    optional_key("sni", HOST, "", "The name that its certificate must have; without it `host`, or the node's address.").for_kinds(TLS_KINDS),
-    optional_key("verify", Boolean, "true", "Whether its certificate must be valid.").for_kinds(TLS_KINDS),
-    optional_key("roots", Text("path", "ca.pem"), "", "Root certificates, or the nodes' own certificates (PEM), that are trusted instead of the built-in roots.")
-        .for_kinds(TLS_KINDS),
+    optional_key("headers", HEADERS, "{}", "Request headers.")
+        .for_kinds(&["http", "https", "hls", "flv", "whip", "grpc"]),
+    optional_key("http", Enum(&["1.1", "2"]), "1.1", "HTTP version.").for_kinds(&["http"]),
+    optional_key("http", Enum(&["1.1", "2", "any"]), "1.1", "HTTP version. `any` lets the server choose.")
+        .for_kinds(&["https"]),
+    optional_key("expect", ValueType::Table(&EXPECT), "{}", "Expected response.").for_kinds(HTTP_KINDS),
+    optional_key("load", ValueType::Table(&LOAD), "", "How to read the node's load from the response.")
+        .for_kinds(HTTP_KINDS),
+    optional_key("tls", Boolean, "false", "Connect over TLS.").for_kinds(HTTP_RESOURCE_KINDS),
+    optional_key(
+        "sni",
+        HOST,
+        "",
+        "TLS server name, which the certificate must match. Default: `host`, or the node's address.",
+    )
+    .for_kinds(TLS_KINDS),
+    optional_key("verify", Boolean, "true", "Require a valid server certificate.").for_kinds(TLS_KINDS),
+    optional_key(
+        "roots",
+        Text("path", "ca.pem"),
+        "",
+        "PEM root or self-signed node certificates to trust instead of the built-in roots.",
+    )
+    .for_kinds(TLS_KINDS),
     optional_key(
         "expires_within",
         Duration("0s", "365d"),
         "14d",
-        "A certificate that expires within this time is an alert; `0s`: never.",
+        "Alert if the certificate expires within this time. `0s` disables the alert.",
     )
     .for_kinds(TLS_KINDS),
-    optional_key("client_certificate", Text("path", "probe.pem"), "", "The client certificate that the probe presents (PEM), followed by its chain.")
-        .for_kinds(TLS_KINDS),
-    optional_key("client_key", Secret("path", "probe.key"), "", "The file of its private key (PEM, unencrypted); default: the `client_certificate` file.")
-        .for_kinds(TLS_KINDS),
-    optional_key("alpn", NonEmptyList(&Text("protocol", "h2")), "", "The protocols of ALPN, one of which the server must choose.").for_kinds(&["tls"]),
-    optional_key("connect", Boolean, "true", "Whether the probe connects to `app`. If false, it ends after the RTMP handshake.").for_kinds(RTMP_KINDS),
-    optional_key("app", TEXT, "live", "The application that must accept the connection.").for_kinds(RTMP_KINDS),
-    optional_key("play", STREAM, "", "A stream that must deliver audio or video.").for_kinds(RTMP_KINDS),
+    optional_key(
+        "client_certificate",
+        Text("path", "probe.pem"),
+        "",
+        "PEM client certificate, followed by its chain.",
+    )
+    .for_kinds(TLS_KINDS),
+    optional_key(
+        "client_key",
+        Secret("path", "probe.key"),
+        "",
+        "Unencrypted PEM private key. Default: the `client_certificate` file.",
+    )
+    .for_kinds(TLS_KINDS),
+    optional_key(
+        "alpn",
+        NonEmptyList(&Text("protocol", "h2")),
+        "",
+        "ALPN protocols to offer. The server must select one.",
+    )
+    .for_kinds(&["tls"]),
+    optional_key(
+        "connect",
+        Boolean,
+        "true",
+        "Connect to `app`. If `false`, the probe ends after the RTMP handshake.",
+    )
+    .for_kinds(RTMP_KINDS),
+    optional_key("app", TEXT, "live", "Application that must accept the connection.").for_kinds(RTMP_KINDS),
+    optional_key("play", STREAM, "", "Stream that must deliver audio or video.").for_kinds(RTMP_KINDS),
     optional_key(
         "publish",
         Secret("stream name", "probe"),
         "",
-        "Each probe publishes a picture under this name, with a suffix of its own before a `?`: [pushes](health.md#pushes).",
+        "Publish a test frame to this stream, with a unique suffix before any `?`. Detects servers that \
+         accept connections but not streams.",
     )
     .for_kinds(&["rtmp", "rtmps", "srt"]),
-    optional_key("key_file", SECRET_FILE, "", "The file of the secret that `${KEY}` stands for in `publish`, `play` and `app`.").for_kinds(RTMP_KINDS),
-    optional_key("key_file", SECRET_FILE, "", "The file of the secret that `${KEY}` stands for in `publish` and `streamid`.").for_kinds(&["srt"]),
-    optional_key("key_file", SECRET_FILE, "", "The file of the secret that `${KEY}` stands for in `path` and in the values of `headers`.").for_kinds(HTTP_KINDS),
-    optional_key("live", Boolean, "true", "Whether the playlist must advance.").for_kinds(&["hls"]),
-    optional_key("max_age", Duration("1s", "1h"), "", "How long the playlist may stand still; without it three target durations.").for_kinds(&["hls"]),
-    optional_key("tags", Integer(1, 1000), "1", "How many tags of audio or video must arrive. Turn it up where the server first sends tags that it cached.")
-        .for_kinds(&["flv"]),
-    optional_key("post", Boolean, "false", "Whether the probe also opens a session, and ends it.").for_kinds(&["whip"]),
-    optional_key("token", Secret("bearer token", "probe"), "", "The bearer token of the session.").for_kinds(&["whip"]),
-    optional_key("service", TEXT, "", "The service that must be SERVING; without it the whole server.").for_kinds(&["grpc"]),
-    optional_key("streamid", STREAM, "", "The stream that is requested; with `publish`, `${STREAM}` stands for the probe's stream name.").for_kinds(&["srt"]),
-    optional_key("passphrase_file", SECRET_FILE, "", "The file of the passphrase that encrypts the stream.").for_kinds(&["srt"]),
-    optional_key("rejected", Enum(&["succeeds", "fails"]), "succeeds", "The outcome where the server rejects `streamid`; with `publish` or `passphrase_file` the default is `fails`.").for_kinds(&["srt"]),
-    required_key("name", Text("name", "www.example.com"), "The name that is queried.").for_kinds(&["dns"]),
-    optional_key("type", Text("type of records", "A"), "A", "The type that is queried.").for_kinds(&["dns"]),
-    optional_key("tcp", Boolean, "false", "Whether the query uses TCP.").for_kinds(&["dns"]),
     optional_key(
-        "rcode",
-        Enum(&enum_keywords(&RCODES)),
-        "NOERROR",
-        "The expected RCODE.",
+        "key_file",
+        SECRET_FILE,
+        "",
+        "File with the secret for `${KEY}` in `publish`, `play` and `app`.",
+    )
+    .for_kinds(RTMP_KINDS),
+    optional_key(
+        "key_file",
+        SECRET_FILE,
+        "",
+        "File with the secret for `${KEY}` in `publish` and `streamid`.",
+    )
+    .for_kinds(&["srt"]),
+    optional_key(
+        "key_file",
+        SECRET_FILE,
+        "",
+        "File with the secret for `${KEY}` in `path` and `headers` values.",
+    )
+    .for_kinds(HTTP_KINDS),
+    optional_key("live", Boolean, "true", "Require the playlist to advance.").for_kinds(&["hls"]),
+    optional_key(
+        "max_age",
+        Duration("1s", "1h"),
+        "",
+        "Maximum time without the playlist advancing. Default: three target durations.",
+    )
+    .for_kinds(&["hls"]),
+    optional_key(
+        "tags",
+        Integer(1, 1000),
+        "1",
+        "Audio or video tags that must arrive. Increase this if the server sends cached tags first.",
+    )
+    .for_kinds(&["flv"]),
+    optional_key(
+        "post",
+        Boolean,
+        "false",
+        "Also open and close a session, instead of only sending `OPTIONS`.",
+    )
+    .for_kinds(&["whip"]),
+    optional_key("token", Secret("bearer token", "probe"), "", "Bearer token for the session.")
+        .for_kinds(&["whip"]),
+    optional_key("service", TEXT, "", "Service that must report SERVING. Default: the whole server.")
+        .for_kinds(&["grpc"]),
+    optional_key(
+        "streamid",
+        STREAM,
+        "",
+        "Stream ID to request. With `publish`, `${STREAM}` expands to the probe's stream name.",
+    )
+    .for_kinds(&["srt"]),
+    optional_key("passphrase_file", SECRET_FILE, "", "File with the stream encryption passphrase.")
+        .for_kinds(&["srt"]),
+    optional_key(
+        "rejected",
+        Enum(&["succeeds", "fails"]),
+        "succeeds",
+        "Probe result if the server rejects `streamid` (default `fails` with `publish` or \
+         `passphrase_file`).",
+    )
+    .for_kinds(&["srt"]),
+    required_key("name", Text("name", "www.example.com"), "Name to query.").for_kinds(&["dns"]),
+    optional_key("type", Text("record type", "A"), "A", "Record type to query.").for_kinds(&["dns"]),
+    optional_key("tcp", Boolean, "false", "Query over TCP.").for_kinds(&["dns"]),
+    optional_key("rcode", Enum(&enum_keywords(&RCODES)), "NOERROR", "Expected RCODE.").for_kinds(&["dns"]),
+    optional_key(
+        "answers",
+        Integer(0, 1000),
+        "1",
+        "Minimum number of records of that type (default 0 if `rcode` is not NOERROR).",
     )
     .for_kinds(&["dns"]),
-    optional_key("answers", Integer(0, 1000), "1", "The least number of records of the type; without it 0 where `rcode` is not NOERROR.")
-        .for_kinds(&["dns"]),
-    optional_key("aa", Boolean, "false", "Whether the answer must be authoritative.").for_kinds(&["dns"]),
-    optional_key("loss_max", Number(0.0, 1.0, &[0.0, 1.0]), "", "The share of lost echoes that is a failure.").for_kinds(&["icmp"]),
-    optional_key("window", Integer(5, 1000), "20", "The number of last echoes that `loss_max` counts.").for_kinds(&["icmp"]),
-    required_key("command", NonEmptyList(&Secret("word", "/usr/local/bin/probe")), "The program by its absolute path, and its arguments.")
-        .for_kinds(&["exec"])
-        .with_example(r#"["/usr/lib/nagios/plugins/check_tcp", "-H", "${TARGET}"]"#),
-    optional_key("load", Text("label", "load"), "load", "The value in its performance data that is the load of the node.").for_kinds(&["exec"]),
-    optional_key("unknown", Enum(&["stands", "fails"]), "stands", "The outcome where it exits with 3 (UNKNOWN): the last verdict stands, or a failure.").for_kinds(&["exec"]),
+    optional_key("aa", Boolean, "false", "Require an authoritative answer.").for_kinds(&["dns"]),
+    optional_key(
+        "loss_max",
+        Number(0.0, 1.0, &[0.0, 1.0]),
+        "",
+        "Packet loss ratio above which the check fails.",
+    )
+    .for_kinds(&["icmp"]),
+    optional_key(
+        "window",
+        Integer(5, 1000),
+        "20",
+        "Number of recent probes over which `loss_max` is measured.",
+    )
+    .for_kinds(&["icmp"]),
+    required_key(
+        "command",
+        NonEmptyList(&Secret("argument", "/usr/local/bin/probe")),
+        "Absolute path and arguments of a Nagios-style plugin. `${TARGET}` expands to the probed address.",
+    )
+    .for_kinds(&["exec"])
+    .with_example(r#"["/usr/lib/nagios/plugins/check_tcp", "-H", "${TARGET}"]"#),
+    optional_key(
+        "load",
+        Text("label", "load"),
+        "load",
+        "Label of the performance data value that reports the node's load.",
+    )
+    .for_kinds(&["exec"]),
+    optional_key(
+        "unknown",
+        Enum(&["stands", "fails"]),
+        "stands",
+        "Effect of exit code 3 (UNKNOWN). `stands` keeps the current health status; `fails` counts a \
+         failure.",
+    )
+    .for_kinds(&["exec"]),
 ]);
 
-const PATH: ValueType = Text("path of a URL", "/healthz");
-const HOST: ValueType = Text("host name", "play.example.com");
+const PATH: ValueType = Text("URL path", "/healthz");
+const HOST: ValueType = Text("hostname", "play.example.com");
 
 const SECRET_FILE: ValueType = Text("path", "/etc/steerdns/push.key");
 
@@ -161,15 +315,10 @@ pub(super) const JSON_VALUES: ValueType =
     Map("/status", &AnyOf(&[TEXT, Number(f64::MIN, f64::MAX, &[]), Boolean]));
 
 static EXPECT: TableSchema = TableSchema::new(&[
-    optional_key(
-        "status",
-        STATUS_CODES,
-        "200-299",
-        "The status: one, a range, a list of both, or `\"any\"`.",
-    ),
-    optional_key("body", Text("text", "alive"), "", "A text that the first 64 KiB of the body must contain."),
-    optional_key("header", Map("Server", &TEXT), "{}", "Headers, and the text that each must contain."),
-    optional_key("json", JSON_VALUES, "{}", "JSON pointers (RFC 6901), and the value that each must have."),
+    optional_key("status", STATUS_CODES, "200-299", "Accepted HTTP status codes, or `\"any\"`."),
+    optional_key("body", Text("text", "alive"), "", "Text required in the first 64 KiB of the body."),
+    optional_key("header", Map("Server", &TEXT), "{}", "Text required in each response header."),
+    optional_key("json", JSON_VALUES, "{}", "Required values in the body, by JSON pointer (RFC 6901)."),
 ]);
 
 static LOAD: TableSchema = TableSchema::new(&[
@@ -177,14 +326,15 @@ static LOAD: TableSchema = TableSchema::new(&[
         "json",
         &["prometheus"],
         Text("JSON pointer", "/network/outBps"),
-        "The load in a body of JSON; with a step `*`, the mean over all elements.",
+        "Location of the load in a JSON body. A `*` segment averages over all elements.",
     ),
     required_key_unless(
         "prometheus",
         &["json"],
         Text("metric", "node_load1"),
-        "The series with the load, in a body in the text format of Prometheus.",
+        "Series that reports the load in a Prometheus text body.",
     ),
-    required_key("max", Number(0.0, f64::MAX, &[0.0]), "The load of a full node.").with_example("9e9"),
-    optional_key("rate", Boolean, "false", "Whether the load is the increase of that number in a second."),
+    required_key("max", Number(0.0, f64::MAX, &[0.0]), "Value that represents a fully loaded node.")
+        .with_example("9e9"),
+    optional_key("rate", Boolean, "false", "Treat the value as a counter and use its per-second rate."),
 ]);

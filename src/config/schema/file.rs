@@ -19,20 +19,23 @@ pub struct FileSchema {
 
 /// The schema of steerdns.toml.
 pub(crate) const SERVER: FileSchema =
-    FileSchema { name: "steerdns.toml", description: "The server itself.", root: &server::ROOT };
+    FileSchema { name: "steerdns.toml", description: "Server settings.", root: &server::ROOT };
 /// The schema of zones/clusters.toml.
 pub(crate) const CLUSTERS: FileSchema = FileSchema {
     name: "zones/clusters.toml",
-    description: "Clusters, their nodes, checks and policies, shared by all zones.",
+    description: "Clusters, nodes, health checks and policies, shared by all zones.",
     root: &clusters::ROOT,
 };
 /// The schema of a zone's TOML file.
-pub(crate) const ZONE: FileSchema =
-    FileSchema { name: "zones/<origin>.toml", description: "What is steered in a zone.", root: &zone::ROOT };
+pub(crate) const ZONE: FileSchema = FileSchema {
+    name: "zones/<origin>.toml",
+    description: "Steered services and other settings of one zone.",
+    root: &zone::ROOT,
+};
 /// The schema of a zone's expectations file.
 pub(crate) const EXPECTATIONS: FileSchema = FileSchema {
     name: "zones/<origin>.expect.toml",
-    description: "Answers that every load of the files is tested for: [expectations](expectations.md).",
+    description: "Routing tests that run on every configuration load. See [Expectations](expectations.md).",
     root: &expect::ROOT,
 };
 

@@ -16,7 +16,7 @@ pub fn file_json_schema(file: &FileSchema) -> Value {
     let mut schema = table_json_schema(file.root);
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
     schema["title"] = json!(file.name);
-    schema["description"] = json!(file.description);
+    schema["description"] = json!(replace_links_with_paths(file.description));
     schema
 }
 

@@ -161,10 +161,10 @@ impl ValueType {
             ValueType::Integer(min, max) => format!("{min} to {max}"),
             ValueType::Number(min, max, excluded) => match (excluded.contains(min), excluded.contains(max)) {
                 _ if *min == f64::MIN => "number".into(),
-                (true, _) if *max == f64::MAX => format!("more than {min}"),
-                (true, true) => format!("more than {min} and less than {max}"),
-                (true, false) => format!("more than {min} and at most {max}"),
-                (false, true) => format!("{min} to less than {max}"),
+                (true, _) if *max == f64::MAX => format!("greater than {min}"),
+                (true, true) => format!("greater than {min} and less than {max}"),
+                (true, false) => format!("greater than {min} and at most {max}"),
+                (false, true) => format!("at least {min} and less than {max}"),
                 (false, false) => format!("{min} to {max}"),
             },
             ValueType::Duration(min, max) => format!("`{min}` to `{max}`"),
@@ -173,13 +173,13 @@ impl ValueType {
             }
             ValueType::Coordinates => "[latitude, longitude]".into(),
             ValueType::List(element) | ValueType::NonEmptyList(element) => {
-                format!("list of: {}", element.describe())
+                format!("list ({})", element.describe())
             }
             ValueType::AnyOf(value_types) => {
                 value_types.iter().map(ValueType::describe).collect::<Vec<_>>().join("; or ")
             }
             ValueType::Table(_) => "table".into(),
-            ValueType::Map(_, element) => format!("by name: {}", element.describe()),
+            ValueType::Map(_, element) => format!("map ({})", element.describe()),
         }
     }
 }

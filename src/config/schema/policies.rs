@@ -11,47 +11,54 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         "clusters",
         NonEmptyList(&CLUSTER),
         "",
-        "The clusters that it may choose; without it, all. Beside a service's `policy`: only these clusters of that policy.",
+        "Eligible clusters. Default: all clusters with nodes, and CDNs named in rules or `share`. Together \
+         with a service's `policy`, restricts that policy.",
     ),
     optional_key(
         "rule",
         List(&ValueType::Table(&RULE)),
         "[]",
-        "Which clients get which clusters first, or alone; written `[[policy.everywhere.rule]]`. The first rule that matches decides.",
+        "Routing rules, one `[[policy.NAME.rule]]` table each. The first match applies.",
     ),
     optional_key(
         "share",
         SHARE,
         "",
-        "The percentage of clients that gets each cluster first, whichever is nearest; `own` is all clusters with nodes. The others take over \
-         while it is down: \"Shares\" in [steering](steering.md).",
+        "Percentage of clients sent to each cluster or region regardless of distance, with failover to the \
+         others. `own` means all clusters with nodes.",
     )
     .with_example("{ own = 90, cdn-a = 10 }"),
-    optional_key("spread", ValueType::Table(&SPREAD), "{}", "How clients of one place are spread over nodes and clusters."),
+    optional_key(
+        "spread",
+        ValueType::Table(&SPREAD),
+        "{}",
+        "Granularity for distributing clients over nodes and clusters.",
+    ),
     optional_key(
         "ecs",
         Boolean,
         "true",
-        "Whether the client subnet of a query (RFC 7871) locates the viewer; else the resolver's address does.",
+        "Locate clients by EDNS Client Subnet (RFC 7871). If `false`, use the resolver's address.",
     ),
     optional_key(
         "rtt",
         Text("path", "../geoip/rtt.csv"),
         "",
-        "A table of measured round-trip times: \"Measured round-trip times\" in [steering](steering.md).",
+        "CSV table of measured RTTs, for networks where distance is misleading. See [Steering](steering.md).",
     ),
     optional_key(
         "rtt_margin",
         Duration("0s", "1s"),
         "20ms",
-        "Another cluster counts as nearer by that table only if it is so much faster. Turn it up where viewers are sent far for a \
-         few milliseconds.",
+        "RTT advantage a cluster needs over the nearest one for `rtt` to apply. Increase this if clients are \
+         sent far for little gain.",
     ),
     optional_key(
         "quality",
         ValueType::Table(&QUALITY),
         "",
-        "Counts clusters as farther away while the path to them is worse than usual; `{}` takes the defaults. Without it, path quality does not matter.",
+        "Penalize clusters whose network path is worse than usual. Off unless set; `{}` enables the \
+         defaults.",
     ),
 ]);
 
@@ -66,20 +73,25 @@ static RULE: TableSchema = TableSchema::new(&[
         "from",
         ValueType::Table(&FROM),
         "",
-        "The clients that it matches: all keys must match, each by any of its values. Without it: all.",
+        "Clients to match. Every key must match one of its values. Default: all clients.",
     ),
-    required_key_unless("prefer", &["only", "share"], ORDER, "These clusters first, the others by distance."),
+    required_key_unless(
+        "prefer",
+        &["only", "share"],
+        ORDER,
+        "Clusters to rank first, in order. The rest follow by distance.",
+    ),
     required_key_unless(
         "only",
         &["prefer", "share"],
         ORDER,
-        "Only these clusters. Of a list within the list the nearest comes first.",
+        "The only clusters allowed, in order. A nested list is ranked by distance.",
     ),
     required_key_unless(
         "share",
         &["only", "prefer"],
         SHARE,
-        "The percentage of its clients that gets each cluster first, instead of the policy's `share`.",
+        "Replaces the policy's `share` for matching clients.",
     )
     .with_example("{ own = 50, cdn-a = 50 }"),
 ]);
@@ -93,44 +105,40 @@ const CONTINENT: KeySchema = optional_key(
     "continent",
     NonEmptyList(&Text("code", "AS")),
     "",
-    "Two letters: `AF`, `AN`, `AS`, `EU`, `NA`, `OC`, `SA`.",
+    "Continent codes: `AF`, `AN`, `AS`, `EU`, `NA`, `OC`, `SA`.",
 );
 const COUNTRY: KeySchema =
-    optional_key("country", NonEmptyList(&Text("code", "ID")), "", "Two letters (ISO 3166-1).");
+    optional_key("country", NonEmptyList(&Text("code", "ID")), "", "Two-letter ISO 3166-1 codes.");
 const SUBDIVISION: KeySchema = optional_key(
     "subdivision",
     NonEmptyList(&Text("code", "US-CA")),
     "",
-    "A state or province (ISO 3166-2).",
+    "ISO 3166-2 state or province codes.",
 );
-const ASN: KeySchema = optional_key(
-    "asn",
-    NonEmptyList(&Integer(1, 4_294_967_295)),
-    "",
-    "Autonomous systems: the viewer's network operator.",
-);
+const ASN: KeySchema =
+    optional_key("asn", NonEmptyList(&Integer(1, 4_294_967_295)), "", "Autonomous system numbers.");
 const PREFIX: KeySchema = optional_key(
     "prefix",
     NonEmptyList(&Text("network", "192.0.2.0/24")),
     "",
-    "Networks. Those longer than /24 or /56 match resolvers alone.",
+    "Client networks. Prefixes longer than /24 or /56 match exactly only for queries without ECS.",
 );
 const PREFIX_FILE: KeySchema =
-    optional_key("prefix_file", Text("path", "telco.csv"), "", "A file of networks, one a line.");
+    optional_key("prefix_file", Text("path", "telco.csv"), "", "File with one prefix per line.");
 
 static SPREAD: TableSchema = TableSchema::new(&[
     optional_key(
         "ipv4",
         Integer(1, 24),
         "16",
-        "All clients of an IPv4 network of this prefix length get the same nodes. Turn it up where a large network fills a node while \
-         others are idle.",
+        "Prefix length of IPv4 networks whose clients get the same nodes. Increase this if one large network \
+         overloads a node.",
     ),
     optional_key(
         "ipv6",
         Integer(1, 56),
         "40",
-        "Clients of one IPv6 network of this prefix length get the same nodes.",
+        "Prefix length of IPv6 networks whose clients get the same nodes.",
     ),
 ]);
 
@@ -139,12 +147,12 @@ static QUALITY: TableSchema = TableSchema::new(&[
         "weight",
         Number(0.01, 10.0, &[]),
         "1",
-        "The penalty in ms for each ms by which a path is slower than usual.",
+        "Penalty, in ms, per ms of latency above the path's baseline.",
     ),
     optional_key(
         "tolerate_ms",
         Number(0.0, 1000.0, &[]),
         "10",
-        "A path that is slower by fewer milliseconds counts as usual. Turn it up where viewers move because of noise.",
+        "Latency increase to ignore. Increase this if jitter moves clients.",
     ),
 ]);

@@ -11,75 +11,71 @@ use steerdns_core::dns::wire::tsig::TsigAlgorithm;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 /// An address to listen on.
-const SOCKET: ValueType = Text("address and port", "127.0.0.1:5300");
+const SOCKET: ValueType = Text("address:port", "127.0.0.1:5300");
 pub(super) const NETWORK: ValueType = Text("network", "192.0.2.0/24");
 /// The name of a TSIG key.
-pub(super) const TSIG_KEY_NAME: ValueType = Text("name of a key", "standby.example.com");
+pub(super) const TSIG_KEY_NAME: ValueType = Text("TSIG key name", "standby.example.com");
 
 pub(super) static ROOT: TableSchema = TableSchema::new(&[
-    required_key("listen", NonEmptyList(&SOCKET), "The addresses that answer queries, over UDP and TCP.")
+    required_key("listen", NonEmptyList(&SOCKET), "Addresses for DNS over UDP and TCP.")
         .with_example(r#"["127.0.0.1:5300", "[::1]:5300"]"#),
     optional_key(
         "zones",
         Text("path", "zones"),
         "zones",
-        "The directory of the zones' files; with `[git]`, within the repository.",
+        "Zone directory. With `[git]`, a path within the repository.",
     ),
     optional_key(
         "state",
         Text("path", "state"),
         "state",
-        "The directory of what survives a restart; it holds nothing else.",
+        "Dedicated directory for state that survives restarts.",
     ),
     optional_key(
         "nsid",
-        Text("text, at most 64 octets", "sin-ns1"),
+        Text("text, at most 64 bytes", "sin-ns1"),
         "",
-        "The name of this server: in alerts, and for `dig +nsid`, `id.server` and `hostname.bind`.",
+        "Server name for alerts, NSID, `id.server` and `hostname.bind`.",
     ),
     optional_key(
         "user",
-        Text("user, or user:group", "steerdns"),
+        Text("user[:group]", "steerdns"),
         "",
-        "The user that the program becomes once its ports are open.",
+        "Unprivileged user to switch to after binding ports.",
     ),
     optional_key(
         "log",
         AnyOf(&[LEVEL, ValueType::Table(&LOG)]),
         "info",
-        "The least severe messages that are logged, or a table: [logs](logs.md).",
+        "Log level, or a table of log settings. See [Logs](logs.md).",
     ),
     optional_key(
         "dnstap",
         ValueType::Table(&DNSTAP),
         "",
-        "The program that receives whole queries and answers: [logs](logs.md).",
+        "Export of full queries and responses over dnstap.",
     ),
     optional_key(
         "minimal_responses",
         Boolean,
         "false",
-        "Whether answers leave out all records that a client can do without. Turn it on where amplification matters more than round trips.",
+        "Omit optional records from responses. Enable this to reduce amplification at the cost of extra \
+         round trips.",
     ),
-    optional_key("udp", ValueType::Table(&UDP), "", "Answering over UDP."),
-    optional_key("tcp", ValueType::Table(&TCP), "", "Answering over TCP (RFC 7766): [limits](limits.md)."),
+    optional_key("udp", ValueType::Table(&UDP), "", "DNS over UDP."),
+    optional_key("tcp", ValueType::Table(&TCP), "", "DNS over TCP (RFC 7766)."),
     optional_key(
         "https",
         ValueType::Table(&HTTPS),
         "",
-        "DNS over HTTPS, TLS and QUIC, HTTPDNS, and Content Steering for players: [https](https.md).",
+        "DNS over HTTPS, TLS and QUIC, HTTPDNS, and Content Steering. See [HTTPS](https.md).",
     ),
-    optional_key("edns", ValueType::Table(&EDNS), "", "The size of answers over UDP."),
-    optional_key(
-        "ecs",
-        ValueType::Table(&ECS),
-        "",
-        "Client subnets (RFC 7871): \"Tiles and scopes\" in [steering](steering.md).",
-    ),
-    optional_key("geoip", ValueType::Table(&GEOIP), "", "The location of addresses: [geoip](geoip.md)."),
-    optional_key("explain", ValueType::Table(&EXPLAIN), "", "Access to `dig TXT _why.<service>`."),
-    optional_key("rrl", ValueType::Table(&RRL), "", "Response rate limiting: [limits](limits.md)."),
-    optional_key("cookies", ValueType::Table(&COOKIES), "", "DNS cookies (RFC 7873): [limits](limits.md)."),
+    optional_key("edns", ValueType::Table(&EDNS), "", "UDP response size."),
+    optional_key("ecs", ValueType::Table(&ECS), "", "EDNS Client Subnet (RFC 7871)."),
+    optional_key("geoip", ValueType::Table(&GEOIP), "", "Client geolocation. See [GeoIP](geoip.md)."),
+    optional_key("explain", ValueType::Table(&EXPLAIN), "", "Access control for `dig TXT _why.<service>`."),
+    optional_key("rrl", ValueType::Table(&RRL), "", "Response rate limiting. See [Limits](limits.md)."),
+    optional_key("cookies", ValueType::Table(&COOKIES), "", "DNS cookies (RFC 7873)."),
     optional_key(
         "key",
         Map("standby.example.com", &ValueType::Table(&KEY)),
@@ -90,43 +86,38 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "transfer",
         ValueType::Table(&TRANSFER),
         "",
-        "The secondaries of all zones: [secondaries](secondaries.md).",
+        "Default transfer settings for all zones. See [Secondaries](secondaries.md).",
     ),
     optional_key(
         "admin",
         ValueType::Table(&ADMIN),
         "",
-        "The HTTP listener for operators and their tools; without it there is none.",
+        "HTTP listener for the dashboard, metrics and API. Off unless set.",
     ),
     optional_key(
         "health",
         ValueType::Table(&HEALTH),
         "",
-        "When the server distrusts its own probes: \"Self-doubt\" in [health](health.md).",
+        "Network isolation detection and probe resolvers. See [Health checks](health.md).",
     ),
     optional_key(
         "reload",
         ValueType::Table(&RELOAD),
         "",
-        "Reloading changed files without a command: [changes](changes.md).",
+        "Automatic reloads and removal protection. See [Changes](changes.md).",
     ),
-    optional_key(
-        "git",
-        ValueType::Table(&GIT),
-        "",
-        "The repository that the zones come from: [changes](changes.md).",
-    ),
+    optional_key("git", ValueType::Table(&GIT), "", "Git repository to load zones from."),
     optional_key(
         "fleet",
         ValueType::Table(&FLEET),
         "",
-        "The other nameservers of the same zones, which share overrides, verdicts and alerts: [fleet](fleet.md).",
+        "Sharing of overrides, health status and alerts between nameservers. See [Fleet](fleet.md).",
     ),
     optional_key(
         "alert",
         ValueType::Table(&alerts::ALERT),
         "",
-        "Alerts: when they are sent, and to whom: [alerts](alerts.md).",
+        "Alert timing and receivers. See [Alerts](alerts.md).",
     ),
 ]);
 
@@ -134,34 +125,29 @@ const LEVEL: ValueType = Enum(&["error", "warn", "info", "debug", "trace"]);
 const PROBABILITY: ValueType = Number(0.0, 1.0, &[0.0]);
 
 static LOG: TableSchema = TableSchema::new(&[
-    optional_key(
-        "level",
-        LEVEL,
-        "info",
-        "The least severe messages that are logged. `debug` includes every probe.",
-    ),
+    optional_key("level", LEVEL, "info", "Minimum level to log. `debug` includes every probe."),
     optional_key(
         "format",
         Enum(&["auto", "text", "json", "journald"]),
         "auto",
-        "`auto`: text on a terminal, fields for journald, else JSON.",
+        "`auto` selects `text` on a terminal, `journald` under journald, and otherwise `json`.",
     ),
     optional_key(
         "queries",
         ValueType::Table(&QUERIES),
         "",
-        "Logs a sample of the queries, with the reason of each answer.",
+        "Sampled query log, with the reason for each answer. Off unless set.",
     ),
 ]);
 
 static QUERIES: TableSchema = TableSchema::new(&[
-    optional_key("per_second", Integer(1, 100_000), "10", "The most queries that are logged in a second."),
-    optional_key("sample", PROBABILITY, "1", "The probability of each query to be logged."),
+    optional_key("per_second", Integer(1, 100_000), "10", "Maximum queries logged per second."),
+    optional_key("sample", PROBABILITY, "1", "Fraction of queries to log."),
     optional_key(
         "addresses",
         Enum(&["cut", "whole"]),
         "cut",
-        "`cut`: addresses are logged as their /24 or /56.",
+        "`cut` truncates addresses to /24 or /56 for privacy; `whole` logs them in full.",
     ),
 ]);
 
@@ -170,15 +156,15 @@ static DNSTAP: TableSchema = TableSchema::new(&[
         "socket",
         &["address"],
         Text("path", "/run/dnstap.sock"),
-        "The Unix socket of the receiver.",
+        "Unix socket of the collector.",
     ),
     required_key_unless(
         "address",
         &["socket"],
-        Text("address and port", "192.0.2.9:6000"),
-        "The TCP address of the receiver.",
+        Text("address:port", "192.0.2.9:6000"),
+        "TCP address of the collector.",
     ),
-    optional_key("sample", PROBABILITY, "1", "The probability of each query to be sent, with its answer."),
+    optional_key("sample", PROBABILITY, "1", "Fraction of queries to export with their responses."),
 ]);
 
 static UDP: TableSchema = TableSchema::new(&[
@@ -186,119 +172,113 @@ static UDP: TableSchema = TableSchema::new(&[
         "threads",
         Integer(0, 1024),
         "0",
-        "Answering threads for each address; 0: one per core. `xdp` adds one for each receive queue.",
+        "Worker threads per address; 0 means one per core. `xdp` adds one per receive queue.",
     ),
     optional_key(
         "engine",
         Enum(&["auto", "mmsg", "portable", "hickory", "xdp"]),
         "auto",
-        "How datagrams are received and sent: `mmsg` in batches (Linux alone), `portable` one a system call, `hickory` by \
-         hickory-server. `auto` takes `mmsg` where it can. `xdp` answers [in front of the kernel's sockets](install.md#xdp) on `interface` \
-         (Linux alone), and by `auto` whatever is left.",
+        "UDP I/O engine. `mmsg` batches system calls (Linux only), `portable` makes one per datagram, and \
+         `hickory` uses hickory-server. `auto` prefers `mmsg`. `xdp` bypasses kernel sockets on `interface` \
+         (Linux only) and uses `auto` for the remaining traffic. See [Installation](install.md).",
     ),
     optional_key(
         "interface",
-        Text("name of an interface", "eth0"),
+        Text("interface name", "eth0"),
         "",
-        "For `xdp`: the Ethernet interface on which queries arrive.",
+        "Ethernet interface that receives queries (`xdp` only).",
     ),
     optional_key(
         "zero_copy",
         Boolean,
         "true",
-        "For `xdp`: the card reads and writes the server's memory, if its driver can. Turn it off if that driver loses packets.",
+        "Use zero-copy mode if the driver supports it (`xdp` only). Disable this if the driver drops \
+         packets.",
     ),
 ]);
 
 static TCP: TableSchema = TableSchema::new(&[
-    optional_key(
-        "idle",
-        Duration("1s", "1h"),
-        "10s",
-        "A connection without a query is closed after this long.",
-    ),
+    optional_key("idle", Duration("1s", "1h"), "10s", "Idle connection timeout."),
     optional_key(
         "per_client",
         Integer(1, 65_535),
         "32",
-        "The most connections of one client; at most `connections`.",
+        "Maximum connections per client (at most `connections`).",
     ),
     optional_key(
         "connections",
         Integer(1, 1_000_000),
         "1024",
-        "The most connections in all; each may hold 148 KiB. One more closes the one that has been idle for the longest.",
+        "Maximum connections, each using up to 148 KiB. At the limit, the longest-idle connection is closed.",
     ),
 ]);
 
 static HTTPS: TableSchema = TableSchema::new(&[
     optional_key(
         "listen",
-        List(&Text("address and port", "0.0.0.0:443")),
+        List(&Text("address:port", "0.0.0.0:443")),
         "[]",
-        "The addresses that answer HTTPS; HTTP for a proxy, where there is no `certificate`.",
+        "Addresses for HTTPS. Without `certificate`, they serve plain HTTP for use behind a proxy.",
     ),
     optional_key(
         "dot_listen",
-        List(&Text("address and port", "0.0.0.0:853")),
+        List(&Text("address:port", "0.0.0.0:853")),
         "[]",
-        "The addresses that answer DNS over TLS (RFC 7858).",
+        "Addresses for DNS over TLS (RFC 7858).",
     ),
     optional_key(
         "doq_listen",
-        List(&Text("address and port", "0.0.0.0:853")),
+        List(&Text("address:port", "0.0.0.0:853")),
         "[]",
-        "The addresses that answer DNS over QUIC (RFC 9250).",
+        "Addresses for DNS over QUIC (RFC 9250).",
     ),
     optional_key(
         "certificate",
         Text("path", "fullchain.pem"),
         "",
-        "The certificate and its chain, as PEM. Changed files are read within seconds.",
+        "PEM certificate and chain. Changes are picked up within seconds.",
     ),
-    optional_key("key", Text("path", "privkey.pem"), "", "The private key of the certificate, as PEM."),
+    optional_key("key", Text("path", "privkey.pem"), "", "PEM private key for `certificate`."),
     optional_key(
         "proxies",
         List(&NETWORK),
         "[]",
-        "The addresses or networks of proxies that name the client, by the PROXY protocol or the header `Forwarded` or `X-Forwarded-For`. Not over QUIC.",
+        "Proxies trusted to pass the client address by PROXY protocol, `Forwarded` or `X-Forwarded-For`. \
+         Does not apply to QUIC.",
     ),
     optional_key(
         "client_header",
         Enum(&enum_keywords(&ClientHeader::ALL)),
         "",
-        "The header by which those proxies name the client. Without it either counts, and a client for whom both came and differ has no rights by \
-         its address: a proxy that writes the one passes on what clients write into the other.",
+        "Header that your proxy sets; clients can forge the other one. If unset, either is accepted, but \
+         requests with conflicting headers lose address-based permissions.",
     ),
-    optional_key(
-        "idle",
-        Duration("1s", "1h"),
-        "60s",
-        "A connection without a question is closed after this long.",
-    ),
+    optional_key("idle", Duration("1s", "1h"), "60s", "Idle connection timeout."),
     optional_key(
         "per_client",
         Integer(1, 65_535),
         "256",
-        "The most connections of one client; at most `connections`. Many viewers may share the address of a carrier.",
+        "Maximum connections per client (at most `connections`). Increase this for clients behind carrier \
+         NAT.",
     ),
     optional_key(
         "connections",
         Integer(1, 1_000_000),
         "4096",
-        "The most connections over TLS, and as many to each address of `doq`; one more over TLS closes the one that has been idle the longest, and one more over QUIC is refused.",
+        "Maximum TLS connections, and maximum per `doq_listen` address. At the limit, TLS closes the \
+         longest-idle connection and QUIC rejects new ones. Allow one per player.",
     ),
     optional_key(
         "ttl",
         Duration("1s", "1d"),
         "20s",
-        "Players ask again after this time at the latest, and earlier where the `ttl` of the service is lower.",
+        "Maximum Content Steering manifest TTL. A lower service `ttl` takes precedence.",
     ),
     optional_key(
         "drain",
         Duration("0s", "1d"),
         "5m",
-        "How long players take to leave a drained cluster, or to go back to a better one that was out: a part of them at a time.",
+        "Time over which active players leave a drained cluster or return to a recovered one.",
     ),
 ]);
 
@@ -306,15 +286,15 @@ static EDNS: TableSchema = TableSchema::new(&[optional_key(
     "size",
     Integer(512, 4096),
     "1232",
-    "The largest answer over UDP, in octets. Turn it down where large answers get lost; up only where all clients are on networks \
-     of your own.",
+    "Maximum UDP response size in bytes. Decrease this if large responses are lost. Increase it only on \
+     networks you control.",
 )]);
 
 static ECS: TableSchema = TableSchema::new(&[optional_key(
     "distrust",
     List(&NETWORK),
     "[]",
-    "Networks of resolvers that send wrong client subnets: such a resolver is answered by its own address, with scope 0.",
+    "Resolvers that send incorrect client subnets. They are located by their own address and get scope 0.",
 )]);
 
 static GEOIP: TableSchema = TableSchema::new(&[
@@ -322,13 +302,14 @@ static GEOIP: TableSchema = TableSchema::new(&[
         "builtin",
         Enum(&enum_keywords(&BuiltinTable::ALL)),
         "countries",
-        "The built-in table. `regions` (recommended) resolves regions within countries, and fills in what `databases` lack. `countries` has one location per country, and is used only without `databases`.",
+        "Built-in table. `regions` (recommended) resolves regions within countries and fills gaps in \
+         `databases`. `countries` has one location per country and is used only without `databases`.",
     ),
     optional_key(
         "databases",
         List(&Text("path", "geoip/City.mmdb")),
         "[]",
-        "GeoIP databases: each field comes from the first that has it.",
+        "GeoIP databases. Each field comes from the first database that has it.",
     ),
     optional_key(
         "geofeeds",
@@ -339,7 +320,7 @@ static GEOIP: TableSchema = TableSchema::new(&[
 ]);
 
 static EXPLAIN: TableSchema =
-    TableSchema::new(&[optional_key("allow", List(&NETWORK), LOOPBACK, "The networks that may ask.")]);
+    TableSchema::new(&[optional_key("allow", List(&NETWORK), LOOPBACK, "Networks allowed to query `_why`.")]);
 
 const LOOPBACK: &str = r#"["127.0.0.0/8", "::1/128"]"#;
 
@@ -348,33 +329,34 @@ static RRL: TableSchema = TableSchema::new(&[
         "rate",
         Integer(0, 10_000_000),
         "500",
-        "The most answers of one kind that a network gets in a second; 0: no limit. Turn it up where \
-         `steerdns_rate_limited_total` grows without an attack.",
+        "Maximum responses per second for each network and response type; 0 disables the limit. Increase \
+         this if `steerdns_rate_limited_total` grows without an attack.",
     ),
     optional_key(
         "slip",
         Integer(0, 100),
         "2",
-        "Beyond that, one answer in so many is sent empty, with TC, so that clients ask again over TCP; 0: none, 1: all.",
+        "Send every Nth rate-limited response truncated, so that clients retry over TCP, and drop the rest. \
+         0 drops all.",
     ),
-    optional_key("ipv4", Integer(1, 32), "24", "The prefix length of an IPv4 network."),
-    optional_key("ipv6", Integer(1, 64), "56", "The prefix length of an IPv6 network."),
+    optional_key("ipv4", Integer(1, 32), "24", "Prefix length for grouping IPv4 clients."),
+    optional_key("ipv6", Integer(1, 64), "56", "Prefix length for grouping IPv6 clients."),
     optional_key(
         "allow",
         List(&NETWORK),
         LOOPBACK,
-        "Networks without a limit. Add resolvers that serve very many viewers.",
+        "Networks exempt from the limit. Add very busy resolvers here.",
     ),
 ]);
 
 static COOKIES: TableSchema = TableSchema::new(&[
-    optional_key("enabled", Boolean, "true", "Whether the server sends and checks cookies."),
+    optional_key("enabled", Boolean, "true", "Send and validate DNS cookies."),
     optional_key(
         "secret_file",
         Text("path", "cookies"),
         "",
-        "32 hexadecimal digits a line: the first secret makes cookies, all are accepted. Without it, the server makes its own; \
-         servers behind one address must share one.",
+        "File with one secret (32 hex digits) per line. The first generates cookies; all are accepted. \
+         Default: a generated secret. Servers behind one address must share it.",
     ),
 ]);
 
@@ -383,19 +365,19 @@ static KEY: TableSchema = TableSchema::new(&[
         "algorithm",
         Enum(&enum_keywords(&TsigAlgorithm::ALL)),
         "hmac-sha256",
-        "The algorithm of the signatures. Without this key, the one that `secret_file` names comes before the default.",
+        "Signature algorithm. If unset, an algorithm named in `secret_file` overrides the default.",
     ),
     required_key_unless(
         "secret_file",
         &["secret"],
         Text("path", "sin.key"),
-        "The file of the secret: base64, or the output of `tsig-keygen` or `keymgr -t`.",
+        "File with the secret, as base64 or as output of `tsig-keygen` or `keymgr -t`.",
     ),
     required_key_unless(
         "secret",
         &["secret_file"],
         Secret("base64", "c3RlZXJkbnMgaXMgYSBuYW1lc2VydmVy"),
-        "The secret itself.",
+        "Inline secret.",
     ),
 ]);
 
@@ -404,110 +386,114 @@ pub(super) static TRANSFER: TableSchema = TableSchema::new(&[
         "allow",
         List(&AnyOf(&[NETWORK, ValueType::Table(&GRANT)])),
         "[]",
-        "The clients that may transfer zones: a network, or a table whose keys must all match.",
+        "Clients allowed to transfer zones. In a table, every key must match.",
     ),
     optional_key(
         "notify",
         List(&AnyOf(&[SECONDARY, ValueType::Table(&NOTIFY_TARGET)])),
         "[]",
-        "The secondaries that get NOTIFY: an address, or a table with the key that signs it.",
+        "Secondaries to send NOTIFY to. Use a table to sign it.",
     ),
     optional_key(
         "strict_tls",
         Boolean,
         "false",
-        "Whether a transfer over TLS takes TLS 1.3 and the ALPN `dot` (RFC 9103); else the alert `SecondaryOldTls` names those that lack \
-         them. Transfers over TCP stay as they are.",
+        "Require TLS 1.3 and ALPN `dot` for transfers over TLS (RFC 9103), instead of only raising \
+         `SecondaryOldTls`. Does not affect plain TCP.",
     ),
 ]);
 
-const SECONDARY: ValueType = Text("address, or address and port", "192.0.2.7");
+const SECONDARY: ValueType = Text("address[:port]", "192.0.2.7");
 
 static GRANT: TableSchema = TableSchema::new(&[
-    required_key_unless("from", &["key"], NETWORK, "The network of the client."),
-    required_key_unless("key", &["from"], TSIG_KEY_NAME, "The key that signs the request."),
+    required_key_unless("from", &["key"], NETWORK, "Client network."),
+    required_key_unless("key", &["from"], TSIG_KEY_NAME, "Key that must sign the request."),
 ]);
 
 static NOTIFY_TARGET: TableSchema = TableSchema::new(&[
-    required_key("address", SECONDARY, "The address of the secondary; port 53 where none is written."),
-    optional_key("key", TSIG_KEY_NAME, "", "The key that signs NOTIFY."),
+    required_key("address", SECONDARY, "Address of the secondary. The default port is 53."),
+    optional_key("key", TSIG_KEY_NAME, "", "Key that signs NOTIFY messages."),
 ]);
 
 static ADMIN: TableSchema = TableSchema::new(&[
     required_key(
         "listen",
-        Text("address and port", "127.0.0.1:9353"),
-        "The address of `/metrics`, `/status` and the API.",
+        Text("address:port", "127.0.0.1:9353"),
+        "Address for `/metrics`, `/status` and the API. Keep it private.",
     ),
     optional_key(
         "names",
-        List(&Text("host name", "ns1.example.com")),
+        List(&Text("hostname", "ns1.example.com")),
         "[]",
-        "Host names that requests may be sent to, beside addresses, `localhost` and the NSID.",
+        "Accepted `Host` values, in addition to IP addresses, `localhost` and the NSID.",
     ),
-    optional_key("read", Enum(&["anyone", "token"]), "anyone", "`token`: reading takes a token, too."),
+    optional_key(
+        "read",
+        Enum(&["anyone", "token"]),
+        "anyone",
+        "Set to `token` to require a token for read access.",
+    ),
     optional_key(
         "token",
         Map("ana", &ValueType::Table(&TOKEN)),
         "",
-        "Tokens of the API, by the name that the audit log shows: [the API](api.md).",
+        "API tokens, by the name shown in the audit log. See [API](api.md).",
     ),
     optional_key(
         "push_token_file",
         Text("path", "push.token"),
         "",
-        "The file of the token by which nodes report their load: \"Load\" in [steering](steering.md).",
+        "File with the token that nodes use to report load.",
     ),
 ]);
 
 static TOKEN: TableSchema = TableSchema::new(&[
-    required_key("file", Text("path", "ana.token"), "The file of the token."),
+    required_key("file", Text("path", "ana.token"), "File with the token."),
     required_key(
         "role",
         Enum(&["read", "operate", "push"]),
-        "`read` may read, `operate` may do everything, `push` may report the load of nodes.",
+        "`read` is read-only, `operate` has full access, and `push` can only report load.",
     ),
 ]);
 
 static HEALTH: TableSchema = TableSchema::new(&[
     optional_key(
         "canaries",
-        NonEmptyList(&Text("address and port", "9.9.9.9:53")),
+        NonEmptyList(&Text("address:port", "9.9.9.9:53")),
         "",
-        "Servers that always answer, at most 16, on several networks, none of your own.",
+        "Reliable third-party TCP endpoints (at most 16, on several networks), used to detect that this \
+         nameserver is isolated.",
     ),
     optional_key(
         "distrust",
         Number(0.0, 1.0, &[1.0]),
         "0.5",
-        "The share of all targets that must fail at once, and most canaries with them, for the server to distrust its probes.",
+        "If more than this fraction of probe targets and most canaries fail together, assume network \
+         isolation and keep the previous health status.",
     ),
     optional_key(
         "resolvers",
-        NonEmptyList(&Text("address and port", "127.0.0.1:53")),
+        NonEmptyList(&Text("address:port", "127.0.0.1:53")),
         "",
-        "The resolvers that find the addresses of clusters with a `target`; without it, those of the system.",
+        "Resolvers for cluster `target` hostnames. Default: the system resolvers.",
     ),
 ]);
 
 static RELOAD: TableSchema = TableSchema::new(&[
-    optional_key(
-        "watch",
-        Boolean,
-        "false",
-        "Whether changed files are reloaded without SIGHUP or `steerdns reload`.",
-    ),
+    optional_key("watch", Boolean, "false", "Reload automatically when files change."),
     optional_key(
         "settle",
         Duration("100ms", "5m"),
         "2s",
-        "How long files must stay unchanged before they are reloaded. Turn it up where reloads fail while files are being copied.",
+        "Time files must be unchanged before an automatic reload. Increase this if reloads fail during \
+         deployments.",
     ),
     optional_key(
         "losses",
         Enum(&enum_keywords(&RemovalPolicy::ALL)),
         "tell",
-        "`hold`: files that take services, most clusters or most addresses away wait for `steerdns reload --accept-losses`.",
+        "Handling of reloads that remove many services, clusters or addresses. `tell` applies them and \
+         alerts; `hold` waits for `steerdns reload --accept-losses`.",
     ),
 ]);
 
@@ -515,48 +501,48 @@ static GIT: TableSchema = TableSchema::new(&[
     required_key(
         "repository",
         Secret("URL, user@host:path, or path", "git@example.com:dns/zones.git"),
-        "The repository.",
+        "Repository to fetch.",
     ),
-    optional_key("branch", Text("name of a branch", "main"), "main", "The branch that the server follows."),
-    optional_key("interval", Duration("1s", "1d"), "1m", "How often new commits are fetched."),
-    optional_key("signed", Boolean, "false", "Whether a commit needs the signature of a trusted signer."),
+    optional_key("branch", Text("branch name", "main"), "main", "Branch to follow."),
+    optional_key("interval", Duration("1s", "1d"), "1m", "Time between fetches."),
+    optional_key("signed", Boolean, "false", "Accept only commits signed by a trusted signer."),
     optional_key(
         "allowed_signers",
         Text("path", "signers"),
         "",
-        "The trusted signers, in the ALLOWED SIGNERS format of ssh-keygen; beside `signed = true`. Without it, the GPG keyring of \
-         the server's user.",
+        "Trusted signers for `signed`, in ssh-keygen's ALLOWED SIGNERS format. Default: the server user's \
+         GPG keyring.",
     ),
     optional_key(
         "directory",
         Text("path", "state/git"),
         "",
-        "The directory of the working copies; without it `git` in the state directory.",
+        "Directory for working copies. Default: `git` in the state directory.",
     ),
 ]);
 
 static FLEET: TableSchema = TableSchema::new(&[
     required_key(
         "name",
-        Text("one label", "ns1"),
-        "The name of this server, which its certificate has, too.",
+        Text("DNS label", "ns1"),
+        "Name of this nameserver. Must match its fleet certificate.",
     ),
     optional_key(
         "region",
-        Text("vantage", "eu"),
+        Text("probe region", "eu"),
         "",
-        "Where it is: a `[vantage]` of clusters.toml. Servers of one region have one vote on each node.",
+        "This nameserver's `[vantage]` in clusters.toml. Each region has one vote on a node's health.",
     ),
     optional_key(
         "listen",
-        Text("address and port", "[::]:7946"),
+        Text("address:port", "[::]:7946"),
         "",
-        "The address where the others connect, over TLS. Without it, this server only connects to them.",
+        "Address for TLS connections from peers. If unset, this nameserver only connects out.",
     ),
     optional_key(
         "peers",
-        List(&Text("host name or address, and port", "ns2.example.com:7946")),
+        List(&Text("host:port", "ns2.example.com:7946")),
         "[]",
-        "Other servers to connect to; one that lives is enough to find all of them.",
+        "Nameservers to connect to. One reachable peer is enough to discover the rest.",
     ),
 ]);

@@ -46,7 +46,7 @@ impl ConfusableChar {
     pub(crate) fn describe(self, character: char) -> String {
         let name = match (self, character) {
             (ConfusableChar::Space, '\u{a0}' | '\u{2007}' | '\u{202f}') => "a non-breaking space".into(),
-            (ConfusableChar::Space, _) => "a typographic space that is not a blank".into(),
+            (ConfusableChar::Space, _) => "a non-ASCII space".into(),
             (ConfusableChar::Invisible, '\u{feff}') => "an invisible byte order mark".into(),
             (ConfusableChar::Invisible, _) => "an invisible character".into(),
             (ConfusableChar::Quote, _) => format!("the typographic quote `{character}`"),
@@ -58,10 +58,10 @@ impl ConfusableChar {
     /// Returns a hint that says what to type instead.
     pub(crate) fn hint(self) -> String {
         match self {
-            ConfusableChar::Space => "type a plain blank in its place".into(),
-            ConfusableChar::Invisible => "delete it, or type the word again".into(),
-            ConfusableChar::Quote => "write straight quotes: `\"`".into(),
-            ConfusableChar::SimilarTo(plain) => format!("write `{plain}`"),
+            ConfusableChar::Space => "replace the character with a regular space".into(),
+            ConfusableChar::Invisible => "delete the character, or retype the word".into(),
+            ConfusableChar::Quote => "use straight quotes (`\"`)".into(),
+            ConfusableChar::SimilarTo(plain) => format!("replace the character with `{plain}`"),
         }
     }
 }

@@ -57,11 +57,12 @@ pub fn format_duration(duration: Duration) -> String {
                 if suffix == "s" && !remaining_ms.is_multiple_of(unit_ms) {
                     let fraction = format!("{:03}", remaining_ms % 1000);
                     write!(out, "{}.{}s", remaining_ms / 1000, fraction.trim_end_matches('0'))
-                        .expect("a String takes all");
+                        .expect("writing to a String cannot fail");
                     break;
                 }
                 if remaining_ms >= unit_ms {
-                    write!(out, "{}{suffix}", remaining_ms / unit_ms).expect("a String takes all");
+                    write!(out, "{}{suffix}", remaining_ms / unit_ms)
+                        .expect("writing to a String cannot fail");
                     remaining_ms %= unit_ms;
                 }
             }

@@ -35,11 +35,9 @@ pub(crate) fn parse_continent(
     let continent = Continent::parse(text);
     if continent.is_none() {
         let codes: Vec<&str> = Continent::ALL.into_iter().map(Continent::code).collect();
-        let diagnostic = Diagnostic::error(
-            value.span.clone(),
-            format!("no continent has the code `{}`", format_value(text)),
-        );
-        diagnostics.push(diagnostic.with_hint(format!("there are {}", format_list(&codes, "and"))));
+        let diagnostic =
+            Diagnostic::error(value.span.clone(), format!("unknown continent code `{}`", format_value(text)));
+        diagnostics.push(diagnostic.with_hint(format!("valid values: {}", format_list(&codes, "and"))));
     }
     continent
 }
@@ -63,9 +61,10 @@ pub(crate) fn parse_subdivision(
     let Some(subdivision) = Subdivision::parse(text) else {
         let diagnostic = Diagnostic::error(
             value.span.clone(),
-            format!("`{}` is not the code of a subdivision", format_value(text)),
+            format!("invalid subdivision code `{}`", format_value(text)),
         );
-        diagnostics.push(diagnostic.with_hint("ISO 3166-2, with its country: `US-CA`"));
+        diagnostics
+            .push(diagnostic.with_hint("use an ISO 3166-2 code that includes the country, such as `US-CA`"));
         return None;
     };
     if !is_assigned_country(subdivision.country()) {
@@ -80,7 +79,7 @@ pub(crate) fn parse_subdivision(
 
 /// Returns the warning message for a subdivision code that does not exist in its country.
 pub(crate) fn unknown_subdivision_message(subdivision: Subdivision) -> String {
-    format!("no subdivision of `{}` has the code `{subdivision}`", subdivision.country())
+    format!("unknown subdivision code `{subdivision}` for country `{}`", subdivision.country())
 }
 
 /// Parses an autonomous system number, which must be a TOML integer.
@@ -88,7 +87,7 @@ pub(crate) fn parse_asn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
     let digits = value.as_str().map(|text| text.trim_start_matches(['A', 'S', 'a', 's']));
     if let Some(number) = digits.and_then(|digits| digits.parse::<u32>().ok()) {
         diagnostics.push(
-            value.invalid_value_error("an integer").with_hint(format!("write `{number}`, without quotes")),
+            value.invalid_value_error("an integer").with_hint(format!("use `{number}`, without quotes")),
         );
         return None;
     }
@@ -104,10 +103,10 @@ fn is_assigned_country(country: Country) -> bool {
 /// code.
 fn unassigned_country_error(value: &ConfigValue<'_>, text: &str) -> Diagnostic {
     let diagnostic =
-        Diagnostic::error(value.span.clone(), format!("no country has the code `{}`", format_value(text)));
+        Diagnostic::error(value.span.clone(), format!("unknown country code `{}`", format_value(text)));
     match COUNTRY_CORRECTIONS.iter().find(|(wrong, _)| wrong.eq_ignore_ascii_case(text)) {
-        Some((_, correct)) => diagnostic.with_hint(format!("its code is `{correct}`")),
-        None => diagnostic.with_hint("two letters, as in ISO 3166-1: `ID`"),
+        Some((_, correct)) => diagnostic.with_hint(format!("did you mean `{correct}`?")),
+        None => diagnostic.with_hint("use a two-letter ISO 3166-1 code, such as `ID`"),
     }
 }
 

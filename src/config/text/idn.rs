@@ -4,8 +4,8 @@
 /// Returns a hint that suggests the `xn--` form of a name with non-ASCII characters.
 pub(crate) fn ascii_form_hint(name: &str) -> String {
     match to_ascii_name(name) {
-        Some(ascii) => format!("write `{ascii}`: browsers ask for that form (RFC 5891)"),
-        None => "browsers ask for the `xn--` form (RFC 5891)".into(),
+        Some(ascii) => format!("use `{ascii}`, the form that browsers query (RFC 5891)"),
+        None => "use the Punycode (`xn--`) form, which browsers query (RFC 5891)".into(),
     }
 }
 

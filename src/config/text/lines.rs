@@ -14,8 +14,8 @@ pub(crate) fn lint_missing_final_newline(source: &Arc<SourceFile>) -> Option<Dia
     };
     let is_truncated = end > 0 && !source.text.ends_with('\n');
     is_truncated.then(|| {
-        Diagnostic::warning(last_line(), "the file ends within this line: is it whole?")
-            .with_hint("end its last line with a newline")
+        Diagnostic::warning(last_line(), "no newline at end of file; the file may be truncated")
+            .with_hint("if the file is complete, add a final newline")
     })
 }
 

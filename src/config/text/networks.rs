@@ -34,8 +34,8 @@ pub(crate) fn parse_prefix_file(
     if prefixes.is_empty() {
         let span = SourceSpan { source: source.clone(), range: 0..0 };
         diagnostics.push(
-            Diagnostic::warning(span, "no prefix is in this file")
-                .with_hint("one a line, e.g. `192.0.2.0/24`"),
+            Diagnostic::warning(span, "the file contains no prefixes")
+                .with_hint("list one prefix per line, such as `192.0.2.0/24`"),
         );
     }
     prefixes
@@ -86,29 +86,31 @@ pub(crate) fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
 pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();
-    let message =
-        format!("`{prefix}`{more} is longer than /{bits}: with ECS its /{bits} counts as most of it does");
+    let message = format!(
+        "`{prefix}`{more} is longer than /{bits}; with ECS, the whole /{bits} is routed like the majority of \
+         its addresses"
+    );
     Diagnostic::warning(first.span.clone(), message)
-        .with_hint("it holds exactly for a resolver's own address alone")
+        .with_hint("a longer prefix is matched exactly only against the resolver's own address")
 }
 
 /// Builds the error for an invalid prefix, with a hint that suggests the likely intended one.
 fn invalid_prefix_error(text: &str, span: SourceSpan) -> Diagnostic {
     let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
     let Ok(ip) = address.parse::<IpAddr>() else {
-        let diagnostic = Diagnostic::error(span, format!("`{}` is not a prefix", format_value(text)));
-        return diagnostic.with_hint("e.g. `192.0.2.0/24` or `2001:db8::/32`");
+        let diagnostic = Diagnostic::error(span, format!("invalid prefix `{}`", format_value(text)));
+        return diagnostic.with_hint("use CIDR notation, such as `192.0.2.0/24` or `2001:db8::/32`");
     };
     let max: u8 = if ip.is_ipv4() { 32 } else { 128 };
     match bits.and_then(|bits| bits.parse::<u8>().ok()).filter(|bits| *bits <= max) {
         Some(bits) => {
             let diagnostic =
-                Diagnostic::error(span, format!("`{}` has bits set behind its length", format_value(text)));
-            diagnostic.with_hint(format!("write `{}`", Prefix::new_masked(ip, bits)))
+                Diagnostic::error(span, format!("prefix `{}` has host bits set", format_value(text)));
+            diagnostic.with_hint(format!("did you mean `{}`?", Prefix::new_masked(ip, bits)))
         }
         None => {
-            let diagnostic = Diagnostic::error(span, format!("`{}` is not a prefix", format_value(text)));
-            diagnostic.with_hint(format!("its length must be 0 to {max}"))
+            let diagnostic = Diagnostic::error(span, format!("invalid prefix `{}`", format_value(text)));
+            diagnostic.with_hint(format!("use a prefix length from 0 to {max}"))
         }
     }
 }
@@ -142,10 +144,10 @@ mod tests {
         assert_eq!(
             hints,
             [
-                "write `192.0.2.0/24`",
-                "e.g. `192.0.2.0/24` or `2001:db8::/32`",
-                "its length must be 0 to 32",
-                "one a line, e.g. `192.0.2.0/24`"
+                "did you mean `192.0.2.0/24`?",
+                "use CIDR notation, such as `192.0.2.0/24` or `2001:db8::/32`",
+                "use a prefix length from 0 to 32",
+                "list one prefix per line, such as `192.0.2.0/24`"
             ]
         );
     }

@@ -15,12 +15,13 @@ pub(crate) fn parse_listen_address(
 ) -> Option<SocketAddr> {
     let text = value.parse_string(diagnostics)?;
     let Ok(socket) = text.parse::<SocketAddr>() else {
-        let diagnostic = value.invalid_value_error("an address and a port");
+        let diagnostic = value.invalid_value_error("an IP address and port");
         diagnostics.push(match text.parse::<IpAddr>() {
-            Ok(IpAddr::V4(v4)) => diagnostic.with_hint(format!("e.g. `\"{v4}:53\"`")),
-            Ok(IpAddr::V6(v6)) => diagnostic.with_hint(format!("e.g. `\"[{v6}]:53\"`")),
-            Err(_) => diagnostic
-                .with_hint("e.g. `\"127.0.0.1:5300\"` or `\"[::1]:5300\"`; host names are not looked up"),
+            Ok(IpAddr::V4(v4)) => diagnostic.with_hint(format!("add a port, such as `\"{v4}:53\"`")),
+            Ok(IpAddr::V6(v6)) => diagnostic.with_hint(format!("add a port, such as `\"[{v6}]:53\"`")),
+            Err(_) => diagnostic.with_hint(
+                "for example, `\"127.0.0.1:5300\"` or `\"[::1]:5300\"`; hostnames are not resolved",
+            ),
         });
         return None;
     };
@@ -43,7 +44,7 @@ pub(crate) fn parse_peer_address(
         .ok()
         .filter(|address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified());
     if socket.is_none() {
-        diagnostics.push(value.invalid_value_error("an address and a port").with_hint(hint));
+        diagnostics.push(value.invalid_value_error("an IP address and port").with_hint(hint));
     }
     socket
 }
@@ -61,7 +62,7 @@ pub(crate) fn parse_name_in_zone(
         Err(error) => {
             diagnostics.push(Diagnostic::error(
                 span.clone(),
-                format!("`{}` is not a name: {error}", format_value(text)),
+                format!("invalid name `{}`: {error}", format_value(text)),
             ));
             return None;
         }
@@ -75,9 +76,12 @@ pub(crate) fn parse_name_in_zone(
     // to be absolute.
     let absolute = Name::parse(text, Some(&Name::root())).ok();
     if absolute.is_some_and(|absolute| absolute != owner && absolute.is_within(origin)) {
-        let diagnostic = Diagnostic::warning(span.clone(), format!("this is `{owner}`"));
+        let diagnostic = Diagnostic::warning(span.clone(), format!("relative name expands to `{owner}`"));
         diagnostics.push(
-            diagnostic.with_hint(format!("a dot at the end makes it absolute: `{}.`", format_value(text))),
+            diagnostic.with_hint(format!(
+                "add a trailing dot to make the name absolute: `{}.`",
+                format_value(text)
+            )),
         );
     }
     Some(owner)
@@ -92,7 +96,7 @@ pub(crate) fn take_ttl(
     let raw = table.peek("ttl");
     let mut ttl = table.take_duration("ttl", diagnostics);
     if let Some(value) = raw.as_ref().filter(|_| ttl.subsec_millis() != 0) {
-        diagnostics.push(value.invalid_value_error("whole seconds"));
+        diagnostics.push(value.invalid_value_error("a whole number of seconds"));
         ttl = table.default_value("ttl", duration::parse_duration);
     }
     let span = raw.map_or_else(|| span.clone(), |value| value.span);

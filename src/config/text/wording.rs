@@ -85,9 +85,9 @@ pub fn invalid_key_reason(key: &str) -> Option<&'static str> {
     let is_ldh = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     match key {
         "" => Some("is empty"),
-        long if long.len() > KEY_BYTES_MAX => Some("is longer than 63 octets"),
-        key if !key.bytes().all(is_ldh) => Some("has other characters than letters, digits and hyphens"),
-        key if key.starts_with('-') || key.ends_with('-') => Some("begins or ends with a hyphen"),
+        long if long.len() > KEY_BYTES_MAX => Some("is longer than 63 bytes"),
+        key if !key.bytes().all(is_ldh) => Some("contains characters other than letters, digits and hyphens"),
+        key if key.starts_with('-') || key.ends_with('-') => Some("starts or ends with a hyphen"),
         _ => None,
     }
 }
