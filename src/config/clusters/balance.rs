@@ -26,8 +26,8 @@ pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Di
     let (low, high) = (table.take_number("low", diagnostics), table.take_number("high", diagnostics));
     let watermarks = LoadWatermarks::new(low, high);
     if let (None, Some(value)) = (watermarks, raw_watermark) {
-        let message = format!("`low` is {low}, and `high` is {high}");
-        diagnostics.push(Diagnostic::error(value.span, message).with_hint("`low` must not exceed `high`"));
+        let message = format!("`low` ({low}) must not exceed `high` ({high})");
+        diagnostics.push(Diagnostic::error(value.span, message).with_hint("decrease `low` or increase `high`"));
     }
     let settings = BalanceConfig {
         watermarks: watermarks.unwrap_or_default(),
@@ -39,8 +39,8 @@ pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Di
         demand_retention: table.take_duration("memory", diagnostics),
     };
     if settings.hold_time < settings.follow_time {
-        let diagnostic = Diagnostic::error(table.span().clone(), "`hold` is shorter than `follow`");
-        diagnostics.push(diagnostic.with_hint("clients must be able to follow before a slot moves again"));
+        let diagnostic = Diagnostic::error(table.span().clone(), "`hold` must not be shorter than `follow`");
+        diagnostics.push(diagnostic.with_hint("increase `hold`, so that clients have time to switch clusters before a slot moves again"));
     }
     table.finish(diagnostics);
     BalanceSection { span, is_disabled, settings }

@@ -12,7 +12,7 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
         let (message, hint) = match (resolve_city(text), parse_coordinates(text)) {
             (Ok(city), _) => return Some(city.point()),
             (_, Some((lat, lon))) => {
-                ("coordinates are a list, not a string".into(), format!("write `place = [{lat}, {lon}]`"))
+                ("coordinates must be a list, not a string".into(), format!("use `place = [{lat}, {lon}]`"))
             }
             (Err(error), None) => error,
         };
@@ -24,8 +24,8 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
         if value.is_list() {
             diagnostics.push(
                 value
-                    .invalid_value_error("latitude and longitude")
-                    .with_hint("e.g. `place = [1.35, 103.82]`"),
+                    .invalid_value_error("a `[latitude, longitude]` pair")
+                    .with_hint("for example, `place = [1.35, 103.82]`"),
             );
         }
         return None;
@@ -41,10 +41,10 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
 pub(crate) fn validate_coordinates(lat: f64, lon: f64) -> Result<GeoPoint, (String, String)> {
     GeoPoint::new(lat, lon).ok_or_else(|| {
         let hint = match GeoPoint::new(lon, lat) {
-            Some(_) => format!("latitude comes first: `[{lon}, {lat}]`"),
-            None => "latitude is -90 to 90, longitude -180 to 180".into(),
+            Some(_) => format!("put the latitude first, as in `[{lon}, {lat}]`"),
+            None => "latitude must be from -90 to 90, and longitude from -180 to 180".into(),
         };
-        (format!("latitude {lat}, longitude {lon} is not on the globe"), hint)
+        (format!("coordinates out of range: latitude {lat}, longitude {lon}"), hint)
     })
 }
 
@@ -54,15 +54,15 @@ pub(crate) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (Strin
         [city] => Ok(city),
         [] => {
             let hint = match suggest_city(text) {
-                Some(name) => format!("there is `{name}`; any other place needs its latitude and longitude"),
-                None => "name a large city nearby, or write latitude and longitude".into(),
+                Some(name) => format!("did you mean `{name}`? Otherwise, use latitude and longitude"),
+                None => "use a large city nearby, or latitude and longitude".into(),
             };
-            Err((format!("steerdns knows no city or airport `{}`", format_value(text)), hint))
+            Err((format!("unknown city or airport code `{}`", format_value(text)), hint))
         }
         matches => {
             let candidates = matches.iter().map(|city| format!("{}, {}", text.trim(), city.country()));
-            let hint = format!("write {}", format_list(&candidates.collect::<Vec<_>>(), "or"));
-            Err((format!("several cities are called `{}`", format_value(text)), hint))
+            let hint = format!("use {}", format_list(&candidates.collect::<Vec<_>>(), "or"));
+            Err((format!("ambiguous city name `{}`", format_value(text)), hint))
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::document::{
 };
 use crate::schema;
 use crate::server::fleet::{RawVantage, parse_vantage};
-use crate::text::wording::format_value;
+use crate::text::wording::{format_count, format_value};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::quorum::MAX_VANTAGES;
 use steerdns_core::topology::cluster::{
@@ -123,7 +123,7 @@ fn parse_root_table(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic
     enforce_max_count(checks.len(), CHECKS_MAX, "checks", &span, diagnostics);
     enforce_max_count(clusters.len(), CLUSTERS_MAX, "clusters", &span, diagnostics);
     reject_case_collisions(vantages.iter().map(|vantage| &vantage.key), "vantage", diagnostics);
-    enforce_max_count(vantages.len(), MAX_VANTAGES, "vantages", &span, diagnostics);
+    enforce_max_count(vantages.len(), MAX_VANTAGES, "probe regions", &span, diagnostics);
     let parse_status = ParseStatus::Complete;
     ClustersConfig { checks, clusters, policies, balance, vantages, exists: true, parse_status }
 }
@@ -163,7 +163,7 @@ fn parse_cluster_table(
         .get_mut(start_index)
         .and_then(|diagnostic| Some((diagnostic, cities::find_by_cluster_key(&key.value)?)))
     {
-        missing.hint = Some(format!("e.g. `place = {}`", format_city(city)));
+        missing.hint = Some(format!("for example, `place = {}`", format_city(city)));
     }
     let location_span = location.as_ref().map(|value| value.span.clone());
     let location = location.and_then(|value| parse_location(&value, diagnostics));
@@ -185,9 +185,9 @@ fn parse_cluster_table(
     let mut missing_node_errors = None;
     match (&target, node_span) {
         (Some(target), Some(node_span)) => {
-            let diagnostic = Diagnostic::error(node_span, "a cluster has nodes or a `target`, not both");
-            let diagnostic = diagnostic.with_related(target.key_span.clone(), "`target` is here");
-            diagnostics.push(diagnostic.with_hint("write a second cluster, and name both in the policy"));
+            let diagnostic = Diagnostic::error(node_span, "a cluster cannot have both nodes and a `target`");
+            let diagnostic = diagnostic.with_related(target.key_span.clone(), "`target` is set here");
+            diagnostics.push(diagnostic.with_hint("define two clusters, and list both in the policy"));
         }
         (Some(target), None) => nodes.extend(name.as_ref().map(|name| {
             let (node, span) = (Node::from_external_target(name), target.span.clone());
@@ -218,7 +218,7 @@ fn parse_cluster_table(
         enforce_max_count(
             count,
             FAMILY_ADDRESSES_MAX,
-            "addresses of one family in a cluster",
+            "addresses of one IP version in a cluster",
             &span,
             diagnostics,
         );
@@ -257,13 +257,15 @@ fn validate_min_nodes(
         let count = nodes.iter().filter(has_family).count();
         if (1..usize::from(min_nodes.value)).contains(&count) {
             let message = format!(
-                "`min_nodes` is {}, but `{}` has {count} with an {} address: it would never be up there",
+                "`min_nodes` is {}, but cluster `{}` has only {} with an {family_name} address, \
+                 so it can never be up for {family_name}",
                 min_nodes.value,
                 format_value(key),
-                family.name()
+                format_count(count, "node"),
+                family_name = family.name()
             );
             diagnostics.push(
-                Diagnostic::error(min_nodes.span.clone(), message).with_hint(format!("at most {count}")),
+                Diagnostic::error(min_nodes.span.clone(), message).with_hint(format!("set `min_nodes` to at most {count}")),
             );
         }
     }
@@ -306,7 +308,7 @@ mod tests {
              sin-2 = { addresses = [\"192.0.2.12\", \"2001:db8::12\"], weight = 2, \
              probe = [\"10.0.0.12\", \"[fd00::12]:8080\"], override = { verdict = \"drain\", why = \"disk\" } }",
         );
-        let [first, second] = &file.clusters[0].nodes[..] else { panic!("two nodes") };
+        let [first, second] = &file.clusters[0].nodes[..] else { panic!("expected two nodes") };
         assert!(first.node.addresses.iter().all(|address| address.probe_ip == address.ip));
         assert_eq!((first.node.weight, &first.node.static_override), (1, &None));
         let probes: Vec<_> =
@@ -327,7 +329,7 @@ mod tests {
         );
         let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
         assert_eq!(ports, [8890, 80, 443, 1935, 443]);
-        let [_, http, https, rtmp, _] = &file.checks[..] else { panic!("five checks") };
+        let [_, http, https, rtmp, _] = &file.checks[..] else { panic!("expected five checks") };
         assert!(
             matches!(&http.check.kind, CheckKind::Http(http) if http.path == "/" && http.status == [(200, 299)])
         );
@@ -355,7 +357,7 @@ mod tests {
         let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
         assert_eq!(ports, [443, 9000, 3478, 53, 0, 0, 9999]);
         let kinds: Vec<_> = file.checks.into_iter().map(|check| check.check.kind).collect();
-        let [rtmps, srt, stun, dns, icmp, exec, agent] = &kinds[..] else { panic!("seven checks") };
+        let [rtmps, srt, stun, dns, icmp, exec, agent] = &kinds[..] else { panic!("expected seven checks") };
         let CheckKind::Rtmps(rtmp, tls) = rtmps else { panic!("{rtmps:?}") };
         assert_eq!((rtmp.play.as_deref(), tls.verify), (Some("show"), true));
         assert_eq!(
@@ -386,7 +388,7 @@ mod tests {
         let file = parse_valid_config(
             "check.d = { kind = \"dns\", name = \".\", rcode = \"REFUSED\", type = \"SOA\", tcp = true }",
         );
-        let CheckKind::Dns(dns) = &file.checks[0].check.kind else { panic!("dns") };
+        let CheckKind::Dns(dns) = &file.checks[0].check.kind else { panic!("expected a dns check") };
         assert_eq!((dns.rcode, dns.min_answers, dns.rtype, dns.transport), (5, 0, 6, DnsCheckTransport::Tcp));
     }
 
@@ -397,7 +399,7 @@ mod tests {
              host = \"play.example.com\"\nheaders = { X-Probe = \"1\" }\nsni = \"edge.example.com\"\nroots = \"own.pem\"\n\
              expect = { status = [200, \"301-302\"], body = \"ok\", header = { Server = \"nginx\" } }",
         );
-        let CheckKind::Https(http, tls) = &file.checks[0].check.kind else { panic!("https") };
+        let CheckKind::Https(http, tls) = &file.checks[0].check.kind else { panic!("expected an https check") };
         assert_eq!((http.method, &*http.path), (HttpMethod::Get, "/live?x=1"));
         assert_eq!(http.host.as_deref(), Some("play.example.com"));
         assert_eq!(http.headers, [("X-Probe".into(), "1".into())]);
@@ -417,25 +419,25 @@ mod tests {
              [check.w]\nkind = \"whip\"\npath = \"/whip\"\npost = true\ntoken = \"t0ken\"\nhost = \"in.example.com\"\n\
              [check.g]\nkind = \"grpc\"\nport = 50051\nservice = \"live.Ingest\"\nheaders = { X-Probe = \"1\" }\n",
         );
-        let [h, f, w, g] = &file.checks[..] else { panic!("four checks") };
+        let [h, f, w, g] = &file.checks[..] else { panic!("expected four checks") };
         let ports: Vec<u16> = file.checks.iter().map(|check| check.check.port).collect();
         assert_eq!(ports, [80, 443, 80, 50051]);
-        let CheckKind::Hls(hls) = &h.check.kind else { panic!("hls") };
+        let CheckKind::Hls(hls) = &h.check.kind else { panic!("expected an hls check") };
         assert_eq!(
             (&*hls.resource.path, hls.live, hls.max_age),
             ("/live/a.m3u8", true, Some(Duration::from_secs(9)))
         );
-        let CheckKind::Flv(flv) = &f.check.kind else { panic!("flv") };
+        let CheckKind::Flv(flv) = &f.check.kind else { panic!("expected an flv check") };
         let tls = flv.resource.tls.as_ref().unwrap();
         assert_eq!(
             (flv.min_tags, tls.verify, tls.expires_within),
             (150, true, Duration::from_secs(3 * 86_400))
         );
         assert_eq!(f.roots.as_ref().map(|roots| roots.value.clone()), Some("zones/own.pem".into()));
-        let CheckKind::Whip(whip) = &w.check.kind else { panic!("whip") };
+        let CheckKind::Whip(whip) = &w.check.kind else { panic!("expected a whip check") };
         assert_eq!((whip.post, whip.token.as_deref()), (true, Some("t0ken")));
         assert_eq!((whip.resource.host.as_deref(), &whip.resource.tls), (Some("in.example.com"), &None));
-        let CheckKind::Grpc(grpc) = &g.check.kind else { panic!("grpc") };
+        let CheckKind::Grpc(grpc) = &g.check.kind else { panic!("expected a grpc check") };
         assert_eq!((&*grpc.service, &*grpc.resource.path), ("live.Ingest", "/grpc.health.v1.Health/Check"));
         assert_eq!(grpc.resource.headers, [("X-Probe".into(), "1".into())]);
     }
@@ -447,9 +449,9 @@ mod tests {
              load = { json = \"/out\", max = 9e9 }\n\
              [check.b]\nkind = \"https\"\nhttp = \"any\"\nload = { prometheus = 'out{dev=\"e\"}', max = 5, rate = true }\n",
         );
-        let [a, b] = &file.checks[..] else { panic!("two checks") };
+        let [a, b] = &file.checks[..] else { panic!("expected two checks") };
         let (CheckKind::Http(a), CheckKind::Https(b, _)) = (&a.check.kind, &b.check.kind) else {
-            panic!("http, https")
+            panic!("expected an http check and an https check")
         };
         assert_eq!((a.version, b.version), (HttpVersion::Http2, HttpVersion::Any));
         let expected = [

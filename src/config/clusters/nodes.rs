@@ -70,14 +70,14 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     let text = value.parse_string(diagnostics)?;
     let Ok(ip) = text.parse::<IpAddr>() else {
         let diagnostic =
-            Diagnostic::error(value.span.clone(), format!("`{}` is not an address", format_value(text)));
+            Diagnostic::error(value.span.clone(), format!("invalid IP address `{}`", format_value(text)));
         diagnostics.push(match text.parse::<SocketAddr>() {
             Ok(socket) => {
-                diagnostic.with_hint(format!("write `\"{}\"`: the port belongs to the check", socket.ip()))
+                diagnostic.with_hint(format!("use `\"{}\"`, and set the port in the health check", socket.ip()))
             }
-            Err(_) if text.contains('/') => diagnostic.with_hint("an address, not a network"),
+            Err(_) if text.contains('/') => diagnostic.with_hint("use a single address, not a network"),
             Err(_) => diagnostic
-                .with_hint("e.g. `\"192.0.2.11\"` or `\"2001:db8:1::11\"`; host names are not looked up"),
+                .with_hint("for example, `\"192.0.2.11\"` or `\"2001:db8:1::11\"`; hostnames are not resolved"),
         });
         return None;
     };
@@ -92,8 +92,8 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     };
     if let Some(local) = local {
         let diagnostic =
-            Diagnostic::warning(value.span.clone(), format!("`{ip}` is {local}: no client reaches it"));
-        diagnostics.push(diagnostic.with_hint("where only probes go there, write it as `probe`"));
+            Diagnostic::warning(value.span.clone(), format!("`{ip}` is {local}, which clients cannot reach"));
+        diagnostics.push(diagnostic.with_hint("if this address is only for health checks, move it to `probe`"));
     }
     Some(value.with_span(ip))
 }
@@ -102,15 +102,15 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
 fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> bool {
     let is_mapped = matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some());
     let problem = match ip {
-        ip if ip.is_unspecified() => "is the unspecified address",
-        ip if ip.is_multicast() => "is a multicast address",
-        IpAddr::V4(v4) if v4.is_broadcast() => "is the broadcast address",
-        _ if is_mapped => "is an IPv4 address written as IPv6",
+        ip if ip.is_unspecified() => "the unspecified address",
+        ip if ip.is_multicast() => "a multicast address",
+        IpAddr::V4(v4) if v4.is_broadcast() => "the broadcast address",
+        _ if is_mapped => "an IPv4-mapped IPv6 address",
         _ => return true,
     };
-    let diagnostic = Diagnostic::error(value.span.clone(), format!("`{ip}` {problem}: no node has it"));
+    let diagnostic = Diagnostic::error(value.span.clone(), format!("`{ip}` is {problem} and cannot be used for a node"));
     diagnostics.push(match ip.to_canonical() {
-        canonical if canonical != ip => diagnostic.with_hint(format!("write `\"{canonical}\"`")),
+        canonical if canonical != ip => diagnostic.with_hint(format!("use `\"{canonical}\"`")),
         _ => diagnostic,
     });
     false
@@ -163,10 +163,10 @@ fn parse_probe_endpoints(
 ) -> Vec<Option<ProbeEndpoint>> {
     if elements.len() != address_count && !elements.is_empty() && address_count > 0 {
         let message =
-            format!("`{}` names {} for {address_count} of the node", format_value(value.key), elements.len());
+            format!("`{}` must list one probe address per node address: expected {address_count}, found {}", format_value(value.key), elements.len());
         diagnostics.push(
             Diagnostic::error(value.span.clone(), message)
-                .with_hint("one for each of `addresses`, in the same order"),
+                .with_hint("use the same order as in `addresses`"),
         );
     }
     elements.iter().map(|element| parse_probe_endpoint(element, diagnostics)).collect()
@@ -180,13 +180,13 @@ fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
         (_, Ok(socket)) if socket.port() != 0 => (socket.ip(), Some(socket.port())),
         (_, Ok(socket)) => {
             let diagnostic =
-                Diagnostic::error(value.span.clone(), format!("`{socket}` cannot be probed: port 0 is none"));
-            diagnostics.push(diagnostic.with_hint("a port from 1 to 65535"));
+                Diagnostic::error(value.span.clone(), format!("invalid port 0 in probe address `{socket}`"));
+            diagnostics.push(diagnostic.with_hint("use a port from 1 to 65535"));
             return None;
         }
         _ => {
-            let message = format!("`{}` is neither an address nor an address and a port", format_value(text));
-            let hint = "e.g. `\"10.0.0.12\"`, `\"10.0.0.12:8080\"` or `\"[2001:db8::12]:8080\"`";
+            let message = format!("invalid probe address `{}`: expected an IP address with an optional port", format_value(text));
+            let hint = "for example, `\"10.0.0.12\"`, `\"10.0.0.12:8080\"` or `\"[2001:db8::12]:8080\"`";
             diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
             return None;
         }
@@ -216,16 +216,16 @@ pub(super) fn parse_target_host(value: &ConfigValue<'_>, diagnostics: &mut Vec<D
     let text = value.parse_non_empty_string(diagnostics)?;
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let hint = match text.parse::<IpAddr>() {
-        Ok(_) => "an address belongs to a node: `node = { n1 = [\"…\"] }`",
-        Err(_) if text.contains("://") => "the name alone, without scheme and path",
-        Err(_) => "e.g. `\"play.cdn-a.example.net\"`",
+        Ok(_) => "for an IP address, define a node instead, as in `node = { n1 = [\"…\"] }`",
+        Err(_) if text.contains("://") => "use only the hostname, without a scheme or path",
+        Err(_) => "for example, `\"play.cdn-a.example.net\"`",
     };
     let name = Name::parse(text, Some(&Name::root())).ok();
     let name = name.filter(|name| {
         text.bytes().all(is_host) && name.label_count() > 1 && text.parse::<IpAddr>().is_err()
     });
     if name.is_none() {
-        let message = format!("`{}` is not a host name", format_value(text));
+        let message = format!("invalid hostname `{}`", format_value(text));
         diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
     }
     name

@@ -125,8 +125,8 @@ pub(crate) fn parse_policy_settings(
     let margin = table.peek("rtt_margin");
     let rtt_margin = table.take_duration("rtt_margin", diagnostics);
     if let Some(value) = margin.filter(|_| rtt.is_none()) {
-        let diagnostic = Diagnostic::warning(value.key_span, "`rtt_margin` does nothing without a table");
-        diagnostics.push(diagnostic.with_hint("add `rtt = \"…\"`, or leave it out"));
+        let diagnostic = Diagnostic::warning(value.key_span, "`rtt_margin` has no effect without an RTT table");
+        diagnostics.push(diagnostic.with_hint("add `rtt = \"…\"`, or remove `rtt_margin`"));
     }
     let quality = table.take("quality").and_then(|value| parse_quality_weight(&value, diagnostics));
     let share = table.take("share").and_then(|value| parse_share(&value, diagnostics));
@@ -151,11 +151,11 @@ fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &mut Vec<Diagnostic>) 
     let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
     if let Some(next) = rules.get(catch_all_index + 1) {
         let diagnostic =
-            Diagnostic::warning(next.span.clone(), "this rule never matches: one before it is for everyone");
+            Diagnostic::warning(next.span.clone(), "unreachable rule: an earlier rule matches all clients");
         diagnostics.push(
             diagnostic
-                .with_related(rules[catch_all_index].span.clone(), "it has no `from`")
-                .with_hint("the first match wins"),
+                .with_related(rules[catch_all_index].span.clone(), "this rule has no `from` conditions")
+                .with_hint("the first matching rule applies; move the catch-all rule to the end"),
         );
     }
 }
@@ -213,8 +213,8 @@ fn parse_rule(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
         (Some((_, prefer)), None) => RawClusterOrder::Prefer(prefer.value),
         (None, Some((_, only))) => RawClusterOrder::Only(only),
         (Some((prefer, _)), Some((only, _))) => {
-            let diagnostic = Diagnostic::error(only, "a rule has `prefer` or `only`, not both");
-            diagnostics.push(diagnostic.with_related(prefer, "`prefer` is here"));
+            let diagnostic = Diagnostic::error(only, "a rule cannot have both `prefer` and `only`");
+            diagnostics.push(diagnostic.with_related(prefer, "`prefer` is set here"));
             RawClusterOrder::Invalid
         }
         (None, None) if raw_share.is_some() => RawClusterOrder::Prefer(Vec::new()),
@@ -260,8 +260,8 @@ fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &m
     let span = table.span().clone();
     rule.is_catch_all = table.is_empty();
     if table.is_empty() {
-        let diagnostic = Diagnostic::warning(span, "`from` is empty: this rule is for everyone");
-        diagnostics.push(diagnostic.with_hint("leave `from` out to say so"));
+        let diagnostic = Diagnostic::warning(span, "`from` is empty, so this rule matches all clients");
+        diagnostics.push(diagnostic.with_hint("remove `from` if this is intended"));
     }
     table.finish(diagnostics);
 }
@@ -322,7 +322,7 @@ mod tests {
         assert!(!policy.ecs && policy.clusters.is_none());
         assert_eq!(policy.rtt.as_ref().map(|rtt| rtt.value.clone()), Some("zones/../geoip/rtt.csv".into()));
         assert_eq!(policy.rtt_margin, Duration::from_millis(5));
-        let [first, last] = &policy.rules[..] else { panic!("two rules") };
+        let [first, last] = &policy.rules[..] else { panic!("expected two rules") };
         assert_eq!(format!("{:?}", first.from.countries), "[ID, MY]");
         assert_eq!(first.from.asns, [7713]);
         assert_eq!(

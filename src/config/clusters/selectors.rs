@@ -63,9 +63,9 @@ impl SelectorError {
             SelectorError::Ambiguous { selector, nodes } => match nodes.get(LISTED_NODES_MAX..) {
                 Some([_, ..]) => {
                     let listed_nodes = format_list(&nodes[..LISTED_NODES_MAX], "and");
-                    format!("{} nodes are called `{selector}`, among them {listed_nodes}", nodes.len())
+                    format!("ambiguous node name `{selector}` matches {} nodes, including {listed_nodes}", nodes.len())
                 }
-                _ => format!("{} nodes are called `{selector}`: {}", nodes.len(), format_list(nodes, "and")),
+                _ => format!("ambiguous node name `{selector}` matches {}", format_list(nodes, "and")),
             },
         }
     }
@@ -74,10 +74,10 @@ impl SelectorError {
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             SelectorError::NoMatch { suggestion, .. } => {
-                suggestion.as_ref().map(|suggestion| format!("there is `{suggestion}`"))
+                suggestion.as_ref().map(|suggestion| format!("did you mean `{suggestion}`?"))
             }
             SelectorError::Ambiguous { selector, .. } => {
-                Some(format!("write the cluster, too, or `*/{selector}` for all of them"))
+                Some(format!("specify the cluster, or use `*/{selector}` to select all of them"))
             }
         }
     }
@@ -179,7 +179,8 @@ mod tests {
         }
         assert_eq!(
             resolve_to_string("edge"),
-            "2 nodes are called `edge`: `sin/edge` and `fra/edge`; write the cluster, too, or `*/edge` for all of them"
+            "ambiguous node name `edge` matches `sin/edge` and `fra/edge`; \
+             specify the cluster, or use `*/edge` to select all of them"
         );
     }
 
@@ -205,9 +206,9 @@ mod tests {
         let nodes = (0..40).map(|index| format!("c{index}/edge")).collect();
         let message = SelectorError::Ambiguous { selector: "edge".into(), nodes }.to_string();
         assert!(
-            message.starts_with("40 nodes are called `edge`, among them `c0/edge`, ") && message.len() < 200,
+            message.starts_with("ambiguous node name `edge` matches 40 nodes, including `c0/edge`, ") && message.len() < 200,
             "{message}"
         );
-        assert!(message.ends_with("or `*/edge` for all of them"), "{message}");
+        assert!(message.ends_with("or use `*/edge` to select all of them"), "{message}");
     }
 }

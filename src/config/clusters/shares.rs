@@ -31,7 +31,7 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
         let buckets = percent * 10.0;
         if (buckets - buckets.round()).abs() > 1e-6 {
             let diagnostic = entry.invalid_value_error("a multiple of 0.1");
-            diagnostics.push(diagnostic.with_hint("clients are divided into 1000 parts"));
+            diagnostics.push(diagnostic.with_hint("clients are divided into 1000 buckets of 0.1% each"));
             continue;
         }
         // Each entry is at most 100. The total is checked below.
@@ -44,14 +44,14 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
         return None;
     }
     if end != u32::from(SHARE_BUCKETS) {
-        let message = format!("the shares add up to {} %, not to 100", f64::from(end) / 10.0);
+        let message = format!("shares must add up to 100%, but the total is {}%", f64::from(end) / 10.0);
         let hint = match groups.last() {
-            None => "e.g. `share = { own = 90, cdn-a = 10 }`".to_owned(),
+            None => "for example, `share = { own = 90, cdn-a = 10 }`".to_owned(),
             Some((last, buckets)) => {
                 let others = f64::from(buckets.start) / 10.0;
                 match others <= 100.0 {
-                    true => format!("`{}` gets the rest with {}", format_value(&last.value), 100.0 - others),
-                    false => "they are percentages of all clients".into(),
+                    true => format!("set `{}` to {} to reach 100%", format_value(&last.value), 100.0 - others),
+                    false => "each share is a percentage of all clients".into(),
                 }
             }
         };

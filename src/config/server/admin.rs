@@ -35,21 +35,22 @@ pub(super) fn parse_admin(
     let value = value?;
     let address = parse_listen_address(&value, diagnostics)?;
     if let Some(conflict) = dns_listen.iter().find(|socket| socket.value == address && address.port() != 0) {
-        let message = format!("`{address}` answers queries: it cannot be the admin address, too");
+        let message = format!("admin address `{address}` is already used for DNS queries");
         diagnostics.push(
             Diagnostic::error(value.span, message)
-                .with_related(conflict.span.clone(), "queries are answered here"),
+                .with_related(conflict.span.clone(), "DNS listen address defined here"),
         );
     } else if address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none() {
         let message = match access.read_auth_span {
-            Some(_) => format!("tokens travel to `{address}` unencrypted: anyone on the path can read them"),
+            Some(_) => format!("tokens are sent to `{address}` unencrypted and can be intercepted"),
             None => {
                 format!(
-                    "`{address}` serves `/metrics` and `/status` to every network that reaches it, without a password"
+                    "`{address}` exposes `/metrics` and `/status` without authentication to every network \
+                     that can reach it"
                 )
             }
         };
-        let hint = "listen on loopback or in a network of your own, or restrict access by a firewall";
+        let hint = "listen on a loopback or private address, or restrict access with a firewall";
         diagnostics.push(Diagnostic::warning(value.span, message).with_hint(hint));
     }
     Some(AdminConfig { listen: address, allowed_hosts })
@@ -61,7 +62,7 @@ fn parse_host_name(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -
     let name = text.strip_suffix('.').unwrap_or(text);
     if name.split('.').any(|label| invalid_key_reason(label).is_some()) {
         diagnostics
-            .push(value.invalid_value_error("a host name").with_hint("without a port: `ns1.example.com`"));
+            .push(value.invalid_value_error("a hostname").with_hint("use a name without a port, such as `ns1.example.com`"));
         return None;
     }
     Some(name.to_ascii_lowercase())

@@ -67,9 +67,10 @@ pub(super) fn parse_fleet(
     if listen.is_none() && peers.is_empty() {
         let diagnostic = Diagnostic::warning(
             span.clone(),
-            "`[fleet]` has neither `listen` nor `peers`: this server stays alone",
+            "`[fleet]` has neither `listen` nor `peers`, so this nameserver runs standalone",
         );
-        diagnostics.push(diagnostic.with_hint("e.g. `listen = \"[::]:7946\"`, and `peers` on the others"));
+        diagnostics.push(diagnostic.with_hint("add a listen address such as `listen = \"[::]:7946\"`, \
+             and set `peers` on the other nameservers"));
     }
     let name = name.map_or_else(|| Arc::from(""), |name| name.value);
     SpannedValue { value: FleetConfig { name, region, listen, peers }, span }
@@ -89,10 +90,10 @@ fn parse_peer(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
         _ => false,
     };
     if !is_valid {
-        let message = format!("`{}` is not a host and a port", format_value(text));
+        let message = format!("invalid peer address `{}`: expected `host:port`", format_value(text));
         diagnostics.push(
             Diagnostic::error(value.span.clone(), message)
-                .with_hint("e.g. `\"ns2.example.com:7946\"` or `\"[2001:db8::2]:7946\"`"),
+                .with_hint("for example, `\"ns2.example.com:7946\"` or `\"[2001:db8::2]:7946\"`"),
         );
         return None;
     }

@@ -52,12 +52,12 @@ pub(super) fn parse_git(
     table.finish(diagnostics);
     if let Some(value) = signers.filter(|_| !require_signature && !is_signed_invalid) {
         let diagnostic =
-            Diagnostic::error(value.key_span, "`allowed_signers` does nothing without `signed = true`");
-        diagnostics.push(diagnostic.with_hint("write `signed = true`, too, or leave it out"));
+            Diagnostic::error(value.key_span, "`allowed_signers` has no effect without `signed = true`");
+        diagnostics.push(diagnostic.with_hint("set `signed = true`, or remove `allowed_signers`"));
     }
     if !is_valid_branch_name(branch.value) {
-        let message = format!("`branch` must be the name of a branch, is `{}`", format_value(branch.value));
-        diagnostics.push(Diagnostic::error(branch.span, message).with_hint("e.g. `branch = \"main\"`"));
+        let message = format!("`branch` must be a valid Git branch name, but is `{}`", format_value(branch.value));
+        diagnostics.push(Diagnostic::error(branch.span, message).with_hint("for example, `branch = \"main\"`"));
     }
     SpannedValue {
         value: GitConfig {
@@ -98,8 +98,9 @@ fn parse_repository(
     let has_credentials =
         authority.rsplit_once('@').is_some_and(|(user, _)| scheme != "ssh" && !user.is_empty());
     if has_credentials {
-        let message = "`repository` holds a password or a token: logs and programs would show it";
-        let hint = "use a key of ssh, or a credential helper of git (`git help credentials`)";
+        let message = "`repository` contains a password or token, \
+                       which would be exposed in logs and to other programs";
+        let hint = "use an SSH key or a Git credential helper; see `git help credentials`";
         diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;
     }

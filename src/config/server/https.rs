@@ -82,8 +82,8 @@ pub(super) fn parse_https(
     let dot = take_addresses(&mut table, "dot_listen", diagnostics);
     let doq = reject_duplicates(take_addresses(&mut table, "doq_listen", diagnostics), diagnostics);
     if all_addresses.is_empty() {
-        let diagnostic = Diagnostic::error(span.clone(), "`[https]` names no address");
-        diagnostics.push(diagnostic.with_hint("e.g. `listen = [\"0.0.0.0:443\", \"[::]:443\"]`"));
+        let diagnostic = Diagnostic::error(span.clone(), "`[https]` has no listen address");
+        diagnostics.push(diagnostic.with_hint("for example, `listen = [\"0.0.0.0:443\", \"[::]:443\"]`"));
     }
     // `listen` and `dot_listen` both use TCP, so they cannot share an address. Port 0 is exempt: each gets a
     // different port.
@@ -100,18 +100,18 @@ pub(super) fn parse_https(
             Some(TlsIdentityFiles { certificate: certificate.value, key: key.value })
         }
         (Some(unpaired), None) | (None, Some(unpaired)) => {
-            let diagnostic = Diagnostic::error(unpaired.span, "a certificate and its key belong together");
+            let diagnostic = Diagnostic::error(unpaired.span, "`certificate` and `key` must be set together");
             diagnostics
-                .push(diagnostic.with_hint("`certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"));
+                .push(diagnostic.with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"));
             None
         }
         (None, None) => {
             let tls_listener = dot.first().or(doq.first());
             if let Some(tls_listener) = tls_listener {
                 let diagnostic =
-                    Diagnostic::error(tls_listener.span.clone(), "DNS over TLS and QUIC need a certificate");
+                    Diagnostic::error(tls_listener.span.clone(), "DNS over TLS and DNS over QUIC require a certificate");
                 diagnostics.push(
-                    diagnostic.with_hint("`certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
+                    diagnostic.with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
                 );
             }
             let public_listener = listen.iter().find(|address| {
@@ -119,17 +119,18 @@ pub(super) fn parse_https(
             });
             if let Some(public_listener) = public_listener.filter(|_| tls_listener.is_none()) {
                 let message = format!(
-                    "`{}` answers HTTP without TLS: that is for a proxy which ends TLS",
+                    "`{}` serves plain HTTP, which is intended only for use behind a TLS-terminating proxy",
                     public_listener.value
                 );
-                let hint = "name a `certificate` and its `key`, or listen where only the proxy connects";
+                let hint = "set `certificate` and `key`, or listen on an address that only the proxy can reach";
                 diagnostics.push(Diagnostic::warning(public_listener.span.clone(), message).with_hint(hint));
             } else if let Some(listener) =
                 listen.first().filter(|_| tls_listener.is_none() && proxies.is_empty())
             {
-                let message = "without a `certificate`, a proxy must end TLS, but `proxies` names none: all its clients would have its address";
+                let message = "without `certificate`, a proxy must terminate TLS, but `proxies` is empty, \
+                               so all clients will appear to come from the proxy's address";
                 let diagnostic = Diagnostic::warning(listener.span.clone(), message);
-                diagnostics.push(diagnostic.with_hint("name it, e.g. `proxies = [\"127.0.0.1\"]`"));
+                diagnostics.push(diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"));
             }
             None
         }
@@ -154,21 +155,22 @@ pub(super) fn parse_https(
     };
     if !listen_is_empty && https.idle_timeout.as_secs() <= https.ttl_secs.into() {
         let message = format!(
-            "players ask again after {} s, and their connections end when they were idle for {} s: each request may need a new one",
+            "players poll every {}s, but idle connections are closed after {}s, \
+             so each request may need a new connection",
             https.ttl_secs,
             https.idle_timeout.as_secs()
         );
         diagnostics
-            .push(Diagnostic::warning(span.clone(), message).with_hint("let `idle` be longer than `ttl`"));
+            .push(Diagnostic::warning(span.clone(), message).with_hint("set `idle` to more than `ttl`"));
     }
     table.finish(diagnostics);
     if let Some(value) = per_client.filter(|_| https.max_per_client > https.max_connections) {
         let message = format!(
-            "`per_client` is {}, and there are only {} in all",
+            "`per_client` ({}) must not exceed `connections` ({})",
             https.max_per_client, https.max_connections
         );
         diagnostics.push(
-            Diagnostic::error(value.span, message).with_hint("`per_client` must not exceed `connections`"),
+            Diagnostic::error(value.span, message).with_hint("decrease `per_client` or increase `connections`"),
         );
     }
     (!all_addresses.is_empty()).then_some(SpannedValue { value: https, span })

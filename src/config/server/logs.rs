@@ -162,13 +162,13 @@ pub(super) fn parse_dnstap(
     table.finish(diagnostics);
     if let (Some(socket), Some(address)) = (&socket, &address) {
         let diagnostic =
-            Diagnostic::error(address.key_span.clone(), "`[dnstap]` has a `socket` and an `address`");
-        let diagnostic = diagnostic.with_related(socket.key_span.clone(), "the socket");
-        diagnostics.push(diagnostic.with_hint("one of them reads: leave the other out"));
+            Diagnostic::error(address.key_span.clone(), "`[dnstap]` cannot have both `socket` and `address`");
+        let diagnostic = diagnostic.with_related(socket.key_span.clone(), "`socket` is set here");
+        diagnostics.push(diagnostic.with_hint("remove one of them"));
     }
     let socket =
         socket.and_then(|value| value.parse_path(diagnostics)).map(|path| DnstapEndpoint::Unix(path.value));
     let address =
-        address.and_then(|value| parse_peer_address(&value, "e.g. `\"192.0.2.9:6000\"`", diagnostics));
+        address.and_then(|value| parse_peer_address(&value, "for example, `\"192.0.2.9:6000\"`", diagnostics));
     Some(DnstapConfig { endpoint: socket.or(address.map(DnstapEndpoint::Tcp))?, sample })
 }

@@ -340,13 +340,13 @@ fn validate_dedicated_state_dir(
 ) {
     let is_within = |path: &Path| normalize_path(path).starts_with(normalize_path(&state.value));
     let contents = match zones {
-        _ if is_within(config) => "steerdns.toml is",
-        Some(zones) if is_within(zones) => "the zones are",
+        _ if is_within(config) => "steerdns.toml",
+        Some(zones) if is_within(zones) => "the zones directory",
         _ => return,
     };
     let diagnostic =
-        Diagnostic::error(state.span.clone(), format!("`state` is a directory that {contents} in, too"));
-    diagnostics.push(diagnostic.with_hint("give it one of its own: `state = \"state\"`"));
+        Diagnostic::error(state.span.clone(), format!("the `state` directory must not contain {contents}"));
+    diagnostics.push(diagnostic.with_hint("use a dedicated directory, such as `state = \"state\"`"));
 }
 
 /// Parses `user` or `user:group`.
@@ -354,7 +354,7 @@ fn parse_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
     let text = value.parse_non_empty_string(diagnostics)?;
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     if user.is_empty() || group.is_some_and(str::is_empty) {
-        diagnostics.push(value.invalid_value_error("a user, or a user and a group: `steerdns:dns`"));
+        diagnostics.push(value.invalid_value_error("a user name with an optional group, such as `steerdns:dns`"));
         return None;
     }
     Some(value.with_span(RunAsUser { user: user.into(), group: group.map(str::to_owned) }))
@@ -371,11 +371,11 @@ fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> T
     table.finish(diagnostics);
     if let Some(value) = per_client.filter(|_| tcp.max_per_client > tcp.max_connections) {
         let message = format!(
-            "`per_client` is {}, and there are only {} in all",
+            "`per_client` ({}) must not exceed `connections` ({})",
             tcp.max_per_client, tcp.max_connections
         );
         diagnostics.push(
-            Diagnostic::error(value.span, message).with_hint("`per_client` must not exceed `connections`"),
+            Diagnostic::error(value.span, message).with_hint("decrease `per_client` or increase `connections`"),
         );
     }
     tcp
@@ -392,8 +392,8 @@ fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -
     table.finish(diagnostics);
     let is_watch_off = !reload.watch && watch.is_none_or(|value| value.is_bool());
     if let Some(value) = settle.filter(|_| is_watch_off) {
-        let diagnostic = Diagnostic::warning(value.key_span, "`settle` does nothing without `watch = true`");
-        diagnostics.push(diagnostic.with_hint("files are read at SIGHUP and `steerdns reload` alone"));
+        let diagnostic = Diagnostic::warning(value.key_span, "`settle` has no effect without `watch = true`");
+        diagnostics.push(diagnostic.with_hint("without `watch`, the configuration is reloaded only by SIGHUP or `steerdns reload`"));
     }
     reload
 }
@@ -449,19 +449,19 @@ fn parse_health(
     let raw_distrust = table.peek("distrust");
     let share = table.take_number("distrust", diagnostics);
     let elements = table.take("canaries").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let hint = "e.g. `\"9.9.9.9:53\"` or `\"[2620:fe::fe]:53\"`";
+    let hint = "for example, `\"9.9.9.9:53\"` or `\"[2620:fe::fe]:53\"`";
     let canary =
         |element: &ConfigValue<'_>| Some(element.with_span(parse_peer_address(element, hint, diagnostics)?));
     let addresses: Vec<_> = elements.iter().filter_map(canary).collect();
     enforce_max_count(addresses.len(), MAX_CANARIES, "canaries", table.span(), diagnostics);
     let canaries = reject_duplicates(addresses, diagnostics);
     if let Some(value) = raw_distrust.filter(|_| elements.is_empty()) {
-        let message = "`distrust` does nothing without `canaries`";
-        let hint = "name servers that always answer, e.g. `canaries = [\"9.9.9.9:53\", \"1.1.1.1:53\"]`";
+        let message = "`distrust` has no effect without `canaries`";
+        let hint = "add servers that are always reachable, such as `canaries = [\"9.9.9.9:53\", \"1.1.1.1:53\"]`";
         diagnostics.push(Diagnostic::warning(value.key_span, message).with_hint(hint));
     }
     let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();
-    let hint = "e.g. `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
+    let hint = "for example, `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
     let resolvers =
         resolvers.iter().filter_map(|element| parse_peer_address(element, hint, diagnostics)).collect();
     table.finish(diagnostics);
@@ -479,7 +479,7 @@ fn parse_health(
 fn parse_nsid(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<Arc<str>> {
     let text = value.parse_non_empty_string(diagnostics)?;
     if text.len() > NSID_BYTES_MAX {
-        diagnostics.push(value.invalid_value_error(&format!("at most {NSID_BYTES_MAX} octets")));
+        diagnostics.push(value.invalid_value_error(&format!("at most {NSID_BYTES_MAX} bytes long")));
         return None;
     }
     Some(text.into())

@@ -54,8 +54,8 @@ pub(crate) fn parse_cookies(mut table: TableReader<'_>, diagnostics: &mut Vec<Di
     table.finish(diagnostics);
     if let Some(file) = file.filter(|_| !enabled) {
         let diagnostic =
-            Diagnostic::warning(file.key_span, "`secret_file` does nothing while cookies are off");
-        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+            Diagnostic::warning(file.key_span, "`secret_file` has no effect while cookies are disabled");
+        diagnostics.push(diagnostic.with_hint("remove `secret_file`, or set `enabled = true`"));
     }
     CookiesSection { enabled, secret_file }
 }

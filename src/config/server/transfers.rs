@@ -96,7 +96,7 @@ pub(crate) fn parse_tsig_key(
             inline.parse_string(diagnostics).and_then(|text| match secrets::decode_tsig_secret(text) {
                 Ok(bytes) => Some(RawTsigSecret::Inline(bytes)),
                 Err(error) => {
-                    diagnostics.push(Diagnostic::error(inline.span.clone(), format!("the secret {error}")));
+                    diagnostics.push(Diagnostic::error(inline.span.clone(), format!("the TSIG secret {error}")));
                     None
                 }
             })
@@ -104,8 +104,8 @@ pub(crate) fn parse_tsig_key(
         (None, Some(file)) => file.parse_path(diagnostics).map(RawTsigSecret::File),
         (Some(inline), Some(file)) => {
             let diagnostic =
-                Diagnostic::error(file.key_span.clone(), "a key has a `secret` or a `secret_file`, not both");
-            diagnostics.push(diagnostic.with_related(inline.key_span.clone(), "the other one"));
+                Diagnostic::error(file.key_span.clone(), "a TSIG key cannot have both `secret` and `secret_file`");
+            diagnostics.push(diagnostic.with_related(inline.key_span.clone(), "`secret` is set here"));
             None
         }
         (None, None) => {
@@ -186,10 +186,10 @@ pub(crate) fn parse_nameserver_address(
     let is_unicast = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast();
     let address = address.filter(|address| is_unicast(address.ip()));
     if address.is_none() {
-        let diagnostic = value.invalid_value_error("the address of one nameserver, or an address and a port");
+        let diagnostic = value.invalid_value_error("a nameserver's unicast IP address with an optional port");
         diagnostics.push(
             diagnostic
-                .with_hint("e.g. `\"192.0.2.7\"` or `\"[2001:db8::7]:5353\"`; host names are not looked up"),
+                .with_hint("for example, `\"192.0.2.7\"` or `\"[2001:db8::7]:5353\"`; hostnames are not resolved"),
         );
     }
     address
@@ -213,13 +213,13 @@ fn parse_key_name_text(
     match Name::parse(text, Some(&Name::root())) {
         Ok(name) if name != Name::root() => Some(SpannedValue { value: name, span: span.clone() }),
         Ok(_) => {
-            diagnostics.push(Diagnostic::error(span.clone(), "the root is no name of a key"));
+            diagnostics.push(Diagnostic::error(span.clone(), "the DNS root is not a valid TSIG key name"));
             None
         }
         Err(error) => {
             diagnostics.push(Diagnostic::error(
                 span.clone(),
-                format!("`{}` is not a name: {error}", format_value(text)),
+                format!("invalid TSIG key name `{}`: {error}", format_value(text)),
             ));
             None
         }

@@ -81,8 +81,8 @@ pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
     let interface = raw_interface.as_ref().and_then(|value| parse_interface_name(value, diagnostics));
     match (engine, raw_engine, raw_interface) {
         (None, Some(raw_engine), None) => diagnostics.push(
-            Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` needs an interface")
-                .with_hint("name the one on which queries arrive: `interface = \"eth0\"`"),
+            Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` requires `interface`")
+                .with_hint("add the network interface that receives queries, such as `interface = \"eth0\"`"),
         ),
         // Only a note, so that changing `engine` is enough to turn XDP off.
         (Some(_), _, Some(raw_interface)) => {
@@ -106,7 +106,7 @@ fn parse_interface_name(
     let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | ':');
     if name.len() > INTERFACE_BYTES_MAX || name.contains(is_forbidden) || matches!(name, "." | "..") {
         diagnostics
-            .push(value.invalid_value_error("the name of one interface, as `ip link` shows it: `eth0`"));
+            .push(value.invalid_value_error("a single interface name as shown by `ip link`, such as `eth0`"));
         return None;
     }
     Some(value.with_span(name.into()))

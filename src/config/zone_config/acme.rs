@@ -40,27 +40,27 @@ pub(crate) fn parse_challenge(
         value.key,
         &value.key_span,
         origin,
-        "a challenge stands in the file of its zone",
+        "define the challenge in the TOML file of the zone that contains this name",
         diagnostics,
     )?;
     let make_error = |problem: &str, suggestion: Option<Name>| {
         let diagnostic =
-            Diagnostic::error(value.key_span.clone(), format!("`{}` {problem}", format_value(value.key)));
-        let hint = suggestion.map(|suggestion| format!("write `[challenge.\"{suggestion}\"]`"));
+            Diagnostic::error(value.key_span.clone(), format!("invalid challenge name `{}`: {problem}", format_value(value.key)));
+        let hint = suggestion.map(|suggestion| format!("use `[challenge.\"{suggestion}\"]`"));
         Diagnostic { hint, ..diagnostic }
     };
     if domain.is_wildcard() {
-        diagnostics.push(make_error("is proven where the name without its `*` is", domain.parent()));
+        diagnostics.push(make_error("wildcard certificates are validated at the name without `*`", domain.parent()));
         return None;
     }
     if domain.labels().next() == Some(CHALLENGE_LABEL.as_bytes()) {
         diagnostics
-            .push(make_error("is where a proof stands: the name that is proven is wanted", domain.parent()));
+            .push(make_error("the `_acme-challenge` label is added automatically", domain.parent()));
         return None;
     }
     let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());
     if owner.is_none() {
-        diagnostics.push(make_error("is too long for a name below it", None));
+        diagnostics.push(make_error("too long to add the `_acme-challenge` label", None));
     }
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
     Some(RawChallenge { owner, keys, lifetime })

@@ -66,19 +66,20 @@ pub(crate) fn parse_dynamic(
     if !clusters.is_empty() && networks.is_none() && load_balancers.is_none() {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "`[dynamic]` has no `networks`: probes go to the addresses that clusters write",
+            "missing required key `networks` in `[dynamic]`: the addresses that clusters register are \
+             probed, so they must be restricted",
         );
         diagnostics.push(
             diagnostic
-                .with_hint("name the networks of these addresses, e.g. `networks = [\"203.0.113.0/24\"]`"),
+                .with_hint("list the networks that contain these addresses, such as `networks = [\"203.0.113.0/24\"]`"),
         );
     } else if clusters.is_empty() && keys.is_none() {
         table.report_missing("keys", diagnostics);
     } else if let Some(span) =
         cluster_setting_spans.into_iter().flatten().next().filter(|_| clusters.is_empty())
     {
-        let diagnostic = Diagnostic::warning(span, "this does nothing: no cluster writes this zone");
-        diagnostics.push(diagnostic.with_hint("name the clusters and their keys in `[dynamic.from]`"));
+        let diagnostic = Diagnostic::warning(span, "this setting has no effect because no cluster is allowed to update this zone");
+        diagnostics.push(diagnostic.with_hint("list the clusters and their TSIG keys in `[dynamic.from]`"));
     }
     let keys = keys.map(|keys| parse_tsig_key_names(&keys, diagnostics)).unwrap_or_default();
     let networks = networks.map(|networks| networks.parse_list(diagnostics)).unwrap_or_default();
@@ -142,7 +143,7 @@ fn parse_load_balancer_domain(value: &ConfigValue<'_>, diagnostics: &mut Vec<Dia
         diagnostics.push(
             value
                 .invalid_value_error("a domain name")
-                .with_hint("e.g. `\"elb.amazonaws.com\"`, which includes all names below it"),
+                .with_hint("for example, `\"elb.amazonaws.com\"`, which includes all subdomains"),
         );
     }
     name
@@ -170,16 +171,16 @@ fn parse_name_pattern(
         value.key,
         &value.key_span,
         origin,
-        "write the pattern relative to the zone",
+        "use a pattern that is relative to the zone",
         diagnostics,
     );
     let rest = value.key.strip_prefix("*.").unwrap_or(value.key);
     if rest != "*" && rest.contains('*') || value.key == "*.*" {
         let message =
-            format!("invalid name pattern `{}`: `*` must be the whole first label", format_value(value.key));
+            format!("invalid name pattern `{}`: `*` must be the entire first label", format_value(value.key));
         diagnostics.push(
             Diagnostic::error(value.key_span.clone(), message)
-                .with_hint("e.g. `app`, `\"*.apps\"` or `\"*\"`"),
+                .with_hint("for example, `app`, `\"*.apps\"` or `\"*\"`"),
         );
     }
     let mut table = value.parse_named_table("name", diagnostics)?;
@@ -189,7 +190,7 @@ fn parse_name_pattern(
     let clusters = table.take("clusters").map(|value| policies::parse_cluster_list(&value, diagnostics));
     let ttl_secs = table.take("ttl").and_then(|value| {
         let ttl = value.parse_duration(diagnostics)?;
-        diagnostics.extend((ttl.subsec_millis() != 0).then(|| value.invalid_value_error("whole seconds")));
+        diagnostics.extend((ttl.subsec_millis() != 0).then(|| value.invalid_value_error("a whole number of seconds")));
         Some(value.with_span(u32::try_from(ttl.as_secs()).ok()?))
     });
     let detect_within = table
@@ -215,10 +216,10 @@ impl RawNamePattern {
         for key in
             clusters.value.iter().filter(|key| writers.value.iter().all(|writer| writer.value != key.value))
         {
-            let message = format!("cluster `{}` does not write this zone", format_value(&key.value));
+            let message = format!("cluster `{}` is not allowed to update this zone", format_value(&key.value));
             diagnostics.push(
                 Diagnostic::error(key.span.clone(), message)
-                    .with_hint("add it to `[dynamic.from]`, or remove it here"),
+                    .with_hint("add the cluster to `[dynamic.from]`, or remove it from this list"),
             );
         }
         let inherited = Some(&default.policy).filter(|policy| !matches!(policy, ServicePolicy::Inline(_)));

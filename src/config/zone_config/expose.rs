@@ -55,7 +55,7 @@ pub(crate) fn parse_expose(
     if let Some(unused_check) = unused_check {
         let diagnostic = Diagnostic::warning(
             unused_check.span.clone(),
-            "`clusters = \"plain\"` needs no check: it answers with all nodes",
+            "`check` has no effect with `clusters = \"plain\"`, which always returns all nodes",
         );
         diagnostics.push(diagnostic.with_hint("remove one of them"));
     }

@@ -138,10 +138,12 @@ pub fn parse_zone_config(
 const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
     (
         "service",
-        "`[dynamic.service]` steers the names that clusters write; other services stand in another zone",
+        "use `[dynamic.service]` to steer the names that clusters register, and define other services in \
+         another zone",
     ),
-    ("expose", "give the clusters names in another zone"),
-    ("challenge", "an ACME client writes its proof here like any record, with a key of `[dynamic]`"),
+    ("expose", "set `expose` in another zone"),
+    ("challenge", "in a dynamic zone, ACME clients publish challenges like any other record, using a TSIG key from \
+         `[dynamic]`"),
 ];
 
 /// Parses the top level of `zones/<origin>.toml`. In a dynamic zone, rejects keys that apply only to static
@@ -154,7 +156,7 @@ fn parse_root_table(
     let (dynamic, dynamic_services) =
         table.take("dynamic").and_then(|value| parse_dynamic(&value, origin, diagnostics)).unzip();
     for (key, hint) in STATIC_ONLY_KEYS.into_iter().filter(|_| dynamic.is_some()) {
-        table.reject_key(key, &format!("`{key}` is not a key of a dynamic zone"), hint, diagnostics);
+        table.reject_key(key, &format!("key `{key}` is not valid in a dynamic zone"), hint, diagnostics);
     }
     let mut services = table.take_named_entries("service", diagnostics, |value, diagnostics| {
         parse_service(value, origin, diagnostics)
@@ -162,8 +164,8 @@ fn parse_root_table(
     services.extend(dynamic_services.unwrap_or_default());
     let policies = table.take_named_entries("policy", diagnostics, parse_policy);
     for shared_key in ["cluster", "check"] {
-        let message = format!("`{shared_key}` is not a key of a zone's file");
-        table.reject_key(shared_key, &message, "clusters and checks stand in clusters.toml", diagnostics);
+        let message = format!("key `{shared_key}` is not valid in a zone's TOML file");
+        table.reject_key(shared_key, &message, "define clusters and checks in clusters.toml", diagnostics);
     }
     let challenges = table.take_named_entries("challenge", diagnostics, |value, diagnostics| {
         parse_challenge(value, origin, diagnostics)
@@ -226,7 +228,7 @@ fn parse_service(
         value.key,
         &value.key_span,
         origin,
-        "a service stands in the file of its zone",
+        "define the service in the TOML file of the zone that contains this name",
         diagnostics,
     );
     let mut table = value.parse_named_table("service", diagnostics)?;
@@ -247,12 +249,12 @@ fn parse_service(
     let clusters = clusters.map(|value| policies::parse_cluster_list(&value, diagnostics));
     let policy = parse_service_policy(value, owner.as_ref(), &mut table, diagnostics);
     let bindings = svcb_srv::parse_service_bindings(&mut table, owner.as_ref(), diagnostics);
-    let message = format!("`alias` is not a key of service `{}`", format_value(value.key));
+    let message = format!("unknown key `alias` in service `{}`", format_value(value.key));
     table.reject_key(
         "alias",
         &message,
-        "for a CDN, write `[cluster.cdn] target = \"…\"` into clusters.toml and name it in `clusters`; for another service here, give this \
-         one the same policy",
+        "to point to a CDN, add `[cluster.cdn]` with `target = \"…\"` to clusters.toml and list it in \
+         `clusters`; to mirror another service, use the same policy",
         diagnostics,
     );
     reject_nested_tables(value, &mut table, diagnostics);
@@ -288,11 +290,11 @@ fn reject_nested_tables(
 ) {
     for (inner, span) in table.take_remaining_tables() {
         let (outer, inner_key) = (format_value(value.key), format_value(inner));
-        let message = format!("`{inner_key}` is not a key of service `{outer}`");
+        let message = format!("unknown key `{inner_key}` in service `{outer}`");
         let hint =
             match closest_match(inner, ["policy", "all_down", "rule", "spread", "https", "svcb", "srv"]) {
-                Some(suggestion) => format!("there is `{suggestion}`"),
-                None => format!("a name with dots stands in quotes: `[service.\"{outer}.{inner_key}\"]`"),
+                Some(suggestion) => format!("did you mean `{suggestion}`?"),
+                None => format!("quote names that contain dots, as in `[service.\"{outer}.{inner_key}\"]`"),
             };
         diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
     }
@@ -316,10 +318,10 @@ fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
     }
     let diagnostic = value.invalid_value_error("`serve-all`, `servfail` or `{ fallback = \"cluster\" }`");
     diagnostics.push(match closest_match(text, ["serve-all", "servfail"]) {
-        Some(suggestion) => diagnostic.with_hint(format!("there is `{suggestion}`")),
+        Some(suggestion) => diagnostic.with_hint(format!("did you mean `{suggestion}`?")),
         None if text.is_empty() => diagnostic,
         None => diagnostic
-            .with_hint(format!("a cluster is written `{{ fallback = \"{}\" }}`", format_value(text))),
+            .with_hint(format!("to fall back to a cluster, use `{{ fallback = \"{}\" }}`", format_value(text))),
     });
     None
 }
@@ -343,8 +345,8 @@ fn parse_service_policy(
         }
         (Some(by_name), Some(inline_span)) => {
             let diagnostic =
-                Diagnostic::error(inline_span, "a service names a policy or has a policy's keys, not both");
-            diagnostics.push(diagnostic.with_related(by_name.key_span, "the policy is named here"));
+                Diagnostic::error(inline_span, "a service cannot have both `policy` and inline policy keys");
+            diagnostics.push(diagnostic.with_related(by_name.key_span, "`policy` is set here"));
             ServicePolicy::Invalid
         }
     }
@@ -386,7 +388,7 @@ mod tests {
         let play = &file.services[0];
         assert_eq!((play.ttl_secs.value, play.max_answers, play.sticky, play.ipv6), (20, 8, false, None));
         assert!(matches!(play.all_down, RawAllDown::ServeAll));
-        let ServicePolicy::Inline(policy) = &play.policy else { panic!("inline") };
+        let ServicePolicy::Inline(policy) = &play.policy else { panic!("expected an inline policy") };
         assert_eq!(&*policy.key.value, "service play.live.example.com.");
         assert!(policy.clusters.is_none() && policy.ecs);
     }

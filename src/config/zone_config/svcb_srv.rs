@@ -148,14 +148,14 @@ fn parse_prefixed_owner(
     let labels = text.split('.');
     let underscored = labels.clone().all(|label| label.len() > 1 && label.starts_with('_'));
     if !underscored || text.contains('\\') {
-        diagnostics.push(value.invalid_value_error("labels that begin with `_`, such as `_rtmp._tcp`"));
+        diagnostics.push(value.invalid_value_error("labels that start with `_`, such as `_rtmp._tcp`"));
         return None;
     }
     if owner.is_wildcard() {
         let message =
-            format!("`{text}` cannot stand below the wildcard `{owner}`: `*` is the first label of a name");
+            format!("cannot add `{text}` below the wildcard `{owner}`: `*` must be the first label of a name");
         diagnostics.push(
-            Diagnostic::error(value.span.clone(), message).with_hint("give the names services of their own"),
+            Diagnostic::error(value.span.clone(), message).with_hint("define a separate service for each name instead of the wildcard"),
         );
         return None;
     }
@@ -164,7 +164,7 @@ fn parse_prefixed_owner(
         Err(error) => {
             diagnostics.push(Diagnostic::error(
                 value.span.clone(),
-                format!("`{}` is not a name: {error}", format_value(text)),
+                format!("invalid name `{}`: {error}", format_value(text)),
             ));
             None
         }
@@ -181,7 +181,7 @@ fn encode_alpn(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Ve
                 bytes.push(len);
                 bytes.extend(id.as_bytes());
             }
-            Err(_) => diagnostics.push(element.invalid_value_error("at most 255 octets")),
+            Err(_) => diagnostics.push(element.invalid_value_error("a protocol ID of at most 255 bytes")),
         }
     }
     bytes

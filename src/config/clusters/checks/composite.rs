@@ -49,8 +49,8 @@ pub(super) fn parse_composite_check(
     let elements = elements.unwrap_or_default();
     if elements.len() > MEMBERS_MAX {
         diagnostics.push(
-            Diagnostic::error(span.clone(), format!("`of` names {} checks", elements.len()))
-                .with_hint(format!("at most {MEMBERS_MAX}")),
+            Diagnostic::error(span.clone(), format!("too many checks in `of`: {}", elements.len()))
+                .with_hint(format!("the maximum is {MEMBERS_MAX}")),
         );
     }
     let mut members: Vec<SpannedValue<Arc<str>>> = Vec::new();
@@ -59,8 +59,8 @@ pub(super) fn parse_composite_check(
         match members.iter().find(|member| member.value == reference.value) {
             Some(first) => {
                 let diagnostic =
-                    Diagnostic::error(reference.span, format!("`{}` stands in `of` twice", reference.value));
-                diagnostics.push(diagnostic.with_related(first.span.clone(), "first here"));
+                    Diagnostic::error(reference.span, format!("duplicate check `{}` in `of`", reference.value));
+                diagnostics.push(diagnostic.with_related(first.span.clone(), "first listed here"));
             }
             None => members.push(reference),
         }
@@ -69,8 +69,8 @@ pub(super) fn parse_composite_check(
     let raw_least = match mode {
         CompositeMode::AtLeast => table.take_required("least", diagnostics),
         CompositeMode::All | CompositeMode::Any => {
-            let message = "`least` is a key of checks of kind `at-least` alone";
-            table.reject_key("least", message, "write `kind = \"at-least\"`, or leave it out", diagnostics);
+            let message = "key `least` is only valid for a check of kind `at-least`";
+            table.reject_key("least", message, "set `kind = \"at-least\"`, or remove `least`", diagnostics);
             None
         }
     };
@@ -87,11 +87,11 @@ pub(super) fn parse_composite_check(
         CompositeMode::AtLeast => count.unwrap_or(1),
     };
     for probe_key in PROBE_ONLY_KEYS {
-        let message = format!("`{probe_key}` is not a key of a check that is made of others");
+        let message = format!("key `{probe_key}` is not valid for a composite check");
         let names: Vec<&str> = members.iter().map(|key| &*key.value).collect();
         let hint = match names.is_empty() {
-            true => "it belongs to the checks that `of` names".into(),
-            false => format!("it belongs to {}", format_list(&names, "and")),
+            true => format!("set `{probe_key}` on the checks listed in `of` instead"),
+            false => format!("set `{probe_key}` on {} instead", format_list(&names, "and")),
         };
         table.reject_key(probe_key, &message, &hint, diagnostics);
     }

@@ -41,8 +41,8 @@ fn parse_record_type(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>)
     if rtype.is_none() {
         diagnostics.push(
             value
-                .invalid_value_error("a type of records")
-                .with_hint("e.g. `\"A\"`, `\"SOA\"` or `\"TYPE65280\"`"),
+                .invalid_value_error("a DNS record type")
+                .with_hint("for example, `\"A\"`, `\"SOA\"` or `\"TYPE65280\"`"),
         );
     }
     rtype

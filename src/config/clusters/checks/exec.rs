@@ -37,7 +37,7 @@ pub(crate) fn command_elements<'d>(
 ) -> Vec<ConfigValue<'d>> {
     let mut args = value.parse_list(diagnostics);
     if args.len() > ARGS_MAX {
-        diagnostics.push(Diagnostic::error(value.span.clone(), "`command` has more than 64 words"));
+        diagnostics.push(Diagnostic::error(value.span.clone(), "`command` must have at most 64 elements"));
     }
     args.truncate(ARGS_MAX);
     args
@@ -50,10 +50,10 @@ pub(crate) fn parse_program_path(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Di
         return Some(text.into());
     }
     let hint = match text.contains(' ') {
-        true => "one word each: `[\"/bin/sh\", \"-c\", \"…\"]`",
-        false => "write where it is, from `/` on",
+        true => "use one list element per argument, such as `[\"/bin/sh\", \"-c\", \"…\"]`",
+        false => "use the program's full path, starting with `/`",
     };
-    diagnostics.push(arg.invalid_value_error("a program by its absolute path").with_hint(hint));
+    diagnostics.push(arg.invalid_value_error("an absolute path to a program").with_hint(hint));
     None
 }
 
@@ -62,24 +62,24 @@ fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> O
     let text = arg.parse_string(diagnostics)?;
     for part in text.split("${").skip(1) {
         let Some((name, _)) = part.split_once('}') else {
-            diagnostics.push(Diagnostic::warning(arg.span.clone(), "a `${` has no `}`: it stays as it is"));
+            diagnostics.push(Diagnostic::warning(arg.span.clone(), "unclosed `${` in `command` is passed literally"));
             break;
         };
         if !EXEC_VARIABLES.contains(&name) {
             let hint = match closest_match(name, EXEC_VARIABLES) {
-                Some(suggestion) => format!("there is `${{{suggestion}}}`"),
+                Some(suggestion) => format!("did you mean `${{{suggestion}}}`?"),
                 None => format!(
-                    "there is {}",
+                    "valid variables: {}",
                     format_list(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and")
                 ),
             };
-            diagnostics.push(Diagnostic::error(arg.span.clone(), "a `${…}` is not known").with_hint(hint));
+            diagnostics.push(Diagnostic::error(arg.span.clone(), "unknown `${…}` variable in `command`").with_hint(hint));
             return None;
         }
     }
     if let Some(name) = EXEC_VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
-        let diagnostic = Diagnostic::error(arg.span.clone(), format!("no shell replaces `${name}`"));
-        diagnostics.push(diagnostic.with_hint(format!("write `${{{name}}}`")));
+        let diagnostic = Diagnostic::error(arg.span.clone(), format!("`${name}` is not expanded because `command` does not run in a shell"));
+        diagnostics.push(diagnostic.with_hint(format!("use `${{{name}}}`")));
         return None;
     }
     Some(text.into())

@@ -47,8 +47,9 @@ fn reject_body_key_for_head(
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     if method == HttpMethod::Head {
-        let diagnostic = Diagnostic::error(span.clone(), "nothing answers `HEAD` with a body");
-        diagnostics.push(diagnostic.with_hint(format!("write `method = \"GET\"`, or leave `{key}` out")));
+        let message = format!("`{key}` requires a response body, but `HEAD` responses have none");
+        let diagnostic = Diagnostic::error(span.clone(), message);
+        diagnostics.push(diagnostic.with_hint(format!("set `method = \"GET\"`, or remove `{key}`")));
     }
 }
 
@@ -67,7 +68,7 @@ pub(crate) fn parse_json_expectations(
         } else if let Some(text) = entry.as_str() {
             ExpectedJsonValue::String(text.into())
         } else {
-            diagnostics.push(entry.invalid_value_error("a string, a number, true or false"));
+            diagnostics.push(entry.invalid_value_error("a string, a number or a boolean"));
             return None;
         };
         Some((entry.key.into(), expected))
@@ -80,15 +81,15 @@ pub(crate) fn parse_json_expectations(
 fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
     if !text.is_empty() && !text.starts_with('/') {
         let diagnostic =
-            Diagnostic::error(span.clone(), format!("`{}` is no JSON pointer", format_value(text)));
+            Diagnostic::error(span.clone(), format!("invalid JSON pointer `{}`", format_value(text)));
         diagnostics
-            .push(diagnostic.with_hint(format!("write `\"/{}\"`", format_value(&text.replace('.', "/")))));
+            .push(diagnostic.with_hint(format!("use `\"/{}\"`", format_value(&text.replace('.', "/")))));
         return None;
     }
     if text.split('~').skip(1).any(|rest| !rest.starts_with(['0', '1'])) {
         let diagnostic =
-            Diagnostic::error(span.clone(), format!("`{}` is no JSON pointer", format_value(text)));
-        diagnostics.push(diagnostic.with_hint("write `~` as `~0`, and `/` within a name as `~1`"));
+            Diagnostic::error(span.clone(), format!("invalid JSON pointer `{}`", format_value(text)));
+        diagnostics.push(diagnostic.with_hint("escape `~` as `~0`, and `/` within a key as `~1`"));
         return None;
     }
     Some(())
@@ -115,9 +116,9 @@ pub(super) fn parse_load_source(
         (None, Some(prometheus)) => prometheus.parse_string(diagnostics).and_then(|text| {
             let series = PrometheusSeries::parse(text).map(LoadMetric::Prometheus);
             if series.is_none() {
-                let diagnostic = prometheus.invalid_value_error("a metric, with labels or without");
+                let diagnostic = prometheus.invalid_value_error("a metric name with optional labels");
                 diagnostics.push(
-                    diagnostic.with_hint("e.g. `'node_network_transmit_bytes_total{device=\"eth0\"}'`"),
+                    diagnostic.with_hint("for example, `'node_network_transmit_bytes_total{device=\"eth0\"}'`"),
                 );
             }
             series
@@ -129,9 +130,9 @@ pub(super) fn parse_load_source(
         (Some(_), Some(prometheus)) => {
             let diagnostic = Diagnostic::error(
                 prometheus.key_span,
-                "`load` is read in `json` or in `prometheus`, not in both",
+                "`load` cannot have both `json` and `prometheus`",
             );
-            diagnostics.push(diagnostic.with_hint("leave one of them out"));
+            diagnostics.push(diagnostic.with_hint("remove one of them"));
             None
         }
     };
@@ -155,8 +156,8 @@ fn parse_status_element(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
         (None, text) => text.and_then(parse_status_range),
     };
     if range.is_none() {
-        let diagnostic = value.invalid_value_error("a status from 100 to 599, or a range of them");
-        diagnostics.push(diagnostic.with_hint("e.g. `\"200-299\"` or `[200, \"301-302\"]`"));
+        let diagnostic = value.invalid_value_error("a status code or range from 100 to 599");
+        diagnostics.push(diagnostic.with_hint("for example, `\"200-299\"` or `[200, \"301-302\"]`"));
     }
     range
 }

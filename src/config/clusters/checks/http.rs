@@ -47,8 +47,8 @@ pub(super) fn parse_tls_settings(
     let verify = table.take_bool("verify", diagnostics);
     *roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
     if let Some(roots) = roots.as_ref().filter(|_| !verify) {
-        let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` do nothing where `verify` is false");
-        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+        let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` has no effect with `verify = false`");
+        diagnostics.push(diagnostic.with_hint("remove one of them"));
     }
     CheckTlsConfig {
         sni,
@@ -67,7 +67,7 @@ pub(super) fn parse_alpn_protocols(
     let protocol = |element: &ConfigValue<'_>| {
         let text = element.parse_non_empty_string(diagnostics)?;
         if text.len() > 255 {
-            diagnostics.push(element.invalid_value_error("a protocol of at most 255 octets"));
+            diagnostics.push(element.invalid_value_error("a protocol ID of at most 255 bytes"));
             return None;
         }
         Some(text.to_owned())

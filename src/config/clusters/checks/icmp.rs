@@ -9,8 +9,8 @@ pub(super) fn parse_icmp_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
     let raw_loss_max = table.take("loss_max");
     let max = raw_loss_max.as_ref().and_then(|value| value.parse_number(diagnostics));
     if let Some(value) = table.peek("window").filter(|_| raw_loss_max.is_none()) {
-        let diagnostic = Diagnostic::error(value.key_span, "without a `loss_max` there is no `window`");
-        diagnostics.push(diagnostic.with_hint("write `loss_max = 0.2`, or leave `window` out"));
+        let diagnostic = Diagnostic::error(value.key_span, "`window` requires `loss_max`");
+        diagnostics.push(diagnostic.with_hint("add a limit such as `loss_max = 0.2`, or remove `window`"));
     }
     let window = table.take_integer("window", diagnostics);
     IcmpCheck { loss: max.map(|max| IcmpLossLimit { max, window }) }

@@ -29,8 +29,8 @@ pub(super) fn parse_hls_check(
     let max_age_value = table.take("max_age");
     let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration(diagnostics));
     if let Some(value) = max_age_value.filter(|_| !live) {
-        let diagnostic = Diagnostic::error(value.key_span, "`max_age` does nothing where `live` is false");
-        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+        let diagnostic = Diagnostic::error(value.key_span, "`max_age` has no effect with `live = false`");
+        diagnostics.push(diagnostic.with_hint("remove one of them"));
     }
     HlsCheck { resource, live, max_age }
 }
@@ -98,8 +98,8 @@ fn parse_http_resource(
     let uses_tls = table.take_bool("tls", diagnostics);
     if !uses_tls {
         for key in TLS_KEYS {
-            let message = format!("`{key}` does nothing without TLS");
-            table.reject_key(key, &message, "write `tls = true`, or leave it out", diagnostics);
+            let message = format!("`{key}` has no effect without TLS");
+            table.reject_key(key, &message, "set `tls = true`, or remove this key", diagnostics);
         }
     }
     let tls = parse_tls_settings(table, roots, diagnostics);
@@ -110,7 +110,7 @@ fn parse_http_resource(
 fn parse_bearer_token(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<String> {
     let text = value.parse_non_empty_string(diagnostics)?;
     if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte)) {
-        diagnostics.push(value.invalid_value_error("a bearer token: letters, digits and `-._~+/=`"));
+        diagnostics.push(value.invalid_value_error("a bearer token (letters, digits and `-._~+/=`)"));
         return None;
     }
     Some(text.into())

@@ -195,7 +195,7 @@ fn parse_port(
 ) -> Option<u16> {
     match kind_tag? {
         CheckKindTag::Icmp => {
-            table.reject_key("port", "an echo has no `port`", "leave it out", diagnostics);
+            table.reject_key("port", "key `port` is not valid for a check of kind `icmp`", "remove `port`", diagnostics);
             None
         }
         CheckKindTag::Tcp | CheckKindTag::Srt | CheckKindTag::Grpc | CheckKindTag::Agent => {
@@ -224,9 +224,9 @@ fn parse_hold_down(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic
         (table.take_duration("hold_down", diagnostics), table.take_duration("hold_down_max", diagnostics));
     let Some(value) = raw else { return HoldDown { initial: initial.min(max), max } };
     if initial > max {
-        let message = format!("`hold_down` is longer than `hold_down_max`, {}", format_duration(max));
+        let message = format!("`hold_down` must not exceed `hold_down_max` ({})", format_duration(max));
         diagnostics
-            .push(Diagnostic::error(value.span, message).with_hint("the first hold is the shortest one"));
+            .push(Diagnostic::error(value.span, message).with_hint("decrease `hold_down` or increase `hold_down_max`"));
     }
     HoldDown { initial, max }
 }

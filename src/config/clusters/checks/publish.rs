@@ -16,14 +16,14 @@ pub(super) fn parse_publish_name(
     let text = value.parse_non_empty_string(diagnostics)?;
     let name = text.split('?').next().unwrap_or_default();
     let expected = if name.is_empty() || name.contains("://") || text.contains(char::is_whitespace) {
-        "the name of a stream, without scheme, host and spaces"
+        "a stream name without a scheme, host or spaces"
     } else if text.len() > PUBLISH_BYTES_MAX {
-        "at most 400 octets long"
+        "at most 400 bytes long"
     } else {
         return Some(text.into());
     };
     diagnostics
-        .push(value.invalid_value_error(expected).with_hint("e.g. `\"probe\"` or `\"probe?key=${KEY}\"`"));
+        .push(value.invalid_value_error(expected).with_hint("for example, `\"probe\"` or `\"probe?key=${KEY}\"`"));
     None
 }
 

@@ -15,8 +15,8 @@ pub(super) fn parse_request_host(
     if !text.bytes().all(is_host_byte) {
         diagnostics.push(
             value
-                .invalid_value_error("a host name")
-                .with_hint("without scheme, path and spaces: `play.example.com`"),
+                .invalid_value_error("a hostname")
+                .with_hint("omit the scheme, path and spaces, as in `play.example.com`"),
         );
         return None;
     }
@@ -31,13 +31,13 @@ pub(super) fn parse_request_path(
 ) -> Option<String> {
     let text = value.parse_string(diagnostics)?;
     if !text.starts_with('/') {
-        let diagnostic = value.invalid_value_error("a path that begins with `/`");
+        let diagnostic = value.invalid_value_error("a path that starts with `/`");
         // For a full URL, suggest only its path: probes always go to the node's address.
         let path = text
             .split_once("://")
             .map_or(text, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
         diagnostics
-            .push(diagnostic.with_hint(format!("write `\"/{}\"`", format_value(&redact_query_string(path)))));
+            .push(diagnostic.with_hint(format!("use `\"/{}\"`", format_value(&redact_query_string(path)))));
         return None;
     }
     Some(uri::encode_target(text))
@@ -51,8 +51,8 @@ pub(super) fn parse_request_headers(
     let mut headers = Vec::new();
     for entry in value.parse_entries(diagnostics) {
         if entry.key.eq_ignore_ascii_case("host") {
-            let diagnostic = Diagnostic::error(entry.key_span, "`Host` is not one of `headers`");
-            diagnostics.push(diagnostic.with_hint("write it as `host` of the check"));
+            let diagnostic = Diagnostic::error(entry.key_span, "`Host` cannot be set in `headers`");
+            diagnostics.push(diagnostic.with_hint("use the check's `host` key instead"));
             continue;
         }
         headers.extend(parse_header(&entry, diagnostics));
@@ -68,7 +68,7 @@ pub(super) fn parse_header(
     let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if entry.key.is_empty() || !entry.key.bytes().all(is_token_byte) {
         // Do not echo the key: it may be a whole header line that includes a secret.
-        let message = "a key of `headers` is not the name of a header";
+        let message = "invalid HTTP header name";
         diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
         return None;
     }

@@ -35,7 +35,7 @@ pub(super) fn parse_secret_files(
     let (settings, allowed_keys): (Vec<&String>, _) = match kind {
         CheckKind::Http(http) | CheckKind::Https(http, _) => {
             let values = http.headers.iter().map(|(_, value)| value);
-            (values.chain([&http.path]).collect(), "`path` or a value of `headers`")
+            (values.chain([&http.path]).collect(), "`path` or a `headers` value")
         }
         CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => {
             (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
@@ -48,17 +48,17 @@ pub(super) fn parse_secret_files(
     match &key {
         Some(value) if !is_used => {
             let diagnostic =
-                Diagnostic::error(value.key_span.clone(), "the key in `key_file` is used nowhere");
-            diagnostics.push(diagnostic.with_hint(format!("write `{KEY_PLACEHOLDER}` in {allowed_keys}")));
+                Diagnostic::error(value.key_span.clone(), "`key_file` is set, but its secret is never used");
+            diagnostics.push(diagnostic.with_hint(format!("use `{KEY_PLACEHOLDER}` in {allowed_keys}")));
         }
         None if is_used && kind.publishes_stream() => table.report_missing("key_file", diagnostics),
         // Only a note: the server may expect this literal text.
         None if is_used => {
             let diagnostic = Diagnostic::note(
                 table.span().clone(),
-                format!("`{KEY_PLACEHOLDER}` is sent as it is written"),
+                format!("`{KEY_PLACEHOLDER}` is sent literally because `key_file` is not set"),
             );
-            diagnostics.push(diagnostic.with_hint("name the file of the key in `key_file`"));
+            diagnostics.push(diagnostic.with_hint("set `key_file` to the file that contains the secret"));
         }
         _ => {}
     }

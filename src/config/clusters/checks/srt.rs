@@ -15,16 +15,16 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
     if raw_streamid.is_none() && raw_publish.is_none() {
         if let Some(value) = &raw_rejected {
             let diagnostic =
-                Diagnostic::error(value.key_span.clone(), "without a `streamid` nothing is rejected");
+                Diagnostic::error(value.key_span.clone(), "`rejected` requires `streamid` or `publish`");
             diagnostics.push(
-                diagnostic.with_hint("write the `streamid` that is asked for, or leave `rejected` out"),
+                diagnostic.with_hint("set `streamid` to the stream to request, or remove `rejected`"),
             );
         }
         if let Some(value) = &passphrase {
             let diagnostic =
-                Diagnostic::error(value.key_span.clone(), "without a stream no passphrase is tried");
+                Diagnostic::error(value.key_span.clone(), "`passphrase_file` requires `publish` or `streamid`");
             diagnostics
-                .push(diagnostic.with_hint("write `publish` or `streamid`, or leave `passphrase_file` out"));
+                .push(diagnostic.with_hint("add one of them, or remove `passphrase_file`"));
         }
     }
     let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
@@ -32,8 +32,8 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
     match raw_rejected {
         None if raw_publish.is_some() || passphrase.is_some() => rejected = SrtRejectPolicy::Fail,
         Some(value) if raw_publish.is_some() && value.as_str() == Some("succeeds") => {
-            let diagnostic = Diagnostic::error(value.span, "a push that is rejected has failed");
-            diagnostics.push(diagnostic.with_hint("leave `rejected` out"));
+            let diagnostic = Diagnostic::error(value.span, "`rejected = \"succeeds\"` cannot be used with `publish`");
+            diagnostics.push(diagnostic.with_hint("remove `rejected`; a probe always fails if the server rejects its stream"));
         }
         _ => {}
     }
@@ -53,21 +53,22 @@ fn parse_stream_id(
 ) -> Option<String> {
     let text = value.parse_non_empty_string(diagnostics)?;
     if text.len() > MAX_STREAMID_LEN {
-        diagnostics.push(value.invalid_value_error("at most 512 octets long"));
+        diagnostics.push(value.invalid_value_error("at most 512 bytes long"));
         return None;
     }
     if has_publish && !text.contains(STREAM_PLACEHOLDER) {
         let diagnostic = Diagnostic::error(
             value.span.clone(),
-            "`streamid` has no place for the name of the probe's stream",
+            "`streamid` must contain the stream name placeholder when `publish` is set",
         );
-        diagnostics.push(diagnostic.with_hint(format!("write `{STREAM_PLACEHOLDER}` where the name stands")));
+        diagnostics.push(diagnostic.with_hint(format!("use `{STREAM_PLACEHOLDER}` in place of the stream name")));
     }
     if !has_publish
         && (text.contains("m=publish") || text.starts_with("publish:") || text.contains(STREAM_PLACEHOLDER))
     {
-        let message = "without `publish`, all probes ask for one stream and send nothing: a server refuses a name that is in use";
-        let hint = format!("write `publish = \"probe\"`, and `{STREAM_PLACEHOLDER}` where the name stands");
+        let message = "without `publish`, all probes request the same stream and send no data; \
+                       servers reject a stream name that is already in use";
+        let hint = format!("add `publish = \"probe\"`, and use `{STREAM_PLACEHOLDER}` in place of the stream name");
         diagnostics.push(Diagnostic::note(value.span.clone(), message).with_hint(hint));
     }
     Some(text.into())
