@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(
             store.merge_command(fake_signed_command(override_envelope("ns1", 10, &[], "drain"))),
             MergeOutcome::Ignored,
-            "it comes late, and was known"
+            "the command arrived after the one that supersedes it"
         );
         let other = Box::new(override_envelope("ns2", 11, &[("ns1", 10)], "clear"));
         let outcome = store.merge_command(fake_signed_command(override_envelope("ns3", 12, &[], "down")));

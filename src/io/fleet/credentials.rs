@@ -152,7 +152,8 @@ impl FleetCredentials {
         name: &str,
         key: &impl PublicKeyData,
     ) -> Result<Base64Bytes, CredentialsError> {
-        let no_ca_key = "the key of the fleet's authority is on another server, where `steerdns fleet init` ran: use that one";
+        let no_ca_key = "this nameserver does not have the fleet's CA key; run the command on the nameserver \
+            where `steerdns fleet init` was run";
         let authority_key = self.authority_key.as_ref().ok_or(no_ca_key)?;
         let authority_key = KeyPair::from_pkcs8_der_and_sign_algo(
             &PrivatePkcs8KeyDer::from(&*authority_key.0),
@@ -161,7 +162,7 @@ impl FleetCredentials {
         let issuer = Issuer::new(ca_params()?, authority_key.map_err(|error| error.to_string())?);
         let names = [SHARED_DNS_NAME.to_owned(), format!("{name}{SERVER_NAME_SUFFIX}")];
         let mut params =
-            CertificateParams::new(names).map_err(|_| format!("`{name}` is no name of a server"))?;
+            CertificateParams::new(names).map_err(|_| format!("invalid nameserver name `{name}`"))?;
         params.distinguished_name.push(DnType::CommonName, name);
         let [(year, month, day), (last_year, last_month, last_day)] =
             [0, CERT_VALIDITY.as_secs() / SECS_PER_DAY].map(validity_date);
@@ -296,7 +297,7 @@ impl FleetCredentials {
     /// # Errors
     /// Fails if `token` is not a join token or is incomplete.
     pub fn parse_join_token(token: &str) -> Result<FleetCredentials, CredentialsError> {
-        let invalid = || "this is no whole line of `steerdns fleet add`".to_owned();
+        let invalid = || "invalid or incomplete join token; copy the whole line from `steerdns fleet add`".to_owned();
         let token: String = token.chars().filter(|c| !c.is_whitespace()).collect();
         let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid())?;
         let credentials: FleetCredentials = serde_json::from_slice(&bytes).map_err(|_| invalid())?;
@@ -407,7 +408,7 @@ mod tests {
             |text| first.verify_signature(&second.certificate, text, &signature).map(|member| member.name);
         assert_eq!((author("drain sin"), author("drain fra")), (Some("ns2".into()), None));
         assert!(first.verify_signature(&first.certificate, "drain sin", &signature).is_none());
-        assert!(second.issue_credentials("ns3").unwrap_err().contains("another server"));
+        assert!(second.issue_credentials("ns3").unwrap_err().contains("does not have the fleet's CA key"));
 
         let outsider = FleetCredentials::create_fleet("ns2").unwrap();
         assert!(first.verify_member(&outsider.certificate).is_none());
@@ -434,7 +435,7 @@ mod tests {
     fn renewed_certificate_must_have_the_same_key() {
         let first = FleetCredentials::create_fleet("ns1").unwrap();
         let mut second = first.issue_credentials("ns2").unwrap();
-        assert_eq!(first.renew_certificate(&second.certificate), None, "it has a year");
+        assert_eq!(first.renew_certificate(&second.certificate), None, "the certificate is valid for another year");
         assert!(second.remaining_validity() > CERT_VALIDITY - Duration::from_secs(3 * SECS_PER_DAY));
         let member = first.verify_member(&second.certificate).unwrap();
         let renewed = first.issue_certificate("ns2", &member.key).unwrap();

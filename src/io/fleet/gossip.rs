@@ -185,7 +185,7 @@ async fn supervise_engine(
         let engine = match spawn_chitchat(chitchat_config(&name, generation), values, &transport).await {
             Ok(engine) => engine,
             Err(error) => {
-                tracing::error!(target: "steerdns::fleet::gossip", "gossip does not begin: {error:#}");
+                tracing::error!(target: "steerdns::fleet::gossip", "failed to start gossip: {error:#}");
                 tokio::time::sleep(RESTART_DELAY).await;
                 continue;
             }
@@ -205,12 +205,12 @@ async fn supervise_engine(
         tokio::select! {
             ended = ended => {
                 let reason = ended.err().map(|error| format!("{error:#}")).unwrap_or_default();
-                tracing::error!(target: "steerdns::fleet::gossip", "gossip ended, and begins anew: {reason}");
+                tracing::error!(target: "steerdns::fleet::gossip", "gossip stopped unexpectedly and will be restarted: {reason}");
             }
             () = wait_for_size_limit(&engine) => {
                 tracing::error!(
                     target: "steerdns::fleet::gossip",
-                    "the values of the fleet take more than {} MiB: gossip begins anew", MAX_STATE_BYTES >> 20
+                    "the fleet's gossip state exceeds {} MiB; restarting gossip", MAX_STATE_BYTES >> 20
                 );
                 engine.abort();
             }
@@ -255,7 +255,7 @@ impl LocalValues {
         if self.rejected_keys.insert(key.to_owned()) {
             tracing::error!(
                 target: "steerdns::fleet::gossip",
-                "`{key}` has {len} octets, and the fleet takes {MAX_ENTRY_LEN}: the others do not hear of it"
+                "cannot publish `{key}` to the fleet: {len} bytes exceeds the limit of {MAX_ENTRY_LEN}"
             );
         }
         false
@@ -415,7 +415,7 @@ impl Socket for ChitchatSocket {
                     self.0.skip_oversized_value(&from, &message);
                     return Ok((address, message));
                 }
-                Ok(Err(_)) | Err(_) => (self.0.disconnect)(&from, "its message is malformed"),
+                Ok(Err(_)) | Err(_) => (self.0.disconnect)(&from, "malformed gossip message"),
             }
         }
     }
@@ -486,7 +486,7 @@ mod tests {
                     }
                 }
             };
-            tokio::time::timeout(Duration::from_secs(5), heartbeat).await.expect("it is silent");
+            tokio::time::timeout(Duration::from_secs(5), heartbeat).await.expect("the heartbeat should arrive");
         }
     }
 }

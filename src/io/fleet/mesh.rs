@@ -176,9 +176,9 @@ impl FleetMesh {
         let link = lock_ignore_poison(&self.links)
             .get(to)
             .map(|link| (link.id, link.supports_rpc, link.send_queue.clone()));
-        let (link_id, supports_rpc, send_queue) = link.ok_or("this server has no connection to it")?;
+        let (link_id, supports_rpc, send_queue) = link.ok_or("not connected to the peer")?;
         if !supports_rpc {
-            return Err("it runs an earlier release".into());
+            return Err("the peer runs an older release that does not support this request".into());
         }
         let (frame, reply) = self.rpc.start_request(to, request);
         let result = timeout(RPC_TIMEOUT, async {
@@ -197,15 +197,15 @@ impl FleetMesh {
                 () = link_closed => None,
             }
         });
-        let timeout_error = |_| format!("no reply within {} s", RPC_TIMEOUT.as_secs());
-        result.await.map_err(timeout_error)?.ok_or_else(|| "the connection to it has ended".into())
+        let timeout_error = |_| format!("request timed out after {}s", RPC_TIMEOUT.as_secs());
+        result.await.map_err(timeout_error)?.ok_or_else(|| "the connection to the peer was closed".into())
     }
 
     /// Closes the connection to server `from` because it sent invalid data, and logs `reason`.
     pub fn disconnect_peer(&self, from: &str, reason: &str) {
         let Some(link) = lock_ignore_poison(&self.links).remove(from) else { return };
         let address = link.address.map_or(IpAddr::from([0, 0, 0, 0]), |address| address.ip());
-        self.log_rejection(address, &format!("{from}: {reason}"));
+        self.log_rejection(address, &format!("{reason} (nameserver {from})"));
     }
 
     /// Returns the connected servers, each with the address at which it accepts connections, if known.
@@ -223,7 +223,7 @@ impl FleetMesh {
                 Err(error) => {
                     tracing::error!(
                         target: "steerdns::fleet::mesh",
-                        "no connection of another server can be accepted: {error}"
+                        "failed to accept a fleet connection: {error}"
                     );
                     sleep(RECONNECT_BACKOFF.0).await;
                     continue;
@@ -239,7 +239,7 @@ impl FleetMesh {
                 let stream = match handshake.await {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(reason)) => return mesh.log_rejection(from.ip(), &reason),
-                    Err(_) => return mesh.log_rejection(from.ip(), "no handshake within 10 s"),
+                    Err(_) => return mesh.log_rejection(from.ip(), "TLS handshake timed out after 10s"),
                 };
                 drop(permit);
                 mesh.run_connection(TlsStream::from(stream), from, false).await;
@@ -269,7 +269,7 @@ impl FleetMesh {
                             if reason != last_error {
                                 tracing::info!(
                                     target: "steerdns::fleet::mesh",
-                                    "{address}: no connection to this server of the fleet: {reason}"
+                                    "cannot connect to fleet peer {address}: {reason}"
                                 );
                             }
                             (delay, last_error) = ((2 * delay).min(RECONNECT_BACKOFF.1), reason);
@@ -285,7 +285,7 @@ impl FleetMesh {
     /// Connects to `address` and exchanges messages until the connection closes.
     async fn connect_and_run(self: &Arc<FleetMesh>, address: &str) -> Result<(), String> {
         let handshake = timeout(HANDSHAKE_TIMEOUT, async {
-            let mut reason = "the name has no address".to_owned();
+            let mut reason = "the hostname does not resolve to any address".to_owned();
             for to in lookup_host(address).await.map_err(|error| error.to_string())? {
                 let stream = match TcpStream::connect(to).await {
                     Ok(stream) => stream,
@@ -301,9 +301,9 @@ impl FleetMesh {
             }
             Err(reason)
         });
-        let (stream, to) = handshake.await.map_err(|_| "no answer within 10 s".to_owned())??;
+        let (stream, to) = handshake.await.map_err(|_| "timed out after 10s".to_owned())??;
         let stream = TlsStream::from(stream);
-        let peer_name = self.authenticate_peer(&stream).ok_or("its certificate is not of this fleet")?;
+        let peer_name = self.authenticate_peer(&stream).ok_or("the peer's certificate is not valid for this fleet")?;
         lock_ignore_poison(&self.dialed).insert(address.to_owned(), Some(peer_name));
         self.run_connection(stream, to, true).await;
         Ok(())
@@ -330,12 +330,12 @@ impl FleetMesh {
         is_outbound: bool,
     ) {
         let Some(peer) = self.authenticate_peer(&stream) else {
-            return self.log_rejection(remote.ip(), "its certificate is not of this fleet");
+            return self.log_rejection(remote.ip(), "the peer's certificate is not valid for this fleet");
         };
         if peer == self.name {
             // Either our own address is among the peers, or a second server has our name.
             if !is_outbound {
-                self.log_rejection(remote.ip(), &format!("it has the name of this server, `{peer}`"));
+                self.log_rejection(remote.ip(), &format!("the peer has the same name as this nameserver (`{peer}`)"));
             }
             return;
         }
@@ -350,7 +350,7 @@ impl FleetMesh {
         let Ok(Some(HelloFrame { port, takes_direct: supports_push, takes_calls: supports_rpc })) =
             hello_exchange.await
         else {
-            return self.log_rejection(remote.ip(), "its first frame is malformed");
+            return self.log_rejection(remote.ip(), "missing or malformed hello frame");
         };
         let address =
             if is_outbound { Some(remote) } else { port.map(|port| SocketAddr::new(remote.ip(), port)) };
@@ -437,7 +437,7 @@ impl FleetMesh {
             last_logged.insert(log_key, now);
             tracing::warn!(
                 target: "steerdns::fleet::mesh",
-                %from, "a connection to the fleet is closed: {reason}"
+                %from, "closed a fleet connection: {reason}"
             );
         }
     }
@@ -455,7 +455,7 @@ async fn write_frame(writer: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> 
 async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Vec<u8>> {
     let length = reader.read_u32().await?;
     if length > MAX_FRAME_LEN {
-        let reason = format!("a frame of {length} octets is too large");
+        let reason = format!("frame too large ({length} bytes)");
         return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, reason));
     }
     let mut message = vec![0; length as usize];

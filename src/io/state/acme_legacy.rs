@@ -49,10 +49,10 @@ pub fn read_legacy_challenges(directory: &Path, now: SystemTime) -> Result<Vec<L
     read_json(
         directory,
         LEGACY_CHALLENGES_FILE,
-        "the records at challenge names are lost",
+        "the stored ACME challenges are lost",
         |rows: Vec<ChallengeRow>| {
             let challenges: Option<Vec<LegacyChallenge>> = rows.into_iter().map(challenge).collect();
-            challenges.ok_or_else(|| "a name or its octets are not readable".into())
+            challenges.ok_or_else(|| "invalid record name or data".into())
         },
     )
 }

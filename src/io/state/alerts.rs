@@ -79,9 +79,9 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
 /// Returns a message if the file is unusable.
 pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
     type ParsedFile = AlertsFile<StoredAlerts, Arc<Notification>>;
-    read_json(directory, ALERTS_FILE, "firing alerts are reported again", |file: ParsedFile| {
+    read_json(directory, ALERTS_FILE, "notifications for firing alerts will be sent again", |file: ParsedFile| {
         let AlertsFile { steerdns_alerts, state: mut stored, notifications, undelivered } = file;
-        check_version("alerts", steerdns_alerts)?;
+        check_version("alert state", steerdns_alerts)?;
         for (receiver, indices) in undelivered {
             let queue = indices.iter().filter_map(|index| notifications.get(*index).cloned());
             stored.waiting.entry(receiver).or_default().extend(queue);
@@ -137,11 +137,11 @@ mod tests {
         assert_eq!(read_alerts(directory.path()).unwrap(), stored);
         let path = directory.path().join(ALERTS_FILE);
         let text = fs::read_to_string(&path).unwrap();
-        assert_eq!(text.lines().count(), 1, "it is no larger than it must be");
+        assert_eq!(text.lines().count(), 1, "the JSON is compact");
         for corrupt in ["", "{}", &text[..text.len() / 2], &text.replace("_alerts\":1", "_alerts\":2")] {
             fs::write(&path, corrupt).unwrap();
             let message = read_alerts(directory.path()).unwrap_err();
-            assert!(message.ends_with("firing alerts are reported again"), "{message}");
+            assert!(message.ends_with("notifications for firing alerts will be sent again"), "{message}");
         }
     }
 
@@ -156,7 +156,7 @@ mod tests {
         write_alerts(directory.path(), &stored).unwrap();
         assert_eq!(read_alerts(directory.path()).unwrap(), stored);
         let text = fs::read_to_string(directory.path().join(ALERTS_FILE)).unwrap();
-        assert_eq!(text.matches(&*first.summary).count(), 4, "each in a summary of its own and of its alert");
+        assert_eq!(text.matches(&*first.summary).count(), 4, "once in each notification and once in its alert");
     }
 
     #[test]

@@ -66,9 +66,9 @@ pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()>
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
-    let consequence = "no commit is pinned, and none is known to roll back to";
+    let consequence = "the pin and rollback history will be recovered from the audit log if possible";
     read_json(directory, COMMITS_FILE, consequence, |file: CommitsFile| {
-        check_version("commits", file.steerdns_commits)?;
+        check_version("commit state", file.steerdns_commits)?;
         let pin = file.pin.map(|row| CommitPin {
             id: row.commit,
             operator: row.who,
@@ -95,7 +95,7 @@ pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) ->
     if last["what"] == "commit" || params["resume"] == true || is_from_peer && params["pin"].is_null() {
         return Some(None);
     }
-    // For a rollback made on this server, the outcome starts with `commit c0ffee is in force and pinned`.
+    // For a rollback made on this server, the outcome starts with `commit c0ffee`, in every release.
     let id_in_outcome = text(&last["outcome"]).split(' ').nth(1).unwrap_or_default().to_owned();
     let id = active_commit.map(str::to_owned).unwrap_or(if is_from_peer {
         text(&params["pin"])
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(
             &*recover_pin_from_audit(&log, None).unwrap().unwrap().id,
             "b0bb1e",
-            "the mirror is lost, too"
+            "the ID comes from the outcome if the mirror is also lost"
         );
         log.push(entry("rollback", json!({ "resume": true }), "branch main is followed again"));
         assert_eq!(recover_pin_from_audit(&log, None), Some(None));
@@ -174,7 +174,7 @@ mod tests {
         for corrupt in ["", "{}", &text[..text.len() / 2], &text.replace("_commits\": 1", "_commits\": 2")] {
             fs::write(directory.path().join(COMMITS_FILE), corrupt).unwrap();
             let message = read_commits(directory.path()).unwrap_err();
-            assert!(message.ends_with("none is known to roll back to"), "{message}");
+            assert!(message.ends_with("recovered from the audit log if possible"), "{message}");
         }
     }
 }

@@ -54,8 +54,8 @@ pub fn read_demand(directory: &Path, now: SystemTime) -> Result<Vec<(Arc<str>, L
     let learned = |row: DemandRow| {
         (row.cluster, LearnedDemand { demand: row.demand, age: time_since(row.learnt_unix_ms, now) })
     };
-    read_json(directory, FILE, "the load of clusters is learnt anew", |file: DemandFile| {
-        check_version("loads", file.steerdns_load)?;
+    read_json(directory, FILE, "cluster demand will be relearned", |file: DemandFile| {
+        check_version("cluster demand", file.steerdns_load)?;
         let valid = file.clusters.into_iter().filter(|row| row.demand.is_finite() && row.demand > 0.0);
         Ok(valid.map(learned).collect())
     })
@@ -76,6 +76,6 @@ mod tests {
         write_demand(directory.path(), &[("sin".into(), learned(0))], time_at(0)).unwrap();
         assert_eq!(read_demand(directory.path(), time_at(30)), Ok(vec![("sin".into(), learned(30))]));
         std::fs::write(directory.path().join(FILE), "{}").unwrap();
-        assert!(read_demand(directory.path(), time_at(0)).unwrap_err().ends_with("is learnt anew"));
+        assert!(read_demand(directory.path(), time_at(0)).unwrap_err().ends_with("will be relearned"));
     }
 }

@@ -36,7 +36,7 @@ pub fn list_key_files(state_dir: &Path) -> Result<Vec<PrivateKeyFile>, String> {
     let directory = state_dir.join(KEYS_DIR);
     let entries = match fs::read_dir(&directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?,
+        entries => entries.map_err(|error| format!("cannot read `{}`: {error}", directory.display()))?,
     };
     let file = |entry: io::Result<fs::DirEntry>| {
         let entry = entry.ok()?;
@@ -86,12 +86,12 @@ pub fn read_listed_zone_keys(
     let mut keys = Vec::new();
     for name in listed.iter().map(|file| &file.name).filter(|name| is_for_zone(name)) {
         let path = directory.join(name);
-        let key_error = |path: &Path, reason: String| format!("key `{}` {reason}", path.display());
+        let key_error = |path: &Path, reason: String| format!("key file `{}` {reason}", path.display());
         require_owner_only(&path).map_err(|reason| key_error(&path, reason))?;
         let public_path = path.with_extension("key");
         let public = read_key_file(&public_path).and_then(|text| parse_public_key_file(&text)).and_then(
             |(owner, key)| {
-                if owner == *origin { Ok(key) } else { Err(format!("is for `{owner}`")) }
+                if owner == *origin { Ok(key) } else { Err(format!("belongs to a different zone (`{owner}`)")) }
             },
         );
         let public = public.map_err(|reason| key_error(&public_path, reason + RESTORE_HINT))?;
@@ -104,8 +104,9 @@ pub fn read_listed_zone_keys(
 }
 
 /// The hint appended to errors about a corrupt key.
-const RESTORE_HINT: &str = ": restore it from a backup or another server; if it is lost for good, delete both of its files, run `steerdns key \
-                       generate`, and replace the DS record at the parent";
+const RESTORE_HINT: &str = "; restore the key from a backup or another nameserver. If the key is \
+    permanently lost, delete both of its files, run `steerdns key generate`, and replace the DS record in \
+    the parent zone";
 
 /// Reads a key file as text. The error is a phrase that follows the file's name in a message.
 fn read_key_file(path: &Path) -> Result<String, String> {
@@ -120,7 +121,7 @@ fn require_owner_only(path: &Path) -> Result<(), String> {
         let metadata = fs::metadata(path).map_err(|error| format!("cannot be read: {error}"))?;
         let mode = metadata.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
-            return Err(format!("can be read by others (mode {mode:o}): `chmod 600` it"));
+            return Err(format!("is accessible to other users (mode {mode:o}); run `chmod 600` on it"));
         }
     }
     Ok(())
@@ -194,7 +195,7 @@ fn mtime_ms(path: &Path) -> Option<u64> {
 /// # Errors
 /// Returns a short reason if the key is invalid or cannot be written.
 pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<bool, String> {
-    let (origin, key, _) = bundle.parse()?;
+    let (origin, key, _) = bundle.parse().map_err(|reason| format!("the key file {reason}"))?;
     // Derive the path from the key itself, because the sender's name could point outside the directory.
     let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
     if mtime_ms(&path).is_some_and(|local_ms| local_ms >= bundle.changed_ms) {
@@ -212,7 +213,7 @@ pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result
 pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle) -> Result<(), String> {
     let (origin, key, _) = bundle.parse()?;
     if file_stem(&origin, key.public_key()) != corrupt_name {
-        return Err("is another one".into());
+        return Err("the copy is a different key".into());
     }
     for extension in ["key", "private"] {
         let path = state_dir.join(KEYS_DIR).join(format!("{corrupt_name}.{extension}"));
@@ -287,12 +288,12 @@ mod tests {
             use std::os::unix::fs::PermissionsExt;
             fs::set_permissions(&private, fs::Permissions::from_mode(0o640)).unwrap();
             assert!(
-                read_zone_keys(state_dir, &origin).unwrap_err().contains("can be read by others (mode 640)")
+                read_zone_keys(state_dir, &origin).unwrap_err().contains("is accessible to other users (mode 640)")
             );
             fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
         }
         fs::write(&private, "Algorithm: 13").unwrap();
-        assert!(read_zone_keys(state_dir, &origin).unwrap_err().contains("has no `PrivateKey`: restore it"));
+        assert!(read_zone_keys(state_dir, &origin).unwrap_err().contains("has no `PrivateKey`; restore the key"));
         let [corrupt, intact] =
             [state_dir, other.path()].map(|state_dir| read_key_bundles(state_dir).remove(0));
         assert!(!corrupt.is_valid() && intact.is_valid());

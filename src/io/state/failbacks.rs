@@ -51,7 +51,7 @@ pub fn write_failbacks(directory: &Path, stored: &[StoredFailback], now: SystemT
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_failbacks(directory: &Path, now: SystemTime) -> Result<Vec<StoredFailback>, String> {
-    let consequence = "clients return to all clusters that are up, also to those that failed";
+    let consequence = "clients will return to all healthy clusters, even those awaiting manual failback";
     let rows: Vec<FailbackRow> = read_json(directory, FAILBACKS_FILE, consequence, Ok)?;
     let stored = rows.into_iter().filter_map(|row| {
         let family = IpFamily::from_label(&row.family)?;
@@ -87,6 +87,6 @@ mod tests {
         write_failbacks(directory.path(), &all(5), time_at(0)).unwrap();
         assert_eq!(read_failbacks(directory.path(), time_at(60)), Ok(all(65)));
         fs::write(directory.path().join(FAILBACKS_FILE), "{").unwrap();
-        assert!(read_failbacks(directory.path(), time_at(0)).unwrap_err().contains("clients return"));
+        assert!(read_failbacks(directory.path(), time_at(0)).unwrap_err().contains("clients will return"));
     }
 }

@@ -44,7 +44,7 @@ pub struct StoredFleetState {
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
-    read_json(directory, FLEET_STATE_FILE, "silent servers of the fleet are unknown until heard", Ok)
+    read_json(directory, FLEET_STATE_FILE, "fleet members will not be listed until they are reachable again", Ok)
 }
 
 /// Saves what this fleet server needs in its next run: the other servers, and the keys and highest timestamp
@@ -60,7 +60,7 @@ pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Resu
 /// Returns a message if the file is unusable.
 pub fn read_credentials(directory: &Path) -> Result<Option<String>, String> {
     let path = directory.join(CREDENTIALS_FILE);
-    read_text(&path).map_err(|reason| format!("{}: {reason}", path.display()))
+    read_text(&path).map_err(|reason| format!("cannot read {}: {reason}", path.display()))
 }
 
 /// Saves this server's certificates and private keys for the fleet (the group of cooperating servers), given
@@ -75,7 +75,7 @@ pub fn write_credentials(directory: &Path, credentials: &str) -> io::Result<()> 
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_fleet_commands(directory: &Path) -> Result<Vec<String>, String> {
-    read_json(directory, FLEET_COMMANDS_FILE, "the other servers of the fleet still know them", Ok)
+    read_json(directory, FLEET_COMMANDS_FILE, "commands will be resynced from the fleet", Ok)
 }
 
 /// Saves the operator commands that apply to all servers of the fleet, such as overrides and pinned commits,

@@ -125,11 +125,11 @@ pub fn read_history_page(
     max_bytes: usize,
 ) -> Result<HistoryPage, String> {
     let read_error = |path: &Path, reason: &dyn std::fmt::Display| {
-        format!("`{}` cannot be read: {reason}", path.display())
+        format!("cannot read `{}`: {reason}", path.display())
     };
     let segments = list_segments(directory).map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            read_error(directory, &"use sudo, or be the user that the server runs as")
+            read_error(directory, &"permission denied; use sudo or run as the server's user")
         }
         _ => read_error(directory, &error),
     })?;

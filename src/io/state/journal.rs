@@ -83,7 +83,7 @@ pub struct StoredJournal {
 pub fn read_journal(directory: &Path) -> StoredJournal {
     let (path, mut stored) = (directory.join(JOURNAL_FILE), StoredJournal::default());
     if let Err(reason) = replay_file(&path, &mut stored) {
-        stored.corruption = Some(format!("{}: {reason}", path.display()));
+        stored.corruption = Some(format!("error reading {}: {reason}", path.display()));
     }
     stored
 }
@@ -121,7 +121,7 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
             (line_number == 1).then(|| serde_json::from_slice::<JournalHeader>(&line).ok()).flatten()
         {
             if ![LEGACY_VERSION, JOURNAL_VERSION].contains(&header.version) {
-                return Err(format!("records of version {}, not {JOURNAL_VERSION}", header.version));
+                return Err(format!("unsupported journal format version {} (expected {JOURNAL_VERSION})", header.version));
             }
             (replay.version, replay.legacy_head) = (Some(header.version), header.before);
             stored.is_legacy = header.version == LEGACY_VERSION;
@@ -136,8 +136,8 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
     replay.finish(stored, &corrupt_lines);
     match corrupt_lines[..] {
         [] => outcome,
-        [only] => Err(format!("line {only} is damaged")),
-        [first, ..] => Err(format!("{} lines are damaged, the first is line {first}", corrupt_lines.len())),
+        [only] => Err(format!("line {only} is corrupt")),
+        [first, ..] => Err(format!("{} lines are corrupt, starting at line {first}", corrupt_lines.len())),
     }
 }
 
@@ -290,7 +290,7 @@ pub fn back_up_legacy_journal(directory: &Path) -> io::Result<&'static str> {
 /// Reads the saved upper bound for the dynamic record journal's change counter, on which SOA serials are
 /// based. Returns `None` if this directory has never had a journal or the file is unusable.
 pub fn read_head_limit(directory: &Path) -> Option<u64> {
-    read_json(directory, HEAD_LIMIT_FILE, "it is written again", |limit| Ok(Some(limit))).ok()?
+    read_json(directory, HEAD_LIMIT_FILE, "the file will be recreated", |limit| Ok(Some(limit))).ok()?
 }
 
 /// Saves an upper bound for the dynamic record journal's change counter, on which SOA serials are based, for

@@ -111,7 +111,7 @@ fn read_json<Raw: DeserializeOwned, Output: Default>(
     let result = read_text(&path).and_then(|text| text.map(|text| convert(parse(text)?)).transpose());
     result
         .map(Option::unwrap_or_default)
-        .map_err(|reason| format!("{}: {reason}; {consequence}", path.display()))
+        .map_err(|reason| format!("cannot load {}: {reason}; {consequence}", path.display()))
 }
 
 /// Atomically replaces the state file `name` with indented JSON.
@@ -125,7 +125,7 @@ fn check_version(content_name: &str, version: u32) -> Result<(), String> {
     if version == FORMAT_VERSION {
         Ok(())
     } else {
-        Err(format!("{content_name} of version {version}, not {FORMAT_VERSION}"))
+        Err(format!("unsupported {content_name} format version {version} (expected {FORMAT_VERSION})"))
     }
 }
 
@@ -135,7 +135,7 @@ fn check_version(content_name: &str, version: u32) -> Result<(), String> {
 /// Returns a short reason if the file cannot be read.
 fn read_text(path: &Path) -> Result<Option<String>, String> {
     let text = read_bytes(path)?.map(String::from_utf8).transpose();
-    text.map_err(|_| "not UTF-8 text".into())
+    text.map_err(|_| "not valid UTF-8".into())
 }
 
 /// Reads a state file. Returns `None` if it does not exist. An oversized file, which a corrupt file system
@@ -296,9 +296,9 @@ mod tests {
         write_cookie_secret(&state_dir, &[7; COOKIE_SECRET_LEN]).unwrap();
         assert_eq!(read_cookie_secret(&state_dir), Some([7; COOKIE_SECRET_LEN]));
         fs::write(state_dir.join(COOKIE_SECRET_FILE), [1; 3]).unwrap();
-        assert_eq!(read_cookie_secret(&state_dir), None, "one that is cut off is none");
+        assert_eq!(read_cookie_secret(&state_dir), None, "a truncated secret is ignored");
         fs::write(state_dir.join(SERIALS_FILE), "[").unwrap();
-        assert!(read_serials(&state_dir).unwrap_err().ends_with("serials begin anew"));
+        assert!(read_serials(&state_dir).unwrap_err().ends_with("SOA serials will be reset"));
         let files: Vec<_> = fs::read_dir(&state_dir).unwrap().map(|entry| entry.unwrap()).collect();
         #[cfg(unix)]
         for file in files {

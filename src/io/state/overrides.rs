@@ -102,7 +102,7 @@ pub fn read_overrides(
 ) -> (Vec<OverrideEntry>, Vec<String>) {
     let path = directory.join(OVERRIDES_FILE);
     let (mut overrides, mut errors) = (Vec::new(), Vec::new());
-    let consequence = "all overrides given at run time are lost";
+    let consequence = "all runtime overrides are lost";
     let rows: Vec<Value> = read_json(directory, OVERRIDES_FILE, consequence, Ok).unwrap_or_else(|error| {
         errors.push(error);
         Vec::new()
@@ -110,7 +110,7 @@ pub fn read_overrides(
     for row in rows {
         match parse_override(row, now, instant) {
             Ok(stored) => overrides.push(stored),
-            Err(reason) => errors.push(format!("{}: an override is lost: {reason}", path.display())),
+            Err(reason) => errors.push(format!("discarded an invalid override in {}: {reason}", path.display())),
         }
     }
     if !errors.is_empty() {
@@ -218,7 +218,7 @@ mod tests {
         fs::write(directory.path().join(OVERRIDES_FILE), "[").unwrap();
         let (stored, problems) = read_overrides(directory.path(), time_at(0), start);
         assert!(
-            stored.is_empty() && problems[0].ends_with("all overrides given at run time are lost"),
+            stored.is_empty() && problems[0].ends_with("all runtime overrides are lost"),
             "{problems:?}"
         );
     }

@@ -30,6 +30,6 @@ pub fn write_parent_ds(directory: &Path, zones: &ParentDsExpiry) -> io::Result<(
 /// Returns a message if the file is unusable.
 pub fn read_parent_ds(directory: &Path) -> Result<ParentDsExpiry, String> {
     let zones: BTreeMap<String, Option<u64>> =
-        read_json(directory, PARENT_DS_FILE, "the parents of signed zones are asked anew", Ok)?;
+        read_json(directory, PARENT_DS_FILE, "parent zones will be queried again for DS records", Ok)?;
     Ok(zones.into_iter().filter_map(|(name, until)| Some((Name::parse(&name, None).ok()?, until))).collect())
 }

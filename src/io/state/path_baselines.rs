@@ -47,8 +47,8 @@ pub fn write_path_baselines(directory: &Path, stored: &[StoredBaseline], now: Sy
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_path_baselines(directory: &Path, now: SystemTime) -> Result<Vec<StoredBaseline>, String> {
-    read_json(directory, FILE, "the usual latency and loss are measured anew", |file: PathBaselinesFile| {
-        check_version("ways", file.steerdns_ways)?;
+    read_json(directory, FILE, "latency and loss baselines will be relearned", |file: PathBaselinesFile| {
+        check_version("path baseline", file.steerdns_ways)?;
         Ok(file.ways.into_iter().filter_map(|row| row.into_baseline(now)).collect())
     })
 }
@@ -141,7 +141,7 @@ mod tests {
         for corrupt in ["", "{}", &text[..text.len() / 2], &text.replace("_ways\": 1", "_ways\": 2")] {
             fs::write(&path, corrupt).unwrap();
             let message = read_path_baselines(directory.path(), time_at(0)).unwrap_err();
-            assert!(message.ends_with("the usual latency and loss are measured anew"), "{message}");
+            assert!(message.ends_with("latency and loss baselines will be relearned"), "{message}");
         }
         for invalid in ["\"usual_ms\": -1", "\"usual_ms\": 1e39", "\"usual_loss\": 2", "\"medians\": 0"] {
             let key = invalid.split(':').next().unwrap();

@@ -35,27 +35,28 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
     (
         SERIALS_FILE,
         |state_dir, _| read_serials(state_dir).map(drop),
-        Some("serials begin anew; transfer zones again at secondaries that have a higher one"),
+        Some("SOA serials were reset; force a zone transfer on any secondary that has a higher serial"),
     ),
     (
         ALERTS_FILE,
         |state_dir, _| read_alerts(state_dir).map(drop),
-        Some("alerts that still stand are sent again, and the ends of others may be missing"),
+        Some("notifications for firing alerts will be sent again, and some resolved notifications may be lost"),
     ),
     (
         COMMITS_FILE,
         |state_dir, _| read_commits(state_dir).map(drop),
-        Some("`steerdns status` shows whether the commit of a rollback is still pinned"),
+        Some("run `steerdns status` to check whether a rollback's commit is still pinned"),
     ),
     (
         FAILBACKS_FILE,
         |state_dir, now| read_failbacks(state_dir, now).map(drop),
-        Some("viewers return to clusters that failed; `steerdns down CLUSTER` keeps them away"),
+        Some("clients will return to clusters that were awaiting manual failback; to prevent this, run \
+             `steerdns down CLUSTER`"),
     ),
     (
         LEGACY_CHALLENGES_FILE,
         |state_dir, now| read_legacy_challenges(state_dir, now).map(drop),
-        Some("the records at challenge names are lost; run ACME clients that wait for them again"),
+        Some("the stored ACME challenges are lost; rerun any ACME clients that are waiting for them"),
     ),
     (parent_ds::PARENT_DS_FILE, |state_dir, _| read_parent_ds(state_dir).map(drop), None),
     (demand::FILE, |state_dir, now| demand::read_demand(state_dir, now).map(drop), None),
@@ -70,7 +71,7 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
         COOKIE_SECRET_FILE,
         |state_dir, _| match read_cookie_secret(state_dir) {
             None if state_dir.join(COOKIE_SECRET_FILE).exists() => Err(format!(
-                "{}: not {COOKIE_SECRET_LEN} octets",
+                "cannot load {}: unreadable or not {COOKIE_SECRET_LEN} bytes long",
                 state_dir.join(COOKIE_SECRET_FILE).display()
             )),
             _ => Ok(()),
@@ -91,7 +92,7 @@ pub fn quarantine_corrupt_files(state_dir: &Path, now: SystemTime) -> Vec<Corrup
             let _ = fs::remove_file(path);
         }
         let (Ok(outcome) | Err(outcome)) = preserved;
-        let impact = impact.map(|impact| format!("{file} was damaged when this server started: {impact}"));
+        let impact = impact.map(|impact| format!("{file} was corrupt at startup: {impact}"));
         Some(CorruptStateFile { file, reason: format!("{error}; {outcome}"), impact })
     });
     corrupt.collect()
@@ -107,9 +108,9 @@ pub fn preserve_corrupt_file(path: &Path) -> Result<String, String> {
     let quarantine_path = path.with_file_name(format!("{name}.unusable"));
     let _ = fs::remove_file(&quarantine_path);
     match fs::hard_link(path, &quarantine_path) {
-        Ok(()) => Ok(format!("the damaged file is kept as {}", quarantine_path.display())),
+        Ok(()) => Ok(format!("saved the corrupt file as {}", quarantine_path.display())),
         Err(error) => {
-            Err(format!("the damaged file cannot be kept as {}: {error}", quarantine_path.display()))
+            Err(format!("cannot save the corrupt file as {}: {error}", quarantine_path.display()))
         }
     }
 }
@@ -123,7 +124,7 @@ mod tests {
     fn corrupt_files_are_quarantined_and_reported_and_valid_files_remain() {
         let directory = tempfile::tempdir().unwrap();
         let (state_dir, now) = (directory.path(), SystemTime::UNIX_EPOCH);
-        assert_eq!(quarantine_corrupt_files(state_dir, now), [], "a new state directory is not damaged");
+        assert_eq!(quarantine_corrupt_files(state_dir, now), [], "a new state directory is not corrupt");
         write_commits(state_dir, &StoredCommits::default()).unwrap();
         let others = || CHECKED_FILES.iter().map(|(file, ..)| *file).filter(|file| *file != COMMITS_FILE);
         for garbage in ["", "{ \"a\": [1, ", "[[1], 2]", "\"x\"", "\0\0\0\0"] {

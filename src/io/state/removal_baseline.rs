@@ -62,9 +62,9 @@ pub fn read_removal_baseline(directory: &Path) -> Result<Option<StoredRemovalBas
     read_json(
         directory,
         REMOVAL_BASELINE_FILE,
-        "what new files take away goes unsaid once",
+        "destructive changes cannot be detected for this configuration load",
         |file: RemovalBaselineFile| {
-            check_version("offer", file.steerdns_offer)?;
+            check_version("removal baseline", file.steerdns_offer)?;
             let reduced_since = file.less_since_unix_ms.map(Duration::from_millis);
             Ok(Some(StoredRemovalBaseline {
                 baseline: file.offer,

@@ -34,7 +34,7 @@ pub fn write_serials(directory: &Path, checkpoints: &HashMap<Name, ZoneCheckpoin
 /// Returns a message if the file is unusable.
 pub fn read_serials(directory: &Path) -> Result<HashMap<Name, ZoneCheckpoint>, String> {
     let rows: BTreeMap<String, Vec<Option<u64>>> =
-        read_json(directory, SERIALS_FILE, "serials begin anew", Ok)?;
+        read_json(directory, SERIALS_FILE, "SOA serials will be reset", Ok)?;
     let parse_row = |(zone, row): (String, Vec<Option<u64>>)| {
         let column = |index: usize| row.get(index).copied().flatten();
         let serial = |value: Option<u64>| value.and_then(|serial| u32::try_from(serial).ok());

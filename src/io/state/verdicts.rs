@@ -32,7 +32,7 @@ pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerd
     let result = read_text(&path).and_then(|text| text.map(|text| parse_verdicts(&text, now)).transpose());
     result.map(Option::unwrap_or_default).map_err(|message| {
         let path = path.display();
-        format!("verdicts of an earlier life are not known: {path}: {message}; all verdicts begin as unknown")
+        format!("cannot load {path}: {message}; the health status of all nodes starts as unknown")
     })
 }
 
@@ -98,8 +98,8 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
 /// error is a one-line message.
 fn parse_verdicts(text: &str, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
     let file: VerdictsFile =
-        serde_json::from_str(text).map_err(|error| format!("not a state file of steerdns: {error}"))?;
-    check_version("state", file.steerdns_state)?;
+        serde_json::from_str(text).map_err(|error| format!("not a valid steerdns state file: {error}"))?;
+    check_version("health status", file.steerdns_state)?;
     let stored = file.verdicts.into_iter().map(|row| StoredVerdict {
         key: row.target.to_key(),
         probe_addr: row.target.probe,
@@ -182,10 +182,10 @@ mod tests {
                 .unwrap();
         for corrupt in ["", "{}", "[1,2]", "\0\0\0\0", &json[..json.len() / 2]] {
             let message = parse_verdicts(corrupt, time_at(0)).unwrap_err();
-            assert!(message.starts_with("not a state file of steerdns: "), "{message}");
+            assert!(message.starts_with("not a valid steerdns state file: "), "{message}");
         }
         let newer = json.replace("\"steerdns_state\": 1", "\"steerdns_state\": 2");
-        assert_eq!(parse_verdicts(&newer, time_at(0)).unwrap_err(), "state of version 2, not 1");
+        assert_eq!(parse_verdicts(&newer, time_at(0)).unwrap_err(), "unsupported health status format version 2 (expected 1)");
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join(VERDICTS_FILE), [0xFF; 10]).unwrap();
         assert!(read_verdicts(directory.path(), time_at(0)).is_err());

@@ -121,7 +121,7 @@ pub(super) fn write_archive(
     if total_bytes > MAX_TOTAL_BYTES || manifest_json.len() as u64 > MAX_MANIFEST_BYTES {
         // `verify_archive` would reject the archive.
         let message =
-            format!("{} files with {} MiB are more than a backup holds", files.len(), total_bytes >> 20);
+            format!("{} files totaling {} MiB exceed the backup size limit", files.len(), total_bytes >> 20);
         return Err(io::Error::other(message));
     }
     let mut builder = Builder::new(writer);
@@ -161,7 +161,7 @@ impl BackupArchive {
     /// Opens an archive and verifies all of it, without keeping file contents in memory.
     ///
     /// # Errors
-    /// The file is not a backup, or is corrupt. The message continues a sentence about the archive.
+    /// The file is not a backup, or is corrupt. The message does not include the path.
     pub(super) fn open(path: &Path) -> Result<BackupArchive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
         let (manifest, files) = verify_archive(&file)?;
@@ -180,7 +180,7 @@ impl BackupArchive {
         self.file.read_exact_at(&mut bytes, self.files[index].1)?;
         // Verify again, because the archive may have changed since `open`.
         let is_intact = sha256_hex(&bytes) == manifest_entry.sha256;
-        is_intact.then_some(bytes).ok_or_else(|| io::Error::other("the archive changed while it was read"))
+        is_intact.then_some(bytes).ok_or_else(|| io::Error::other("the archive changed while it was being read"))
     }
 }
 
@@ -192,8 +192,8 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     let mut archive = tar::Archive::new(file);
     // In raw mode, format extensions appear as entries and are rejected.
     let mut entries = archive.entries().map_err(|error| error.to_string())?.raw(true);
-    let not_a_backup = || "it is no backup of steerdns".to_owned();
-    let corrupt = |error: io::Error| format!("it is damaged: {error}");
+    let not_a_backup = || "not a steerdns backup".to_owned();
+    let corrupt = |error: io::Error| format!("corrupt archive ({error})");
     let mut first = entries.next().ok_or_else(not_a_backup)?.map_err(|_| not_a_backup())?;
     if &*first.path_bytes() != MANIFEST_FILE.as_bytes() || first.size() > MAX_MANIFEST_BYTES {
         return Err(not_a_backup());
@@ -205,16 +205,16 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     let is_checksum = &*second.path_bytes() == CHECKSUM_FILE.as_bytes();
     second.take(MAX_MANIFEST_BYTES).read_to_string(&mut checksum).map_err(corrupt)?;
     if !is_checksum || checksum != checksum_line(&manifest_json) {
-        return Err("it is damaged: its manifest is not what its sum says".into());
+        return Err("corrupt archive (manifest checksum mismatch)".into());
     }
     let manifest: serde_json::Value = serde_json::from_slice(&manifest_json).map_err(|_| not_a_backup())?;
     match manifest["steerdns_backup"].as_u64() {
         Some(version) if version == u64::from(FORMAT_VERSION) => {}
-        Some(version) => return Err(format!("it is a backup of version {version}, not {FORMAT_VERSION}")),
+        Some(version) => return Err(format!("unsupported backup format version {version} (expected {FORMAT_VERSION})")),
         None => return Err(not_a_backup()),
     }
     let manifest: BackupManifest =
-        serde_json::from_value(manifest).map_err(|error| format!("it is damaged: {error}"))?;
+        serde_json::from_value(manifest).map_err(|error| format!("corrupt archive (invalid manifest: {error})"))?;
     let mut files = Vec::new();
     let mut total_bytes = 0;
     for (manifest_entry, index) in manifest.files.iter().zip(0..) {
@@ -222,12 +222,12 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
         let entry_name =
             manifest_entry.entry.as_ref().map_or_else(|| name.clone(), |_| placeholder_name(index));
         let entry_path =
-            EntryPath::parse(name).ok_or_else(|| format!("it holds {name:?}, which no backup does"))?;
+            EntryPath::parse(name).ok_or_else(|| format!("the archive contains an invalid path, {name:?}"))?;
         let mut entry =
-            entries.next().ok_or_else(|| format!("it is damaged: `{name}` is missing"))?.map_err(corrupt)?;
+            entries.next().ok_or_else(|| format!("corrupt archive (`{name}` is missing)"))?.map_err(corrupt)?;
         total_bytes = manifest_entry.size_bytes.saturating_add(total_bytes);
         if manifest_entry.size_bytes > MAX_FILE_BYTES || total_bytes > MAX_TOTAL_BYTES {
-            return Err(format!("`{name}` makes it larger than any backup is"));
+            return Err(format!("the archive exceeds the backup size limit at `{name}`"));
         }
         let matches_manifest = entry.header().entry_type() == EntryType::Regular
             && *entry.path_bytes() == *entry_name.as_bytes()
@@ -236,17 +236,17 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
             || hash_stream(&mut entry).map_err(corrupt)?
                 != (manifest_entry.size_bytes, manifest_entry.sha256.clone())
         {
-            return Err(format!("it is damaged: `{name}` is not what the manifest says"));
+            return Err(format!("corrupt archive (`{name}` does not match the manifest)"));
         }
         files.push((entry_path, entry.raw_file_position()));
     }
     if entries.next().is_some() {
-        return Err("it is damaged: it holds more than the manifest says".into());
+        return Err("corrupt archive (contains files that are not in the manifest)".into());
     }
     let mut entry_paths: Vec<&EntryPath> = files.iter().map(|(entry_path, _)| entry_path).collect();
     entry_paths.sort_unstable();
     if entry_paths.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err("it is damaged: it holds a file twice".into());
+        return Err("corrupt archive (contains a duplicate file)".into());
     }
     Ok((manifest, files))
 }

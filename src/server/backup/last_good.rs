@@ -52,7 +52,7 @@ pub(crate) fn save_last_good(
     let mut collector = FileCollector { dirs: ServerDirs::new(&config, server), files: BTreeMap::new() };
     let is_archived = |path: &Path| !is_geoip_database(server, path) && !is_in_repository(server, path);
     let ensure_unchanged = || match seen.rescan().changed_paths(seen).find(|path| is_archived(path)) {
-        Some(changed) => Err(format!("`{}` changed since it was loaded", changed.display())),
+        Some(changed) => Err(format!("`{}` has changed since it was loaded", changed.display())),
         None => Ok(()),
     };
     // Check before reading, so that a retry does not read everything for nothing. Check again afterward,
@@ -62,11 +62,11 @@ pub(crate) fn save_last_good(
     let unusable = unusable.iter().map(|fault| Path::new(&*fault.file));
     let mut unusable = unusable.filter(|path| is_archived(path)).peekable();
     if unusable.peek().is_some() {
-        let previous = open_last_good(&path, &config)?.ok_or("what they held before is gone")?;
+        let previous = open_last_good(&path, &config)?.ok_or("the last known good versions of the unusable files are not available")?;
         for path in unusable {
             let bytes = previous
                 .read_file(path)
-                .ok_or_else(|| format!("what `{}` held before is gone", path.display()))?;
+                .ok_or_else(|| format!("the last known good version of `{}` is not available", path.display()))?;
             collector.add_content(path, bytes)?;
         }
     }
@@ -75,7 +75,7 @@ pub(crate) fn save_last_good(
     }
     ensure_unchanged()?;
     write_backup(collector, commit, Some(&path))
-        .map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
+        .map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
     // If the state directory has moved, the next start must not find the archive in the old one.
     let stale = candidate_state_dirs(&config, String::new()).map(|state| state.join(LAST_GOOD_FILE));
     for stale in stale.iter().filter(|stale| normalize_path(stale) != normalize_path(&path)) {
@@ -140,8 +140,8 @@ pub(crate) fn search_hint(config: &Path) -> Option<String> {
     let [_, default_dir, packaged] = candidate_state_dirs(config, String::new());
     let (default_dir, packaged) = (default_dir.display(), packaged.display());
     Some(format!(
-        "the last good files were searched in `{default_dir}` and `{packaged}`: if the state directory is another one, restore the line `state = …` of \
-         steerdns.toml"
+        "no last known good configuration found in `{default_dir}` or `{packaged}`; if you use a different \
+         state directory, restore the `state = …` line in steerdns.toml"
     ))
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, St
         candidate_state_dirs(config, read_config_lossy(config)).map(|state| state.join(LAST_GOOD_FILE))
     {
         let found = open_last_good(&path, config);
-        let found = found.map_err(|reason| format!("`{}` cannot be used: {reason}", path.display()))?;
+        let found = found.map_err(|reason| format!("cannot use `{}`: {reason}", path.display()))?;
         if found.is_some() {
             return Ok(found);
         }
@@ -173,7 +173,7 @@ fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, 
     // The archived files specify commands to run and the user to run them as, so trust only an archive owned
     // by root or by us.
     if ![Uid::from_raw(0), Uid::effective()].contains(&archive.owner_uid()?) {
-        return Err("it belongs to another user than the one who starts this".into());
+        return Err("the archive must be owned by root or the current user".into());
     }
     if Path::new(&archive.manifest.config) != normalize_path(config) {
         return Ok(None);
@@ -182,7 +182,7 @@ fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, 
     let roots = ServerDirs::new(config, &server);
     let paths =
         archive.files.iter().map(|(entry_path, _)| roots.local_path(entry_path)).collect::<Option<_>>();
-    Ok(Some(LastGoodConfig { paths: paths.ok_or("it holds files of a repository")?, archive, server }))
+    Ok(Some(LastGoodConfig { paths: paths.ok_or("the archive unexpectedly contains Git repository files")?, archive, server }))
 }
 
 /// Calls `read` with a loader that substitutes the last good versions of the GeoIP databases, geofeeds and

@@ -68,7 +68,7 @@ pub fn plan_restore(backup: &Path, config: &Path, allowed_dirs: &[PathBuf]) -> R
         let server = load_and_validate(&archive, &paths, &roots, server.working_copy.as_deref())?;
         Ok(RestorePlan { state_dir: roots.state_dir, archive, paths, server, commit, is_certificate_outside })
     };
-    try_plan().map_err(|reason: String| format!("`{}` cannot be restored: {reason}", backup.display()))
+    try_plan().map_err(|reason: String| format!("cannot restore `{}`: {reason}", backup.display()))
 }
 
 /// Parses the archive's steerdns.toml as if it were at `config`. Also returns the git mirror and commit ID of
@@ -79,8 +79,8 @@ pub(super) fn read_server_config(
 ) -> Result<(ServerConfig, Option<(GitMirror, String)>), String> {
     let index = archive.files.iter().position(|(entry_path, _)| *entry_path == EntryPath::Config);
     let text =
-        archive.read_file(index.ok_or("it has no steerdns.toml")?).map_err(|error| error.to_string())?;
-    let text = String::from_utf8(text).map_err(|_| "its steerdns.toml is not UTF-8 text")?;
+        archive.read_file(index.ok_or("the archive does not contain steerdns.toml")?).map_err(|error| error.to_string())?;
+    let text = String::from_utf8(text).map_err(|_| "the archived steerdns.toml is not valid UTF-8")?;
     let source = SourceFile { path: config.to_string_lossy().into(), text };
     // Errors in this file are reported later, with those of the other files.
     let mut server = server::parse_server_config(&Arc::new(source), &mut Vec::new());
@@ -117,7 +117,7 @@ fn resolve_destinations(
     for (entry_path, _) in &archive.files {
         let path = roots
             .local_path(entry_path)
-            .ok_or_else(|| format!("`{entry_path}` is of no repository that it names"))?;
+            .ok_or_else(|| format!("`{entry_path}` belongs to a Git repository that is not configured in steerdns.toml"))?;
         // A working copy may contain hidden files, because it has its own directory.
         let allow_hidden = matches!(entry_path, EntryPath::Config | EntryPath::WorkingCopy(..));
         let is_permitted = |relative: &Path| allow_hidden || !is_hidden(relative);
@@ -128,13 +128,13 @@ fn resolve_destinations(
         } else if !is_allowed {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             return Err(format!(
-                "`{path}` is of another directory, or hidden; if that is right, add `--into {directory}`"
+                "`{path}` is hidden or outside the allowed directories; to allow it, add `--into {directory}`"
             ));
         }
         paths.push(path);
     }
     if paths.iter().collect::<BTreeSet<_>>().len() < paths.len() {
-        return Err("two of its files come to the same place".into());
+        return Err("two files in the archive have the same destination".into());
     }
     Ok((paths, is_certificate_outside))
 }
@@ -168,12 +168,12 @@ fn load_and_validate(
             true => String::new(),
             false => {
                 format!(
-                    "it was `{}`: does it name files from the root on?",
+                    "the configuration was backed up from `{}`; check it for absolute paths",
                     format_value(&original_path.to_string_lossy())
                 )
             }
         };
-        format!("no server could start with it:\n{diagnostics}{hint}")
+        format!("the archived configuration is invalid:\n{diagnostics}{hint}")
     })?;
     let databases = server.geoip.databases.iter().map(|path| normalize_path(&path.value));
     let referenced: BTreeSet<PathBuf> =
@@ -191,7 +191,8 @@ fn load_and_validate(
     });
     match unreferenced {
         Some((entry_path, _)) => Err(format!(
-            "it holds `{entry_path}`, which its steerdns.toml does not lead to, and no server keeps"
+            "unexpected file `{entry_path}` in the archive (not a state file and not referenced by the \
+             configuration)"
         )),
         None => Ok(server),
     }
@@ -250,15 +251,15 @@ impl RestorePlan {
     /// Nothing has changed, unless the message says otherwise.
     pub fn execute(&self, replace: bool, audit_entry: &Value) -> Result<(), String> {
         if control::is_server_reachable(&self.state_dir) {
-            return Err(format!("a server runs with `state = {:?}`: stop it first", self.state_dir));
+            return Err(format!("a server is running with `state = {:?}`; stop it first", self.state_dir));
         }
         if let Some(link) = self.find_symlinked_dir() {
             let link = link.display();
-            return Err(format!("`{link}` is a link, which may lead to files of others: remove it first"));
+            return Err(format!("`{link}` is a symlink and could point to another user's files; remove it first"));
         }
         let conflicts = self
             .find_conflicts(replace)
-            .map_err(|error| format!("existing files cannot be listed: {error}"))?;
+            .map_err(|error| format!("cannot list existing files: {error}"))?;
         if let (Some(first), false) = (conflicts.first(), replace) {
             let more = if conflicts.len() > 1 {
                 format!(" (and {} more)", conflicts.len() - 1)
@@ -267,7 +268,8 @@ impl RestorePlan {
             };
             let first = first.display();
             return Err(format!(
-                "`{first}` exists already{more}; `--replace` renames existing files to `*{DISPLACED_SUFFIX}`"
+                "`{first}` already exists{more}; use `--replace` to rename existing files to \
+                 `*{DISPLACED_SUFFIX}` and continue"
             ));
         }
         let mut created = CreatedPaths::default();
@@ -293,7 +295,8 @@ impl RestorePlan {
         };
         move_into_place().map_err(|error| {
             format!(
-                "it is restored only in part: {error}; the former files are now `*{displaced_suffix}`; restore it again, with `--replace`"
+                "the backup was only partially restored: {error}; replaced files were renamed to \
+                 `*{displaced_suffix}`; run the restore again with `--replace`"
             )
         })
     }
@@ -349,7 +352,7 @@ impl RestorePlan {
         let mut write = |index: usize, path: &Path, bytes: io::Result<Vec<u8>>| {
             let owner = &self.archive.manifest.files[index].owner;
             let result = bytes.and_then(|bytes| self.write_temp_file(path, &bytes, owner, created));
-            result.map_err(|error| format!("`{}` cannot be written: {error}", path.display()))
+            result.map_err(|error| format!("cannot write `{}`: {error}", path.display()))
         };
         let log = self.state_dir.join(state::AUDIT_FILE);
         for (index, path) in self.paths.iter().enumerate().filter(|(_, path)| !skipped.contains(&&***path)) {
@@ -427,7 +430,7 @@ fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
         conflicts.iter().all(|path| append_suffix(path, suffix).symlink_metadata().is_err())
     };
     let numbered = (2..).map(|index: u32| format!("{DISPLACED_SUFFIX}-{index}"));
-    std::iter::once(DISPLACED_SUFFIX.to_owned()).chain(numbered).find(is_free).expect("numbers do not end")
+    std::iter::once(DISPLACED_SUFFIX.to_owned()).chain(numbered).find(is_free).expect("the sequence of suffixes is infinite")
 }
 
 /// The files and directories that a restore has created so far.
@@ -482,7 +485,7 @@ mod tests {
         for name in ["state/keys", "state/git/trees"] {
             symlink(path("etc"), path(name)).unwrap();
             let message = restore().unwrap_err();
-            assert!(message.contains(name) && message.contains("is a link"), "{message}");
+            assert!(message.contains(name) && message.contains("is a symlink"), "{message}");
             assert!(path("etc/passwd").exists());
             fs::remove_file(path(name)).unwrap();
         }

@@ -52,7 +52,7 @@ pub fn create_backup(
     with_databases: bool,
 ) -> Result<BackupSummary, String> {
     if let Some(output) = output.filter(|output| output.symlink_metadata().is_ok()) {
-        return Err(format!("`{}` exists already: a backup needs a new file", output.display()));
+        return Err(format!("`{}` already exists; choose a new file name for the backup", output.display()));
     }
     // Another server could not start with unusable GeoIP files, so back up their last good versions, which
     // this server is using.
@@ -65,7 +65,7 @@ pub fn create_backup(
     });
     let named = named.map_err(|diagnostics| {
         let diagnostics = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);
-        format!("no server could start with these files, so they are not saved:\n{diagnostics}")
+        format!("cannot back up an invalid configuration:\n{diagnostics}")
     })?;
     let server = &named.server;
     let dirs = ServerDirs::new(config, server);
@@ -81,7 +81,7 @@ pub fn create_backup(
         if with_databases { (databases.collect(), 0) } else { (Vec::new(), databases.count()) };
     for path in databases {
         if !collector.add_file(path)? {
-            return Err(format!("`{}` is not there", path.display()));
+            return Err(format!("GeoIP database `{}` not found", path.display()));
         }
     }
     if let Some(tree) = collector.dirs.working_copy.clone() {
@@ -106,8 +106,8 @@ pub fn create_backup(
         omitted_tls_key,
     };
     write_backup(collector, None, output).map_err(|error| match output {
-        Some(output) => format!("`{}` cannot be written: {error}", output.display()),
-        None => format!("the backup cannot be written: {error}"),
+        Some(output) => format!("cannot write `{}`: {error}", output.display()),
+        None => format!("cannot write the backup to standard output: {error}"),
     })?;
     Ok(summary)
 }
@@ -118,12 +118,13 @@ impl FileCollector {
         let display_path = path.display();
         let entry_path = self.dirs.entry_path(path).ok_or_else(|| {
             format!(
-                "`{display_path}` cannot be saved: a backup holds nothing of git's own, and no control characters"
+                "cannot back up `{display_path}`: Git's internal files and paths with control characters are \
+                 not supported"
             )
         })?;
         // A deleted file that is saved in its last good version gets the owner of steerdns.toml.
         let metadata = fs::metadata(path).or_else(|_| fs::metadata(&self.dirs.config));
-        let metadata = metadata.map_err(|error| format!("`{display_path}` cannot be read: {error}"))?;
+        let metadata = metadata.map_err(|error| format!("cannot read `{display_path}`: {error}"))?;
         self.files.entry(entry_path).or_insert_with(|| (FileOwnership::from_metadata(&metadata), bytes));
         Ok(())
     }
@@ -134,9 +135,9 @@ impl FileCollector {
         let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(format!("`{}` cannot be read: {error}", path.display())),
+            Err(error) => Err(format!("cannot read `{}`: {error}", path.display())),
             Ok(read) if read as u64 > MAX_FILE_BYTES => {
-                Err(format!("`{}` is larger than {} MiB", path.display(), MAX_FILE_BYTES >> 20))
+                Err(format!("cannot back up `{}`: the file is larger than {} MiB", path.display(), MAX_FILE_BYTES >> 20))
             }
             Ok(_) => self.add_content(path, bytes).map(|()| true),
         }
@@ -145,7 +146,7 @@ impl FileCollector {
     /// Adds all files under `directory`, recursively.
     fn add_directory(&mut self, directory: &Path) -> Result<(), String> {
         let found = list_files_recursively(directory);
-        let found = found.map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?;
+        let found = found.map_err(|error| format!("cannot read `{}`: {error}", directory.display()))?;
         found.iter().try_for_each(|path| self.add_file(path).map(drop))
     }
 }

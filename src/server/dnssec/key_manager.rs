@@ -15,6 +15,7 @@ use crate::fleet::FleetHandle;
 use crate::publishing::requests::PublisherRequest;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
+use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ServedZone;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -95,7 +96,7 @@ impl KeyManager {
                 *zone == Name::root() || zone_index.is_some_and(had_keys)
             })
         };
-        let format_error = |(zone, message): (Name, String)| format!("{zone} cannot be signed: {message}");
+        let format_error = |(zone, message): (Name, String)| format!("cannot sign {zone}: {message}");
         let (existing_errors, errors): (Vec<_>, Vec<_>) =
             errors.into_iter().partition(|(zone, _)| was_signed(zone));
         existing_errors
@@ -167,7 +168,7 @@ impl KeyManager {
                 may_generate && old_signer.is_none(),
             ) {
                 Ok(None) if old_signer.is_some() => {
-                    format!("its keys are gone from `{}`", self.state_dir.join(KEYS_DIR).display())
+                    format!("the zone's key files have disappeared from `{}`", self.state_dir.join(KEYS_DIR).display())
                 }
                 Ok(signer) => return signer.map(Arc::new),
                 Err(message) => message,
@@ -194,8 +195,9 @@ impl KeyManager {
         let mut keys = self.zone_keys(origin)?;
         if keys.is_empty() && may_generate && self.parent_ds.may_have_ds(origin) {
             return Err(format!(
-                "it has no keys in `{}`, and its parent has a DS record for another one: import that key, copy it from another server, or restore it; \
-                 if it is lost for good, run `steerdns key generate` and replace the DS record",
+                "no keys found in `{}`, but the parent zone has a DS record; import the matching key, \
+                 copy it from another nameserver, or restore it from a backup. If the key is permanently \
+                 lost, run `steerdns key generate` and replace the DS record",
                 self.state_dir.join(KEYS_DIR).display()
             ));
         }
@@ -206,7 +208,7 @@ impl KeyManager {
             if let Some(ds) =
                 ksk.map(|keys| format_ds_record(origin, keys.key.public_key(), DsDigest::Sha256))
             {
-                tracing::info!(target: "steerdns::server::signing", zone = %origin, "{origin} has a new key; validators trust it once its parent zone has this record: {ds}");
+                tracing::info!(target: "steerdns::server::signing", zone = %origin, "generated a DNSSEC key for {origin}; to enable validation, add this record to the parent zone: {ds}");
             }
         }
         if keys.is_empty() {
@@ -218,7 +220,7 @@ impl KeyManager {
         }
         ZoneSigner::new(origin, &keys, policy, now)
             .map(Some)
-            .ok_or_else(|| "none of its keys is active now".into())
+            .ok_or_else(|| "no key is currently active".into())
     }
 
     /// Records how far the system clock may be behind, so that new signatures stay valid for that much
@@ -241,8 +243,9 @@ impl KeyManager {
             )
         };
         (created_at > now + self.signatures.clock_lag_secs() + 86_400 && is_plausible()).then(|| {
-            let days = (created_at - now) / 86_400;
-            format!("one was made {days} days from now, by this machine's clock: set it, or validators refuse all signatures")
+            let days = format_count(((created_at - now) / 86_400) as usize, "day");
+            format!("a key's creation time is {days} in the future; check the system clock, because \
+                 validating resolvers may reject all signatures")
         })
     }
 
@@ -275,11 +278,11 @@ impl KeyManager {
                 true => remove_key(&self.state_dir, origin, key.public_key()),
                 false if *times == before => continue,
                 false => {
-                    tracing::info!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "the rollover of {origin} goes on with key {}", key.key_tag());
+                    tracing::info!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "key {} of {origin} advanced to the next rollover stage", key.key_tag());
                     write_key(&self.state_dir, origin, key, times)
                 }
             };
-            result.map_err(|error| format!("its key {} cannot be kept: {error}", key.key_tag()))?;
+            result.map_err(|error| format!("cannot update the files for key {}: {error}", key.key_tag()))?;
         }
         Ok(())
     }
@@ -302,7 +305,7 @@ pub fn generate_zone_keys(
         let times = KeyTiming { created: Some(now), ..KeyTiming::default() };
         let result = write_key(state_dir, origin, &key, &times);
         result
-            .map_err(|error| format!("its new key cannot be kept in `{}`: {error}", state_dir.display()))?;
+            .map_err(|error| format!("cannot save the new key in `{}`: {error}", state_dir.display()))?;
         keys.push(ZoneKey { key: key.into(), times });
     }
     Ok(keys)
@@ -343,7 +346,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
         let unusable = errors.into_iter().map(|(zone, message)| SigningFault {
             kind: AlertKind::KeysUnusable,
             since: unix_now(),
-            description: format!("the keys of {zone} cannot be used: {message}").into(),
+            description: format!("DNSSEC keys for {zone} are unusable: {message}").into(),
             zone: zone.to_string().into(),
         });
         stats.set_zone_faults(

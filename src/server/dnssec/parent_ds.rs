@@ -185,7 +185,7 @@ impl ParentDsTracker {
         match lookup_parent_ds(origin, &policy.parent_servers, resolvers).await {
             Ok(parent) => {
                 if lock_ignore_poison(&self.unresponsive).remove(origin) {
-                    tracing::info!(target: "steerdns::server::parents", zone = %origin, "the parent zone of {origin} answers again");
+                    tracing::info!(target: "steerdns::server::parents", zone = %origin, "the parent zone of {origin} is responding again");
                 }
                 let mut responses = lock_ignore_poison(&self.responses);
                 if responses.get(origin).is_some_and(|(stored_at, _)| *stored_at > queried_at) {
@@ -220,7 +220,7 @@ impl ParentDsTracker {
         if std::mem::take(&mut trusted.is_dirty)
             && let Err(error) = write_parent_ds(&self.state_dir, &trusted.zones)
         {
-            tracing::warn!(target: "steerdns::server::parents", "`{}`: the zones with DS records cannot be kept: {error}", self.state_dir.display());
+            tracing::warn!(target: "steerdns::server::parents", "failed to save the DS record status of signed zones in `{}`: {error}", self.state_dir.display());
         }
     }
 
@@ -277,7 +277,8 @@ impl ParentDsTracker {
             kind: AlertKind::ZoneUntrusted,
             since: unix_now(),
             description: format!(
-                "validators refuse every answer of {}: its parent zone has DS records, but none for a key that signs here",
+                "DNSSEC validation fails for {}: no DS record in the parent zone matches a signing key \
+                 on this nameserver",
                 zone.origin
             )
             .into(),
@@ -307,11 +308,13 @@ pub(crate) fn find_premature_unsigning(plan: &Plan, trusted: &ParentDsExpiry, no
         .filter(|(origin, until)| is_unsigned(plan, origin) && is_ds_in_effect(Some(until), now));
     let format_error = |(origin, until): (&Name, &Option<u64>)| match until {
         None => format!(
-            "{origin} cannot go unsigned yet: its parent still has a DS record, and validators would refuse every answer; write \
-             `withdraw = true` into its `[dnssec]`, and remove that table once the DS record is gone"
+            "cannot disable DNSSEC for {origin} yet: the parent zone still has a DS record, so validating \
+             resolvers would reject every response; set `withdraw = true` in the zone's `[dnssec]` table, \
+             and remove the table once the DS record is gone"
         ),
         Some(until) => format!(
-            "{origin} cannot go unsigned before {}: until then caches may have its DS record, and validators would refuse every answer",
+            "cannot disable DNSSEC for {origin} before {}: validating resolvers may have the DS record \
+             cached until then and would reject every response",
             format_rfc3339(Duration::from_secs(*until))
         ),
     };

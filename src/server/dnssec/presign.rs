@@ -36,7 +36,7 @@ pub(crate) fn start_presigner(
     let (trigger, changes) = sync_channel(1);
     let (snapshot_cell, stats) = (Arc::clone(snapshot_cell), Arc::clone(stats));
     spawn_background("signing", move || run_presigner(&snapshot_cell, &stats, &changes))
-        .map_err(|error| StartError(format!("no thread that signs: {error}")))?;
+        .map_err(|error| StartError(format!("cannot start the DNSSEC signing thread: {error}")))?;
     let _ = trigger.try_send(());
     Ok(trigger)
 }

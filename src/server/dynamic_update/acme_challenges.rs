@@ -24,13 +24,13 @@ impl UpdateService {
     ) -> Result<String, AdminError> {
         let found = find_challenge(&self.context.snapshot_cell.load(), &request.name);
         let (name, lifetime) =
-            found.ok_or_else(|| AdminError::not_found("no `[challenge]` of a zone's file names this"))?;
+            found.ok_or_else(|| AdminError::not_found("the name is not listed in any zone's `[challenge]` table"))?;
         let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
         let step = match (request.publish, rdata) {
             (true, Some(rdata)) => TokenChange::Add(rdata, None),
             (false, Some(rdata)) => TokenChange::Remove(rdata),
             (false, None) if request.text.is_empty() => TokenChange::Clear,
-            (_, None) => return Err(AdminError::invalid("a proof is a text of 1 to 255 octets")),
+            (_, None) => return Err(AdminError::invalid("an ACME challenge must be 1 to 255 bytes long")),
         };
         let steps = [(name.clone(), step)];
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
@@ -46,10 +46,10 @@ impl UpdateService {
             .map_err(|rejection| to_admin_error(&rejection))?;
         Ok(match request.publish {
             true => format!(
-                "{name} has the proof, for {} or until it is removed",
+                "published the ACME challenge at {name}; it expires in {} unless removed earlier",
                 duration::format_duration(lifetime)
             ),
-            false => format!("{name} no longer has the proof"),
+            false => format!("removed the ACME challenge at {name}"),
         })
     }
 }

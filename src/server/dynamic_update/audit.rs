@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::admin::audit_log::AuditLog;
 use crate::stats::ServerStats;
 use crate::stats::updates::UpdateAttempt;
+use steerdns_config::text::wording::format_count;
 use steerdns_config::zonefile::rdata::{format_wire_rdata, type_mnemonic};
 use steerdns_core::authority::update::limits::UpdateRejection;
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -116,8 +117,8 @@ impl UpdateAuditor {
                 let count = lock_ignore_poison(&auditor.updates).remove(&actor.name).unwrap_or_default();
                 if count > MAX_ENTRIES_PER_KEY {
                     let message = format!(
-                        "{} more updates in 10 minutes: the server's log has each",
-                        count - MAX_ENTRIES_PER_KEY
+                        "{} in the last 10 minutes; see the server log for details",
+                        format_count((count - MAX_ENTRIES_PER_KEY) as usize, "more update")
                     );
                     auditor.audit_log.record("update", actor, Value::Null, Ok(message)).await;
                 }
@@ -139,7 +140,7 @@ impl UpdateAuditor {
         let message = match count {
             0 => return,
             1 => format_rejection(rejection),
-            count => format!("{count} refusals, the last: {}", format_rejection(rejection)),
+            count => format!("{count} rejections since the last log entry; most recent: {}", format_rejection(rejection)),
         };
         log_change(action, false, &actor, &message);
         self.audit_log.record(action, actor, request, Err(message)).await;
@@ -177,11 +178,11 @@ fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
 pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
     let cause = match (updated.error, updated.rcode) {
         (Some(error), _) => error.text.to_owned(),
-        (None, rcode::NXDOMAIN) => "a prerequisite fails: the name is not in use".into(),
-        (None, rcode::YXDOMAIN) => "a prerequisite fails: the name is in use".into(),
-        (None, rcode::NXRRSET) => "a prerequisite fails: the RRset is missing, or has other records".into(),
-        (None, rcode::YXRRSET) => "a prerequisite fails: the RRset exists".into(),
-        (None, rcode::FORMERR) => "the UPDATE is malformed".into(),
+        (None, rcode::NXDOMAIN) => "prerequisite failed (the name does not exist)".into(),
+        (None, rcode::YXDOMAIN) => "prerequisite failed (the name already exists)".into(),
+        (None, rcode::NXRRSET) => "prerequisite failed (the RRset is missing or has different records)".into(),
+        (None, rcode::YXRRSET) => "prerequisite failed (the RRset already exists)".into(),
+        (None, rcode::FORMERR) => "malformed UPDATE message".into(),
         (None, other) => format!("rcode {other}"),
     };
     record
@@ -190,22 +191,22 @@ pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &U
 }
 
 /// Formats the new content of a changed RRset or ACME challenge for the log, such as
-/// `www.example.com. has A 192.0.2.1 and 2 more`.
+/// `set www.example.com. A to 192.0.2.1 and 2 more`.
 fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
     let (owner, rtype) = (&subject.owner, subject.rtype);
     if let RrsetWriter::AcmeChallenge(rdata) = &subject.writer {
-        let (text, suffix) = (
+        let (text, verb) = (
             rdata.get(1..).unwrap_or_default().escape_ascii(),
-            if rdatas.is_empty() { " no more" } else { "" },
+            if rdatas.is_empty() { "removed" } else { "added" },
         );
-        return format!("{owner} has `{text}`{suffix}");
+        return format!("{verb} ACME challenge `{text}` at {owner}");
     }
     match &rdatas[..] {
-        [] => format!("{owner} has no {}", type_mnemonic(rtype)),
-        [only] => format!("{owner} has {} {}", type_mnemonic(rtype), format_wire_rdata(rtype, only)),
+        [] => format!("deleted {owner} {}", type_mnemonic(rtype)),
+        [only] => format!("set {owner} {} to {}", type_mnemonic(rtype), format_wire_rdata(rtype, only)),
         [first, others @ ..] => {
             format!(
-                "{owner} has {} {} and {} more",
+                "set {owner} {} to {} and {} more",
                 type_mnemonic(rtype),
                 format_wire_rdata(rtype, first),
                 others.len()

@@ -41,7 +41,7 @@ pub(super) const PERSIST_FAILED: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
         code: EDE_OTHER,
-        text: "it cannot be kept on the disk: the server's log says why",
+        text: "cannot write the change to disk; see the server log",
     }),
 };
 

@@ -34,7 +34,8 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle, peer
             if !is_waiting && (peers.is_empty() || peers.iter().any(|peer| !peer.is_synced)) {
                 tracing::warn!(
                     target: "steerdns::server::writing::catching_up",
-                    "not all nameservers of the fleet have sent their records: dynamic zones are served as this server has them"
+                    "not all nameservers in the fleet have sent their dynamic records; serving dynamic zones \
+                     from the local copy"
                 );
             }
             if !shared.requests.send(PublisherRequest::InitialSync(is_waiting)).await {

@@ -54,7 +54,7 @@ const REPLICATION_FAILED: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
     error: Some(&ExtendedError {
         code: EDE_OTHER,
-        text: "another nameserver of the fleet does not have it yet: try again",
+        text: "not yet replicated to all nameservers in the fleet; try again",
     }),
 };
 
@@ -162,7 +162,7 @@ impl UpdateService {
             if !unconfirmed.is_empty() {
                 let unconfirmed = format_list(&unconfirmed, "and");
                 let message =
-                    format!("{action}: not all nameservers of the fleet have the change: {unconfirmed}");
+                    format!("{action}: replication to {unconfirmed} was not confirmed");
                 if action == "challenge" {
                     tracing::error!(target: "steerdns::server::challenging", "{message}");
                 } else {

@@ -40,10 +40,10 @@ impl RecordFilter {
         let non_empty = |param: &Option<String>| param.clone().filter(|param| !param.is_empty());
         let parse_name = |name: String| {
             Name::parse(&name, Some(&Name::root()))
-                .map_err(|error| AdminError::invalid(format!("`{name}`: {error}")))
+                .map_err(|error| AdminError::invalid(format!("invalid name `{name}`: {error}")))
         };
         let parse_type = |text: String| {
-            parse_rtype(&text).ok_or_else(|| AdminError::invalid(format!("`{text}` is no type of record")))
+            parse_rtype(&text).ok_or_else(|| AdminError::invalid(format!("unknown record type `{text}`")))
         };
         Ok(RecordFilter {
             name: non_empty(&query.name).map(parse_name).transpose()?,
@@ -137,7 +137,7 @@ impl UpdateService {
     ) -> Result<String, AdminError> {
         let filter = RecordFilter::parse(query)?;
         super::initial_sync::wait_for_sync(&self.context).await;
-        let name = filter.name.clone().ok_or_else(|| AdminError::invalid("say which name"))?;
+        let name = filter.name.clone().ok_or_else(|| AdminError::invalid("missing record name"))?;
         let journal = Arc::clone(&self.context.committer.journal);
         let find_writes = move |filter: &RecordFilter| -> Vec<Arc<RrsetWrite>> {
             lock_ignore_poison(&journal)
@@ -153,13 +153,13 @@ impl UpdateService {
         let writer = match writers[..] {
             [] => {
                 return Err(AdminError::not_found(format!(
-                    "{name} has no such record: `steerdns records` lists all"
+                    "no matching dynamic records at {name}; run `steerdns records` to list all records"
                 )));
             }
             [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
             _ => {
                 return Err(AdminError::invalid(format!(
-                    "say whose records, with --by: {}",
+                    "specify whose records to delete with `--by` ({})",
                     format_list(&writers, "or")
                 )));
             }
@@ -168,7 +168,7 @@ impl UpdateService {
             write.rdatas.iter().filter(|rdata| filter.matches_rdata(write.key.rtype, rdata)).count()
         };
         let message = format!(
-            "{} of `{writer}` taken out",
+            "deleted {} added by `{writer}`",
             format_count(found.iter().map(count_matches).sum(), "record")
         );
         let filter = RecordFilter { writer: Some(writer.to_owned()), ..filter };
@@ -196,6 +196,6 @@ impl UpdateService {
         self.apply_change("records", audit.actor, audit.params, derive_edits)
             .await
             .map_err(|rejection| to_admin_error(&rejection))?;
-        Ok(format!("{message}; a client that still wants one writes it again"))
+        Ok(format!("{message}; update clients may add deleted records again"))
     }
 }

@@ -85,21 +85,22 @@ impl JournalStore {
             let (Ok(preserved) | Err(preserved)) =
                 state::preserve_corrupt_file(&directory.join(JOURNAL_FILE));
             tracing::error!(target: "steerdns::server::writing::store", "{message}; {preserved}");
-            report_loss(stats, "damaged");
+            report_loss(stats, "corrupt");
         } else if is_missing {
             tracing::error!(
                 target: "steerdns::server::writing::store",
-                "{} is missing; restore it from a backup, unless another server of the fleet has the records",
+                "{} is missing; restore it from a backup unless another nameserver in the fleet has the \
+                 dynamic records",
                 directory.join(JOURNAL_FILE).display()
             );
             report_loss(stats, "missing");
         } else if is_legacy {
             match state::back_up_legacy_journal(directory) {
                 Ok(name) => {
-                    tracing::info!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; the old file is kept as `{name}`")
+                    tracing::info!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; saved the old file as `{name}`")
                 }
                 Err(error) => {
-                    tracing::warn!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; cannot keep the old file: {error}")
+                    tracing::warn!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; failed to back up the old file: {error}")
                 }
             }
         }
@@ -178,14 +179,14 @@ impl JournalStore {
         self.rewrite_at = result.is_err().then(|| Instant::now() + started_at.elapsed());
         match &result {
             Ok(()) if self.stats.write_errors().record_success(JOURNAL_FILE, Instant::now()) => {
-                tracing::info!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` is written again")
+                tracing::info!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` is writable again")
             }
             Err(error)
                 if self.stats.write_errors().record_failure(JOURNAL_FILE, &error.to_string(), unix_now()) =>
             {
                 tracing::error!(
                     target: "steerdns::server::writing::store",
-                    "`{JOURNAL_FILE}` cannot be written: {error}; until it can, changes of records are refused"
+                    "failed to write `{JOURNAL_FILE}`: {error}; rejecting record changes until writes succeed"
                 );
             }
             _ => {}
@@ -213,13 +214,13 @@ impl JournalStore {
             return;
         }
         if self.head_limit.is_some() && !self.directory.join(JOURNAL_FILE).exists() {
-            tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` was deleted while the server runs; writing it again");
+            tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` was deleted while the server was running; recreating it");
             self.rewrite_at = Some(Instant::now());
             self.persist(&[]);
         } else if self.entries_until_compaction == 0
             && let Err(error) = self.rewrite_file(&[])
         {
-            tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` cannot be compacted, and keeps growing: {error}");
+            tracing::warn!(target: "steerdns::server::writing::store", "failed to compact `{JOURNAL_FILE}`: {error}; the file will keep growing");
             self.entries_until_compaction = COMPACTION_SLACK;
         }
     }
@@ -274,13 +275,13 @@ impl JournalStore {
     }
 }
 
-/// Raises the alert for a lost journal. `condition` is `damaged` or `missing`.
+/// Raises the alert for a lost journal. `condition` is `corrupt` or `missing`.
 fn report_loss(stats: &ServerStats, condition: &str) {
     let consequence =
-        "dynamic records may be missing until clients write them again, or the fleet sends them";
+        "dynamic records may be missing until update clients resend them or they are synced from the fleet";
     stats.record_corrupt_file(
         JOURNAL_FILE,
-        &format!("{JOURNAL_FILE} was {condition} when this server started: {consequence}"),
+        &format!("{JOURNAL_FILE} was {condition} at startup: {consequence}"),
         unix_now(),
     );
 }

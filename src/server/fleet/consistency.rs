@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{Fleet, FleetView, outbound, votes};
-use steerdns_config::text::wording::format_list;
+use steerdns_config::text::wording::{format_count, format_list};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -176,23 +176,24 @@ impl Fleet {
         let (_, differing) = self.compare_record_digests();
         let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
         let up = |member: &FleetMember| u64::from(member.is_alive(now));
-        let help = "Whether another nameserver of the fleet is heard.";
+        let help = "Whether another nameserver in the fleet is reachable.";
         let mut family = text.family("steerdns_fleet_heard", metrics::MetricKind::Gauge, help);
         for (name, member) in view.members.iter() {
             family.add_sample(&[("server", name)], up(member));
         }
-        let help = "Whether the nameservers of the fleet serve different files, databases, verdicts or dynamic records.";
+        let help = "Whether fleet members differ in configuration, GeoIP databases, health status or \
+            dynamic records.";
         let mut family = text.family("steerdns_fleet_differs", metrics::MetricKind::Gauge, help);
         for aspect in ["files", "databases", "verdicts"] {
             family.add_sample(&[("what", aspect)], u64::from(view.diverged_since.contains_key(aspect)));
         }
         family.add_sample(&[("what", "records")], u64::from(!differing.is_empty()));
-        let help = "How long the certificate of this nameserver in its fleet still lasts.";
+        let help = "Seconds until this nameserver's fleet certificate expires.";
         let remaining = lock_ignore_poison(&self.credentials).remaining_validity().as_secs();
         text.family("steerdns_fleet_certificate_seconds", metrics::MetricKind::Gauge, help)
             .add_sample(&[], remaining);
         for (direction, bytes) in ["sent", "received"].into_iter().zip(&self.mesh.traffic_bytes) {
-            let help = format!("Octets that this nameserver {direction} in its fleet.");
+            let help = format!("Total bytes {direction} over fleet connections.");
             let name = format!("steerdns_fleet_{direction}_bytes_total");
             text.family(&name, metrics::MetricKind::Counter, &help)
                 .add_sample(&[], bytes.load(Ordering::Relaxed));
@@ -219,11 +220,11 @@ impl Fleet {
         if !silent.is_empty() && silent.len() == view.members.iter().count() {
             let since = silent.iter().map(|(_, member)| silence(member)).min().unwrap_or_default();
             let summary =
-                "this nameserver hears no other of its fleet: it goes on with its own view".to_owned();
+                "this nameserver cannot reach any other fleet member and is relying on its own health checks".to_owned();
             conditions.push(condition(AlertKind::NameserverAlone, server(&self.signer.name), since, summary));
         } else {
             conditions.extend(silent.into_iter().map(|(name, member)| {
-                let summary = format!("nameserver {name} is silent: the others of its fleet do not hear it");
+                let summary = format!("nameserver {name} is unreachable from the rest of the fleet");
                 condition(AlertKind::NameserverSilent, server(name), silence(member), summary)
             }));
         }
@@ -232,8 +233,13 @@ impl Fleet {
             let since = now.saturating_duration_since(since);
             let fetch_allowance = if aspect == "verdicts" { Duration::ZERO } else { 2 * self.fetch_interval };
             if since >= grace_period + fetch_allowance {
+                let subject = match aspect {
+                    "files" => "configuration",
+                    "databases" => "GeoIP data",
+                    _ => "node health status",
+                };
                 let summary = format!(
-                    "{} differ from the other nameservers of the fleet in their {aspect}",
+                    "the {subject} on {} differs from the rest of the fleet",
                     format_list(&outliers, "and")
                 );
                 conditions.push(condition(
@@ -246,7 +252,7 @@ impl Fleet {
         }
         if let Some((names, since)) = view.find_stale_peers(differing, now) {
             let summary = format!(
-                "the dynamic records of {} differ from those of this nameserver",
+                "the dynamic records on {} differ from those on this nameserver",
                 format_list(&names, "and")
             );
             conditions.push(condition(
@@ -258,10 +264,10 @@ impl Fleet {
         }
         let remaining = lock_ignore_poison(&self.credentials).remaining_validity();
         if remaining + RENEWAL_GRACE_PERIOD < RENEWAL_WINDOW {
-            let days = remaining.as_secs() / 86_400;
+            let days = format_count((remaining.as_secs() / 86_400) as usize, "day");
             let summary = format!(
-                "the certificate of nameserver {} in its fleet expires in {days} days, and is not renewed: the server with \
-                 the authority's key does so",
+                "the fleet certificate of nameserver {} expires in {days} and has not been renewed; \
+                 check the nameserver that has the fleet's CA key",
                 self.signer.name
             );
             conditions.push(condition(

@@ -143,7 +143,7 @@ impl AlertDeduplicator {
             false
         });
         if is_delivered {
-            tracing::info!(target: "steerdns::server::fleet::once", "another nameserver has sent this alert: {}", notification.summary);
+            tracing::info!(target: "steerdns::server::fleet::once", "skipped a notification that another nameserver already sent: {}", notification.summary);
         }
         for (incident, to) in due {
             let notification = Arc::new(Notification { incident: Some(incident), ..notification.clone() });

@@ -55,7 +55,7 @@ impl Fleet {
     ) -> Result<HistoryPage, String> {
         let request = serde_json::to_vec(&HistoryPageRequest { period, from: offset }).unwrap_or_default();
         let reply = self.mesh.call_peer(server, &request).await?;
-        let malformed = || "its reply is malformed".to_owned();
+        let malformed = || "malformed reply from the peer".to_owned();
         let (head, lines) =
             str::from_utf8(&reply).ok().and_then(|reply| reply.split_once('\n')).ok_or_else(malformed)?;
         let next = serde_json::from_str::<Result<Option<u64>, String>>(head).map_err(|_| malformed())??;
@@ -73,7 +73,7 @@ impl Fleet {
             Ok(HistoryPageRequest { period, from: offset }) => {
                 read_local_page(&self.shared.state_dir, period, offset).await.map_err(|error| error.message)
             }
-            Err(_) => Err("it does not understand the question".into()),
+            Err(_) => Err("unsupported or malformed request".into()),
         };
         let head = serde_json::to_string(&page.as_ref().map(|page| page.next)).unwrap_or_default();
         format!("{head}\n{}", page.unwrap_or_default().lines).into_bytes()

@@ -106,7 +106,8 @@ impl Fleet {
             MergeOutcome::Conflict { wins, other } => {
                 let (winner, loser) = if *wins { (&envelope, &**other) } else { (&**other, &envelope) };
                 let message = format!(
-                    "{} at {} and {} at {} were said at once: the greater clock counts ({}, {})",
+                    "concurrent fleet commands conflict: {} (issued on {}) takes precedence over {} \
+                     (issued on {}); logical clocks are {} and {}",
                     format_command(winner),
                     winner.author,
                     format_command(loser),
@@ -186,10 +187,10 @@ impl Fleet {
                     )])
                     .await
                     .ok_or(SHUTTING_DOWN)?;
-                Ok("in force".into())
+                Ok("applied".into())
             }
             FleetCommand::Commit { pin } => {
-                let follower = self.shared.git_sync.as_ref().ok_or("no `[git]` is in steerdns.toml")?;
+                let follower = self.shared.git_sync.as_ref().ok_or("`[git]` is not configured in steerdns.toml")?;
                 let (reply, outcome) = oneshot::channel();
                 let (commit, resume) = (pin.clone().unwrap_or_default(), pin.is_none());
                 let (reason, who) = (envelope.why.clone(), envelope.who.clone());
@@ -202,17 +203,17 @@ impl Fleet {
                 // A fetch can be slow, and must not block other commands.
                 tokio::spawn(async move {
                     if let Ok(Err(message)) = outcome.await {
-                        tracing::error!(target: "steerdns::server::fleet::heard", "a rollback on another server of the fleet is not followed: {message}");
+                        tracing::error!(target: "steerdns::server::fleet::heard", "failed to apply a rollback issued on another nameserver: {message}");
                     }
                 });
-                Ok("it follows".into())
+                Ok("accepted; applying in the background".into())
             }
             FleetCommand::Removed { server, key } => {
                 self.revoke_member(server, key);
-                Ok("its certificate is refused".into())
+                Ok("revoked the nameserver's certificate".into())
             }
             FleetCommand::Unknown => {
-                Err("this release does not know such a change: it only passes it on".into())
+                Err("command not supported by this release; only relayed to the other nameservers".into())
             }
         }
     }
@@ -260,7 +261,7 @@ impl Fleet {
         let credentials = {
             let mut current = lock_ignore_poison(&self.credentials);
             if current.extract_public_key(&current.certificate).as_ref() == Some(key) {
-                return self.faults.raise(FleetFault::NotJoined, &self.signer.name, "it was removed");
+                return self.faults.raise(FleetFault::NotJoined, &self.signer.name, "this nameserver was removed from the fleet");
             }
             let mut updated = (**current).clone();
             updated.removed.insert(key.clone());
@@ -279,7 +280,7 @@ impl Fleet {
         if !is_name_reused {
             view.members.mark_removed(server);
             drop(view);
-            self.mesh.disconnect_peer(server, "this server was removed from the fleet");
+            self.mesh.disconnect_peer(server, "the peer was removed from the fleet");
         }
     }
 
@@ -320,12 +321,12 @@ fn format_command(envelope: &CommandEnvelope) -> String {
         FleetCommand::Override { target, verdict, .. } => format!("`{verdict} {target}`"),
         FleetCommand::Scheduled { target, verdict, from_ms, .. } => {
             format!(
-                "`{verdict} {target}` at {}",
+                "`{verdict} {target}` scheduled for {}",
                 humanize_rfc3339(&format_rfc3339(Duration::from_millis(*from_ms)))
             )
         }
         FleetCommand::AcmeChallenge { name, until_ms, .. } => {
-            format!("`{name}` {} a proof", if until_ms.is_some() { "has" } else { "no longer has" })
+            format!("{} an ACME challenge at `{name}`", if until_ms.is_some() { "adding" } else { "removing" })
         }
         FleetCommand::Commit { pin: Some(pin) } => format!("`rollback {pin}`"),
         FleetCommand::Commit { pin: None } => "`rollback --resume`".into(),

@@ -63,7 +63,12 @@ impl FleetFaults {
     /// Clears a fault, and logs the recovery if it was active.
     pub(super) fn clear(&self, fault: FleetFault) {
         if lock_ignore_poison(&self.0).remove(&fault).is_some() {
-            tracing::info!(target: "steerdns::server::fleet::outside", "this server is in its fleet as it should be");
+            let message = match fault {
+                FleetFault::NotJoined => "joined the fleet",
+                FleetFault::NotListening => "now accepting fleet connections",
+                FleetFault::UnusableCertificate => "the fleet certificate is usable again",
+            };
+            tracing::info!(target: "steerdns::server::fleet::outside", "{message}");
         }
     }
 
@@ -79,13 +84,13 @@ impl FleetFaultDetail {
         let (server, reason) = (&self.server, &self.reason);
         match fault {
             FleetFault::NotJoined => {
-                format!("nameserver {server} is outside its fleet, and serves alone: {reason}")
+                format!("nameserver {server} is not connected to its fleet and is running standalone: {reason}")
             }
             FleetFault::NotListening => {
-                format!("the other nameservers of the fleet cannot connect to {server}: {reason}")
+                format!("nameserver {server} cannot accept fleet connections: {reason}")
             }
             FleetFault::UnusableCertificate => {
-                format!("the renewed certificate of nameserver {server} in its fleet is unusable: {reason}")
+                format!("nameserver {server} cannot use its renewed fleet certificate: {reason}")
             }
         }
     }
@@ -162,18 +167,18 @@ mod tests {
         let handle = FleetHandle::default();
         assert_eq!((handle.status_json(), handle.join_error()), (Value::Null, None), "without `[fleet]`");
         handle.faults.raise(FleetFault::NotListening, &"ns2".into(), "address in use");
-        handle.faults.raise(FleetFault::NotJoined, &"ns2".into(), "it has no certificate");
-        assert_eq!(handle.status_json()["outside"], "it has no certificate");
+        handle.faults.raise(FleetFault::NotJoined, &"ns2".into(), "no fleet certificate found");
+        assert_eq!(handle.status_json()["outside"], "no fleet certificate found");
         let summaries = |handle: &FleetHandle| {
             let conditions = handle.alert_conditions(Duration::from_secs(1));
             conditions.into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
         };
-        let outside = "nameserver ns2 is outside its fleet, and serves alone: it has no certificate";
+        let outside = "nameserver ns2 is not connected to its fleet and is running standalone: no fleet certificate found";
         assert_eq!(summaries(&handle), [outside]);
         handle.faults.clear(FleetFault::NotJoined);
         assert_eq!(
             summaries(&handle),
-            ["the other nameservers of the fleet cannot connect to ns2: address in use"]
+            ["nameserver ns2 cannot accept fleet connections: address in use"]
         );
         assert_eq!((handle.status_json(), handle.join_error()), (Value::Null, None));
     }

@@ -69,7 +69,8 @@ impl Fleet {
             // On failure, this is retried in a second, and the `KeysUnusable` alert stays active.
             if let Ok(Ok(())) = tokio::task::spawn_blocking(repair).await {
                 let message = format!(
-                    "key {name} was damaged: that of {owner} serves in its place, and the damaged files are kept as {name}.*.unusable"
+                    "replaced corrupt DNSSEC key {name} with the copy from {owner}; saved the corrupt \
+                     files as {name}.*.unusable"
                 );
                 tracing::error!(target: "steerdns::server::fleet::keys", "{message}");
                 return self.shared.stats.record_corrupt_file(
@@ -100,11 +101,11 @@ impl Fleet {
                 };
                 match tokio::task::spawn_blocking(store).await {
                     Ok(Err(message)) if attempt == 0 => {
-                        tracing::error!(target: "steerdns::server::fleet::keys", "key {name} of {owner} is not kept: {message}")
+                        tracing::error!(target: "steerdns::server::fleet::keys", "failed to save DNSSEC key {name} received from {owner}: {message}")
                     }
                     Ok(Err(_)) => {}
                     Ok(Ok(true)) => {
-                        return tracing::info!(target: "steerdns::server::fleet::keys", "key {name} comes from {owner}");
+                        return tracing::info!(target: "steerdns::server::fleet::keys", "received DNSSEC key {name} from {owner}");
                     }
                     Ok(Ok(false)) | Err(_) => return,
                 }

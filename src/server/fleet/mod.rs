@@ -170,7 +170,8 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
     if credentials.name != settings.name {
         let (configured_name, certificate_name) = (&settings.name, &credentials.name);
         return Err(format!(
-            "`[fleet]` calls this server `{configured_name}`, its certificate `{certificate_name}`: is the state directory that of `{certificate_name}`?"
+            "the name in `[fleet]` is `{configured_name}`, but the fleet certificate was issued to \
+             `{certificate_name}`; check whether the state directory belongs to `{certificate_name}`"
         ));
     }
     let credentials = Arc::new(credentials);
@@ -193,11 +194,12 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
 /// The credentials are missing or corrupt. The message says how to fix that.
 pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
     let text = state::read_credentials(state_dir)?;
-    let missing = "it has no certificate: `steerdns fleet init` makes a fleet, and `steerdns fleet join` takes the line of `fleet add`";
+    let missing = "no fleet certificate found; run `steerdns fleet init` to create a fleet, or \
+        `steerdns fleet join` with a token from `steerdns fleet add` to join one";
     let corrupt = |reason: String| {
         let path = state_dir.join(state::CREDENTIALS_FILE);
         format!(
-            "{} is damaged ({reason}): restore it, or let this server join anew by `steerdns fleet join`",
+            "{} is corrupt ({reason}); restore it from a backup, or rejoin with `steerdns fleet join`",
             path.display()
         )
     };
@@ -328,7 +330,7 @@ impl Fleet {
                     return Arc::clone(&self.mesh).accept_loop(listener).await;
                 }
                 Err(error) => {
-                    let reason = format!("{address} cannot be opened: {error}");
+                    let reason = format!("cannot listen on {address}: {error}");
                     self.faults.raise(FleetFault::NotListening, &self.signer.name, &reason);
                 }
             }
@@ -522,7 +524,7 @@ impl Fleet {
         }
         self.faults.clear(FleetFault::UnusableCertificate);
         *lock_ignore_poison(&self.credentials) = Arc::clone(&updated);
-        tracing::info!(target: "steerdns::server::fleet", "the certificate of this server in its fleet is renewed");
+        tracing::info!(target: "steerdns::server::fleet", "renewed this nameserver's fleet certificate");
         let text = serde_json::to_string_pretty(&*updated).unwrap_or_default();
         self.persist_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
         self.publish_identity();

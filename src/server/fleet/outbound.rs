@@ -58,7 +58,7 @@ impl Fleet {
         reason: &str,
     ) -> Result<String, AdminError> {
         if *server == *self.signer.name {
-            return Err(AdminError::invalid(format!("`{server}` is this server: remove it at another one")));
+            return Err(AdminError::invalid(format!("`{server}` cannot remove itself from the fleet; run the command on another nameserver")));
         }
         let guard = self.lock_commands().await;
         let (name, key) = {
@@ -70,10 +70,10 @@ impl Fleet {
             let found = view.members.iter().find(|(name, _)| ***name == *server);
             let (name, member) = found.ok_or_else(|| {
                 AdminError::not_found(match names.len() {
-                    0 => "this server knows no other one of its fleet".to_owned(),
+                    0 => format!("unknown nameserver `{server}`; the fleet has no other known members"),
                     _ => format!(
-                        "no server of the fleet is called `{server}`, only {}",
-                        format_list(&names, "and")
+                        "unknown nameserver `{server}`; expected {}",
+                        format_list(&names, "or")
                     ),
                 })
             })?;
@@ -82,7 +82,7 @@ impl Fleet {
                 Arc::clone(name),
                 key.ok_or_else(|| {
                     AdminError::conflict(format!(
-                        "`{server}` was never heard: its certificate is unknown here"
+                        "cannot remove `{server}`: this nameserver has never received its certificate"
                     ))
                 })?,
             )
@@ -99,7 +99,7 @@ impl Fleet {
         drop(guard);
         let propagation = self.report_propagation(&[subject]).await;
         Ok(format!(
-            "{server} is removed from the fleet, which refuses its certificate from now on\n{propagation}"
+            "removed {server} from the fleet and revoked its certificate\n{propagation}"
         ))
     }
 
@@ -172,15 +172,16 @@ impl Fleet {
         lagging.retain(|name| !unreachable.contains(&name));
         let count = view.members.iter().count() + 1;
         let mut message = match count - unreachable.len() - lagging.len() {
-            all if all == count => format!("all {count} nameservers of the fleet have it"),
-            some => format!("{some} of {count} nameservers of the fleet have it"),
+            _ if count == 1 => "applied on this nameserver, the only known member of the fleet".to_owned(),
+            all if all == count => format!("propagated to all {count} nameservers in the fleet"),
+            some => format!("propagated to {some} of {count} nameservers in the fleet"),
         };
         if !lagging.is_empty() {
-            message += &format!("; {} not yet", format_list(&lagging, "and"));
+            message += &format!("; still pending on {}", format_list(&lagging, "and"));
         }
         if !unreachable.is_empty() {
             message +=
-                &format!("; {} cannot be reached, and will get it then", format_list(&unreachable, "and"));
+                &format!("; {} cannot be reached and will catch up after reconnecting", format_list(&unreachable, "and"));
         }
         message
     }

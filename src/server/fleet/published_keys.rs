@@ -86,6 +86,6 @@ mod tests {
         published.record("votes/fra", TOMBSTONE);
         assert_eq!(published.stale_keys("votes/", exists), Vec::<String>::new());
         assert_eq!(published.retractable_keys(), ["votes/sin".to_owned(), "ways/fra".to_owned()].into());
-        assert_eq!(ClusterVotes::parse(TOMBSTONE), None, "it is no vote");
+        assert_eq!(ClusterVotes::parse(TOMBSTONE), None, "a tombstone is not a vote");
     }
 }

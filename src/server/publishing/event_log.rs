@@ -10,6 +10,7 @@ use crate::alerts::unix_now;
 use crate::stats::ServerStats;
 use crate::traffic::{failback, overrides};
 use steerdns_config::text::duration;
+use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::health::scheduler::{IsolationEvent, TargetResult};
 use steerdns_core::health::target::ProbeSpec;
@@ -31,8 +32,8 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             continue;
         };
         let message = match certificate.renewed {
-            true => "the certificate is renewed".into(),
-            false => format!("the certificate expires within {threshold}: renew it"),
+            true => "TLS certificate was renewed".into(),
+            false => format!("TLS certificate expires within {threshold}; renew it"),
         };
         if certificate.renewed {
             tracing::info!(
@@ -52,10 +53,13 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
     for outage in &changes.all_down {
         let family = outage.family.rtype();
         let (service, others) = (&outage.service, outage.other_count);
-        let more = |prefix| if others == 0 { String::new() } else { format!(" ({prefix} {others} more)") };
+        let more = match others {
+            0 => String::new(),
+            _ => format!(" (and {})", format_count(others, "other service")),
+        };
         let message = match outage.is_down {
-            true => format!("all nodes of {service} {family} are down{}", more("and of")),
-            false => format!("{service} {family} has a node again{}", more("as")),
+            true => format!("all nodes are down for {service} {family}{more}"),
+            false => format!("at least one node is up again for {service} {family}{more}"),
         };
         if outage.is_down {
             tracing::error!(target: "steerdns::server::telling", %service, family, others, "{message}");
@@ -79,14 +83,14 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         let (fallen, targets, canaries, of) = (fallen.count, fallen.total, failing.count, failing.total);
         let message = match (began, network_error) {
             (true, Some(network_error)) => {
-                format!("{network_error}; answers keep using the verdicts from before")
+                format!("{network_error}; using the last known health status")
             }
             (true, None) => format!(
-                "{fallen} of {targets} {family} targets fell at once, and {canaries} of {of} canaries fail: this server \
-                 doubts its own network, and keeps the verdicts of before"
+                "possible network isolation: {fallen}/{targets} {family} probe targets failed at the same \
+                 time and {canaries}/{of} canaries are failing; using the last known health status"
             ),
             (false, _) => {
-                format!("this server trusts its own network again over {family}: probes decide again")
+                format!("{family} network isolation is no longer suspected; health checks are in effect again")
             }
         };
         if *began {
@@ -110,7 +114,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         );
         let suffix = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
         let message =
-            format!("{}/{} {} by {}: {from} -> {to}{suffix}", key.cluster, key.node, address, key.check);
+            format!("{}/{} {} (health check \"{}\"): {from} -> {to}{suffix}", key.cluster, key.node, address, key.check);
         let mut details = target_details(&transition.spec);
         (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
         emit(EventKind::Verdict, &message, details);
@@ -148,7 +152,7 @@ impl LocalFailureLogger {
             tracing::warn!(
                 target: "steerdns::server::telling",
                 cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, count,
-                "this machine cannot run probes, so their verdicts stay: {message}"
+                "cannot run probes on this host, so health status is not being updated: {message}"
             );
             *last_logged = Some(now);
         }

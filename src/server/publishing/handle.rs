@@ -32,7 +32,8 @@ const RELOAD_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error returned for `--last-good` when zones come from a git repository.
 const LAST_GOOD_UNAVAILABLE: &str =
-    "zones come from a repository: `steerdns rollback --why …` brings back the commit of before\n";
+    "`--last-good` is not available when zones come from a Git repository; run \
+     `steerdns rollback --why …` to return to the previous commit\n";
 
 impl ServerHandle {
     /// Reloads the configuration, then fetches the git repository if there is one. Returns `Err` if the
@@ -63,7 +64,7 @@ impl ServerHandle {
             git_sync.send(GitSyncCommand::Fetch(requested_at, confirmation, reply));
             let fetched = match tokio::time::timeout(RELOAD_FETCH_TIMEOUT, fetched).await {
                 Ok(fetched) => fetched.unwrap_or_else(|_| Err(shutting_down())),
-                Err(_) => Ok("the repository has not answered yet".into()),
+                Err(_) => Ok("the Git fetch has not finished yet".into()),
             };
             result = fetched.map(|fetched| format!("{message}\n{fetched}"));
         }
@@ -82,7 +83,7 @@ impl ServerHandle {
 
     /// Executes a rollback request, and replicates it to the fleet unless it is local.
     async fn apply_rollback(&self, request: RollbackRequest) -> Result<String, AdminError> {
-        let no_git_message = "no `[git]` is in steerdns.toml: there is nothing to roll back";
+        let no_git_message = "nothing to roll back: `[git]` is not configured in steerdns.toml";
         let git_sync = self.context.git_sync.as_ref().ok_or_else(|| AdminError::conflict(no_git_message))?;
         let (reply, result) = oneshot::channel();
         let local_only = request.here;
@@ -112,13 +113,13 @@ impl ServerHandle {
             let (server, operator, reason) =
                 (sanitize_line(&request.server), sanitize_line(&request.who), sanitize_line(&request.why));
             let not_in_fleet = || match self.fleet.join_error() {
-                Some(reason) => AdminError::conflict(format!("this server is outside its fleet: {reason}")),
-                None => AdminError::conflict("this server is in no fleet"),
+                Some(reason) => AdminError::conflict(format!("this nameserver is not connected to its fleet: {reason}")),
+                None => AdminError::conflict("this nameserver is not part of a fleet"),
             };
             let fleet = self.fleet.get().ok_or_else(not_in_fleet)?;
             match (&*server, &*reason) {
-                ("", _) => Err(AdminError::invalid("say which server")),
-                (_, "") => Err(AdminError::invalid("give a reason: --why \"stolen\"")),
+                ("", _) => Err(AdminError::invalid("missing nameserver name")),
+                (_, "") => Err(AdminError::invalid("a reason is required, for example `--why \"decommissioned\"`")),
                 _ => fleet.remove_member(&server, &operator, &reason).await,
             }
         };
@@ -167,7 +168,7 @@ impl ServerHandle {
         };
         let message = message.await;
         let message = message.unwrap_or_else(|error| {
-            Err(AdminError::internal(format!("it is in force, but its effect is unknown: {error}")))
+            Err(AdminError::internal(format!("the change was applied, but its impact could not be determined: {error}")))
         })?;
         match replication {
             Some(replication) => Ok(format!("{message}\n{replication}")),
@@ -179,7 +180,7 @@ impl ServerHandle {
     fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
         match self.fleet.join_error().filter(|_| !local_only) {
             Some(reason) => {
-                format!("{message}\nonly this nameserver has it, since it is outside its fleet: {reason}")
+                format!("{message}\napplied only on this nameserver, which is not connected to its fleet: {reason}")
             }
             None => message,
         }

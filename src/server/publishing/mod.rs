@@ -31,10 +31,11 @@ use crate::traffic::overrides::{self, OverrideEffect};
 use crate::traffic::prober::ProberHandle;
 use crate::transfers::zone_export::NotifySender;
 use steerdns_config::server::RemovalPolicy;
+use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::health::clock_step::WallClock;
+use steerdns_core::health::clock_step::{ClockStep, WallClock};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::TargetResult;
 use steerdns_io::probe::runner::ProberMessage;
@@ -110,7 +111,7 @@ impl PublishingTask {
             tokio::select! {
                 is_alive = self.prober.recv_reports(&mut reports) => {
                     if !is_alive {
-                        tracing::error!(target: "steerdns::server::publishing", "probing ended, and begins anew: this is a bug");
+                        tracing::error!(target: "steerdns::server::publishing", "the prober stopped unexpectedly and will be restarted; this is a bug");
                         self.prober.restart(self.publisher.build_probe_list());
                         tick.tick().await;
                     }
@@ -191,7 +192,11 @@ impl PublishingTask {
     /// Notifies the publisher if the system clock was stepped.
     fn check_clock_step(&mut self, deferred: &mut PostPublishWork) {
         if let Some(step) = self.wall_clock.detect_step(Instant::now(), unix_now()) {
-            tracing::warn!(target: "steerdns::server::publishing", "this machine's clock was set: {step:?}");
+            let (direction, amount) = match step {
+                ClockStep::Back(amount) => ("backward", amount),
+                ClockStep::Ahead(amount) => ("forward", amount),
+            };
+            tracing::warn!(target: "steerdns::server::publishing", "the system clock jumped {direction} by {}", format_duration(amount));
             self.context.stats.clock_monitor().mark_clock_set();
             self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
             deferred.clock_stepped = true;
@@ -333,7 +338,7 @@ async fn wait_for_shutdown(shutdown: &mut watch::Receiver<bool>) {
 /// take milliseconds.
 fn spawn_snapshot_reaper() -> std_mpsc::Sender<Arc<Snapshot>> {
     let (sender, receiver) = std_mpsc::channel::<Arc<Snapshot>>();
-    spawn_named("graveyard", move || {
+    spawn_named("snapshot-reaper", move || {
         let mut retired: Vec<Arc<Snapshot>> = Vec::new();
         loop {
             let next = match retired.is_empty() {

@@ -28,7 +28,7 @@ use steerdns_core::steering::rerank::RankAdjustments;
 const QUEUE_CAPACITY: usize = 64;
 
 /// The message for a request that got no reply because of shutdown.
-pub(crate) const SHUTTING_DOWN: &str = "the server is ending";
+pub(crate) const SHUTTING_DOWN: &str = "the server is shutting down";
 
 /// Returns the error for a request that got no reply because of shutdown.
 pub(crate) fn shutting_down() -> AdminError {

@@ -154,12 +154,13 @@ pub(crate) fn build_zone_versions(
         };
         let (zone, serial) = (version.origin(), version.serial());
         let detail = match version.shadowing_serial() {
-            _ if !is_newer_serial(serial, before) => format!("before {before}"),
-            Some(max_used) => format!("and up to {max_used} they stood for something else"),
+            _ if !is_newer_serial(serial, before) => format!("the previous serial {before}"),
+            Some(max_used) => format!("{max_used}, which was already used for different records"),
             None => continue,
         };
         let warning =
-            format!("`{zone}` changed, and its serial is {serial}, {detail}: its secondaries do not see it");
+            format!("zone `{zone}` changed, but its serial {serial} is not higher than {detail}; \
+             increase the serial so that secondaries pick up the change");
         tracing::warn!(target: "steerdns::server::exporting", %zone, serial, "{warning}");
         warnings.push(warning);
     }
@@ -224,7 +225,7 @@ pub(crate) async fn run_zone_export(
                 }
             }
             Err(error) => {
-                tracing::error!(target: "steerdns::server::exporting", "editions for secondaries could not be made: {error}")
+                tracing::error!(target: "steerdns::server::exporting", "failed to build zone versions for secondaries: {error}")
             }
         }
         tokio::time::sleep(MIN_VERSION_INTERVAL).await;
@@ -416,7 +417,7 @@ pub(crate) async fn send_notify(
     for source in sources {
         let mut id = [0; 2];
         if getrandom::fill(&mut id).is_err() {
-            tracing::error!(target: "steerdns::server::exporting", "no random numbers, so {to} gets no NOTIFY for {zone} {serial}");
+            tracing::error!(target: "steerdns::server::exporting", "cannot send NOTIFY for {zone} serial {serial} to {to}: the random number generator failed");
             return false;
         }
         let request =
@@ -431,17 +432,17 @@ pub(crate) async fn send_notify(
         let from = source.map(|source| format!(" from {source}")).unwrap_or_default();
         match response.await {
             Ok(Some(0)) => {
-                tracing::info!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} knows of {zone} {serial}");
+                tracing::info!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} acknowledged NOTIFY for {zone} serial {serial}");
                 return true;
             }
             Ok(Some(rcode)) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, rcode, "{to} rejects NOTIFY{from} for {zone}: rcode {rcode}");
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, rcode, "{to} rejected NOTIFY{from} for {zone} with rcode {rcode}");
             }
             Ok(None) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} does not answer NOTIFY{from} for {zone} {serial}")
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} did not respond to NOTIFY{from} for {zone} serial {serial}")
             }
             Err(error) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} cannot be sent NOTIFY{from} for {zone}: {error}")
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "failed to send NOTIFY for {zone}{from} to {to}: {error}")
             }
         }
     }
