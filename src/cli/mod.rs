@@ -28,67 +28,67 @@ const HELP_TEMPLATE: &str = "\
 
 Usage: {usage}
 
-Start here:
-  demo       Runs an example with 12 clusters on this machine, to try with dig
-  init       Writes starter files for your own zone and clusters
-  check      Finds the mistakes in your files
-  serve      Answers queries
+Getting started:
+  demo       Run a local demo with 12 clusters that you can query with dig
+  init       Generate a starter configuration for your zone and clusters
+  check      Validate the configuration
+  serve      Run the nameserver
 
-The running server:
-  status     Shows whether viewers are served, and what is wrong
-  nodes      Lists the nodes that are not well, and what their checks say
-  explain    Shows what a viewer gets, and every reason for it
-  events     Lists what happened; with --follow, what happens
-  top        Shows all of it live
-  audit      Lists who changed what
-  report     Tells of an outage: what failed, who was moved, who was told
-  alert      Sends a test alert
+Monitoring:
+  status     Show the status of the running server and any active problems
+  nodes      List unhealthy nodes and their health check results
+  explain    Show which answer a client gets, and why
+  events     List recent events, or stream them with --follow
+  top        Show a live view of the running server
+  audit      Show the audit log
+  report     Generate an incident report
+  alert      Send a test alert
 
-Changes to what is answered:
-  drain      Takes nodes out of new answers; viewers who use them stay
-  down       Holds nodes down, whatever their checks say
-  up         Holds nodes up, whatever their checks say
-  clear      Ends a drain, down or up; `undrain` is the same command
-  overrides  Lists what is drained, held down or held up
-  reload     Reads the files again
-  rollback   Goes back to an earlier commit of the files
-  records    Lists the records that machines wrote, and takes some out
-  challenge  Publishes the proof of an ACME client
-  key        Manages the keys that sign zones (DNSSEC)
+Operations:
+  drain      Remove nodes from rotation without affecting connected clients
+  down       Force nodes down, regardless of health checks
+  up         Force nodes up, regardless of health checks
+  clear      Clear a drain, down or up override (alias: undrain)
+  overrides  List drained, forced-down and forced-up nodes
+  reload     Reload the configuration
+  rollback   Roll the configuration back to an earlier Git commit
+  records    List or delete dynamic (RFC 2136) records
+  challenge  Publish or remove an ACME DNS-01 challenge
+  key        Manage DNSSEC keys
 
-Several nameservers:
-  fleet      Joins them, so that a change at one holds at all
+Multiple nameservers:
+  fleet      Manage a fleet of nameservers that share state
 
-Files and rehearsals:
-  drill      Shows what a failure would do; with --real, lets it happen
-  diff       Shows what a change of the files does to viewers
-  import     Converts the files of another nameserver
-  learn      Turns access logs into a table of round-trip times
-  schema     Describes every key of the files
-  backup     Saves the files and the server's state
-  restore    Brings them back
+Configuration and testing:
+  drill      Simulate a failure, or inject one with --real
+  diff       Show how a configuration change affects clients
+  import     Convert the configuration of another nameserver or DNS tool
+  learn      Build a table of round-trip times from access logs
+  schema     Print the configuration schema or key reference
+  backup     Back up the configuration and server state
+  restore    Restore from a backup
 
-This program:
-  completions  Prints the script with which a shell completes commands
-  version      Prints the version
-  help         Shows the help of a command, as `steerdns COMMAND --help` does
+Other:
+  completions  Generate a shell completion script
+  version      Print version information
+  help         Print help for a command (same as `steerdns COMMAND --help`)
 
 Options:
 {options}
 
-STEERDNS_FORMAT=text or json sets the default of --format.
+Set STEERDNS_FORMAT to `text` or `json` to change the default of --format.
 ";
 
-/// A nameserver that sends every viewer to the nearest healthy cluster.
+/// A nameserver that routes each client to the nearest healthy cluster.
 #[derive(Debug, Parser)]
 #[command(version, about, disable_version_flag = true, arg_required_else_help = true, help_template = HELP_TEMPLATE)]
 pub struct CommandLine {
     #[command(subcommand)]
     subcommand: Option<CliSubcommand>,
-    /// Prints the version; with --verbose, also what is built in.
+    /// Print version information
     #[arg(long, short = 'V')]
     version: bool,
-    /// Prints more with --version.
+    /// With --version, also list the built-in GeoIP tables
     #[arg(long, requires = "version")]
     verbose: bool,
 }
@@ -116,11 +116,14 @@ enum CliSubcommand {
     Top(monitor::top::TopArgs),
     Audit(monitor::audit::AuditArgs),
     Report(monitor::report::ReportArgs),
-    /// Takes nodes out of new answers. Probes go on, and viewers who use the nodes stay.
+    /// Remove nodes from rotation without affecting connected clients.
+    ///
+    /// The nodes are left out of new DNS responses. Their health checks continue, and clients that already
+    /// use them stay connected.
     Drain(control::overrides::SetOverrideArgs),
-    /// Holds nodes down, whatever their checks say.
+    /// Force nodes down, regardless of health checks.
     Down(control::overrides::SetOverrideArgs),
-    /// Holds nodes up, whatever their checks say.
+    /// Force nodes up, regardless of health checks.
     Up(control::overrides::SetOverrideArgs),
     #[command(visible_alias = "undrain")]
     Clear(control::overrides::ClearOverrideArgs),
@@ -130,9 +133,9 @@ enum CliSubcommand {
     Restore(storage::restore::RestoreArgs),
     Schema(setup::schema::SchemaArgs),
     Completions(setup::completions::CompletionsArgs),
-    /// Prints the version.
+    /// Print version information.
     Version {
-        /// Also print what is built in
+        /// Also list the built-in GeoIP tables
         #[arg(long)]
         verbose: bool,
     },
@@ -145,8 +148,8 @@ struct ConfigArgs {
     #[arg(
         long = "config",
         value_name = "FILE",
-        help = "The steerdns.toml to use; paths in a file are relative to that file.\n\
-                By default the one in this directory, else the one in /etc/steerdns"
+        help = "Path to steerdns.toml. Relative paths in a configuration file are relative to that file \
+                [default: ./steerdns.toml, or else /etc/steerdns/steerdns.toml]"
     )]
     explicit_path: Option<PathBuf>,
 }

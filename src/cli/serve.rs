@@ -19,7 +19,10 @@ use steerdns_server::listeners::early_serve::EarlyServeTimer;
 use steerdns_server::listeners::xdp::withhold_capabilities;
 use steerdns_server::start_with_early_server;
 
-/// Answers queries until SIGTERM or SIGINT. SIGHUP reloads the files; if they have errors, the last good ones stay in force.
+/// Run the nameserver.
+///
+/// Runs until it receives SIGTERM or SIGINT. SIGHUP reloads the configuration; if the new configuration has
+/// errors, the server keeps running the last known good one.
 #[derive(Debug, clap::Args)]
 pub(super) struct ServeArgs {
     #[command(flatten)]
@@ -46,7 +49,7 @@ impl ServeArgs {
 /// Fails if the server cannot start, or if health check results stop being applied to DNS answers, in which
 /// case a restart is the better option.
 fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
-    let signal_error = |error: io::Error| format!("signals cannot be received: {error}");
+    let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(signal_error)?;
     let _entered = runtime.enter();
     // Install this before loading the configuration, which can take seconds. An early SIGHUP would otherwise
@@ -63,7 +66,7 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
     let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     if let Some(admin) = server.admin_address() {
-        tracing::info!(target: "steerdns::cli::serve", "metrics and state on http://{admin}");
+        tracing::info!(target: "steerdns::cli::serve", "serving the dashboard and API on http://{admin}");
     }
     // Log "answering on" only after all signal handlers are installed, so that a script can wait for it and
     // then send signals.
@@ -85,14 +88,18 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
             hangup.recv().await;
             systemd::notify_reloading();
             // The reload logs its own outcome.
-            let status =
-                match server.handle().reload(&ReloadRequest::default(), AuditContext::system("signal")).await
-                {
-                    Ok(_) => server.status_line(),
-                    Err(_) => {
-                        "the reload is refused, the last good files serve: `steerdns check` says why".into()
-                    }
-                };
+            let status = match server
+                .handle()
+                .reload(&ReloadRequest::default(), AuditContext::system("signal"))
+                .await
+            {
+                Ok(_) => server.status_line(),
+                Err(_) => {
+                    "reload failed; still running the last known good configuration (run `steerdns check` \
+                         for details)"
+                        .into()
+                }
+            };
             systemd::notify_ready(&status);
         }
     };
@@ -111,7 +118,8 @@ fn run_server(config: PathBuf, logs: &LogHandle) -> Result<(), String> {
             () = systemd::run_watchdog(&server) => Ok(()),
             _ = term.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
-            () = server.wait_for_failure() => Err("verdicts no longer reach the answers: this is a bug".into()),
+            () = server.wait_for_failure() => Err("health check results are no longer being applied to DNS \
+                responses; this is a bug".into()),
         }
     });
     systemd::notify_stopping();

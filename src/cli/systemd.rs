@@ -13,13 +13,13 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 /// Sends a notification. On failure, the service keeps running, and systemd's timeouts apply.
 fn send_notification(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
-        tracing::warn!(target: "steerdns::cli::systemd", "systemd cannot be notified: {error}");
+        tracing::warn!(target: "steerdns::cli::systemd", "failed to notify systemd: {error}");
     }
 }
 
 /// Notifies systemd that the server is loading its configuration.
 pub(super) fn notify_starting() {
-    send_notification(&[NotifyState::Status("reading the files")]);
+    send_notification(&[NotifyState::Status("loading the configuration")]);
 }
 
 /// Notifies systemd that the server is serving, or that a reload has finished.
@@ -31,11 +31,13 @@ pub(super) fn notify_ready(status: &str) {
 /// message lets systemd check that the reload started after its request.
 pub(super) fn notify_reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(now) => {
-            send_notification(&[NotifyState::Reloading, now, NotifyState::Status("reloading the files")])
-        }
+        Ok(now) => send_notification(&[
+            NotifyState::Reloading,
+            now,
+            NotifyState::Status("reloading the configuration"),
+        ]),
         Err(error) => {
-            tracing::warn!(target: "steerdns::cli::systemd", "systemd cannot be notified of a reload: {error}")
+            tracing::warn!(target: "steerdns::cli::systemd", "failed to notify systemd of a reload: {error}")
         }
     }
 }

@@ -19,28 +19,32 @@ use steerdns_io::load::{ConfigLoader, LoadedConfig};
 use steerdns_net::tls_cert::CertResolver;
 use steerdns_server::listeners::xdp::check_xdp_support;
 
-/// Reads and compiles all files as `serve` does, and prints their errors, warnings and notes. The exit status is 1 if there is an error.
+/// Validate the configuration.
+///
+/// Loads and compiles the configuration as `serve` does, and prints all errors, warnings and notes. Exits
+/// with status 1 if there are errors.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// A working copy of the repository that `[git]` names, to check in place of the commit in force
+    /// Check this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
-    /// Fail on warnings, too; `--strict=new` also fails on notes: what earlier releases let pass
-    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "warnings")]
+    /// Also fail on warnings; with `--strict=new`, also fail on notes (problems that earlier releases
+    /// accepted)
+    #[arg(long, value_name = "LEVEL", num_args = 0..=1, require_equals = true, default_missing_value = "warnings")]
     strict: Option<StrictLevel>,
-    /// How errors and warnings are printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = DiagnosticFormatArg::Full)]
     format: DiagnosticFormatArg,
 }
 
-/// What makes a check fail beside errors.
+/// The diagnostics, other than errors, that fail the check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum StrictLevel {
-    /// Warnings; `--strict` alone is the same
+    /// Fail on warnings (same as `--strict`)
     Warnings,
-    /// Warnings and notes
+    /// Fail on warnings and notes
     New,
 }
 
@@ -55,15 +59,15 @@ impl StrictLevel {
     }
 }
 
-/// How errors and warnings are printed.
+/// The output format for diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum DiagnosticFormatArg {
-    /// With the lines of the files; `text` is the same.
+    /// Human-readable, with source excerpts (alias: `text`)
     #[value(alias = "text")]
     Full,
-    /// One a line, for editors.
+    /// One line per diagnostic, for editors
     Short,
-    /// One JSON object a line, for programs.
+    /// One JSON object per line
     Json,
 }
 
@@ -109,22 +113,27 @@ impl CheckArgs {
             diagnostics,
             self.format.to_render_format(std::io::stdout().is_terminal()),
         );
+        let has_severity =
+            |lowest: Severity| diagnostics.iter().any(|diagnostic| diagnostic.severity >= lowest);
+        let (result, exit_code) = if loaded.is_err() || has_severity(Severity::Error) {
+            ("Configuration is invalid", ExitCode::FAILURE)
+        } else if has_severity(StrictLevel::failing_severity(self.strict)) {
+            ("Configuration failed strict validation", ExitCode::FAILURE)
+        } else {
+            ("Configuration is valid", ExitCode::SUCCESS)
+        };
         if self.format == DiagnosticFormatArg::Full {
             if let Ok(loaded) = &loaded {
                 text += &format!("{}\n", format_summary(loaded));
             }
+            text += result;
             if !diagnostics.is_empty() {
-                text += &format!("{}\n", render::format_counts(diagnostics));
+                text += &format!(" ({})", render::format_counts(diagnostics));
             }
+            text.push('\n');
         }
         print_stdout(text);
-        let is_fatal =
-            |diagnostic: &Diagnostic| diagnostic.severity >= StrictLevel::failing_severity(self.strict);
-        if loaded.is_err() || diagnostics.iter().any(is_fatal) {
-            ExitCode::FAILURE
-        } else {
-            ExitCode::SUCCESS
-        }
+        exit_code
     }
 }
 
@@ -143,7 +152,7 @@ fn check_xdp(server: &ServerConfig) -> Option<Diagnostic> {
     let reason = check_xdp_support(xdp_config, &server.listen).err()?;
     Some(Diagnostic::note(
         xdp_config.interface.span.clone(),
-        format!("sockets answer UDP here, not XDP: {reason}"),
+        format!("XDP is unavailable on this machine, so UDP would use regular sockets: {reason}"),
     ))
 }
 
@@ -152,7 +161,7 @@ fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, unix_now());
     let warning =
         |message: String| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };
-    let hint = "run `steerdns learn` with newer logs, or raise `[alert] measurements_age`";
+    let hint = "run `steerdns learn` with newer logs, or increase `[alert] measurements_age`";
     old.into_iter().map(|old| warning(old.summary.to_string()).with_hint(hint)).collect()
 }
 
@@ -179,7 +188,7 @@ fn format_summary(loaded: &LoadedConfig) -> String {
         let built = format_rfc3339(Duration::from_secs(metadata.build_epoch));
         let date = built.split('T').next().unwrap_or_default();
         lines.push(format!(
-            "{}: {} of {date}, {} networks",
+            "{}: {}, built on {date}, {} networks",
             database.name(),
             metadata.kind,
             metadata.network_count
@@ -191,8 +200,8 @@ fn format_summary(loaded: &LoadedConfig) -> String {
     for feed in loaded.geo_data.geofeeds.iter().map(|feed| &feed.packed) {
         let skipped = match feed.skipped_lines {
             0 => String::new(),
-            1 => ", 1 line is left out".into(),
-            count => format!(", {count} lines are left out"),
+            1 => ", 1 line skipped".into(),
+            count => format!(", {count} lines skipped"),
         };
         let entries = match feed.entry_count() {
             1 => "1 entry".into(),
@@ -208,20 +217,23 @@ fn format_summary(loaded: &LoadedConfig) -> String {
         },
         format_count(plan.maps.len(), "map")
     ));
+    let format_prefixes = |count: usize, family: &str| match count {
+        1 => format!("1 {family} prefix"),
+        _ => format!("{count} {family} prefixes"),
+    };
     for map in &plan.maps {
         let mapped = &map.policy_map;
         lines.push(format!(
-            "`{}`: {} ranked lists, {} IPv4 tiles, {} IPv6 tiles, {:.1} MB",
+            "map for policy `{}`: {}, {}, {}, {:.1} MB",
             map.policy,
-            mapped.lists.len(),
-            mapped.v4.prefix_count(),
-            mapped.v6.prefix_count(),
+            format_count(mapped.lists.len(), "cluster ranking"),
+            format_prefixes(mapped.v4.prefix_count(), "IPv4"),
+            format_prefixes(mapped.v6.prefix_count(), "IPv6"),
             mapped.memory_bytes() as f64 / 1e6,
         ));
     }
     if loaded.expectations.passed > 0 {
-        let verb = if loaded.expectations.passed == 1 { "holds" } else { "hold" };
-        lines.push(format!("{} {verb}", format_count(loaded.expectations.passed, "expectation")));
+        lines.push(format!("{} passed", format_count(loaded.expectations.passed, "expectation")));
     }
     lines.extend(
         loaded
@@ -233,7 +245,7 @@ fn format_summary(loaded: &LoadedConfig) -> String {
     );
     let timings = loaded.timings;
     lines.push(format!(
-        "read in {:.2} s, located in {:.2} s, compiled in {:.2} s",
+        "load time: {:.2}s reading files, {:.2}s processing GeoIP data, {:.2}s compiling",
         timings.reading.as_secs_f64(),
         timings.geo_data.as_secs_f64(),
         timings.compiling.as_secs_f64(),

@@ -34,31 +34,36 @@ use steerdns_io::load::disk::local_file_system;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 use steerdns_io::state;
 
-/// Shows what a change of the files does to viewers: how many move to another cluster, and from where; which records, services and nodes
-/// are new, changed or gone; and which promises break. Reads both versions as `serve` would, and asks the running server only with --live.
+/// Show how a configuration change affects clients.
+///
+/// Reports how many clients move to another cluster and where they are located; which records, services and
+/// nodes are added, changed or removed; and which guarantees no longer apply. Loads both versions as `serve`
+/// would, and contacts the running server only with --live.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DiffArgs {
-    /// The old version: a directory with a steerdns.toml, such a file, or a git revision
+    /// Old version: a directory that contains steerdns.toml, the path of that file, or a Git revision
     #[arg(default_value = "HEAD")]
     old: String,
-    /// The new version, likewise; by default the files on the disk
+    /// New version, in the same forms as OLD [default: the configuration on disk]
     new: Option<String>,
-    /// Working copy of the repository that zones come from, where steerdns.toml has `[git]`
+    /// Working copy of the zones repository, if steerdns.toml has a `[git]` table
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
-    /// In which format the report is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Show shares of queries, too, by how often the running server answered with each cluster
+    /// Also show the share of queries affected, based on the running server's per-cluster answer counts
     #[arg(long)]
     live: bool,
-    /// How full the fullest cluster is assumed to be, in percent of its `capacity`
+    /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
-    /// Fail if more than this share of a service's clients move to another cluster; with --live, of its queries
+    /// Fail if more than this percentage of a service's clients (with --live, its queries) move to another
+    /// cluster
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
-    /// Fail if a promise breaks that the old version kept, e.g. that every client gets an answer
+    /// Fail if the new version breaks a guarantee that the old version met, such as an answer for every
+    /// client
     #[arg(long)]
     fail_if_broken: bool,
     #[command(flatten)]
@@ -140,7 +145,7 @@ impl DiffArgs {
     fn load_version(&self, name: &str) -> Result<ConfigVersion, String> {
         let path = Path::new(name);
         let config = &self.config.path();
-        let file = config.file_name().ok_or("--config is no file")?;
+        let file = config.file_name().ok_or("--config must be the path of a file")?;
         if path.is_dir() {
             return ConfigVersion::load(&path.join(file), None, local_file_system());
         }
@@ -149,7 +154,7 @@ impl DiffArgs {
         }
         let directory = self.working_copy().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
-            .map_err(|error| format!("`{}` cannot be read: {error}", directory.display()))?;
+            .map_err(|error| format!("cannot read `{}`: {error}", directory.display()))?;
         let revision = GitRevision::open(&directory, name)?;
         let revision_fs = FileSystem {
             read_file: &|path| revision.read_file(path),
@@ -159,8 +164,9 @@ impl DiffArgs {
             Some(_) => (config.clone(), Some(&*directory)),
             None => (directory.join(file), None),
         };
-        ConfigVersion::load(&config, tree, revision_fs)
-            .map_err(|message| format!("{} does not load:\n{message}", revision.short_id()))
+        ConfigVersion::load(&config, tree, revision_fs).map_err(|message| {
+            format!("cannot load the configuration at commit {}:\n{message}", revision.short_id())
+        })
     }
 
     /// Returns a message for each guarantee that `new` violates, and that `old` met or violated for fewer
@@ -177,7 +183,10 @@ impl DiffArgs {
         );
         let is_new = |message: &&String| !old.failed_expectations.contains(message);
         regressions.extend(
-            new.failed_expectations.iter().filter(is_new).map(|message| format!("an expectation: {message}")),
+            new.failed_expectations
+                .iter()
+                .filter(is_new)
+                .map(|message| format!("failed expectation: {message}")),
         );
         let before = ImpactBaseline::new(
             &old.simulation.snapshot,
@@ -201,9 +210,10 @@ impl DiffArgs {
             let unanswered = old_failures.get(&target.to_string()).map_or(0.0, |sums| sums.unanswered);
             if sums.unanswered > unanswered + ROUNDING_TOLERANCE {
                 let [new_share, old_share] =
-                    [sums.unanswered, unanswered].map(|share| format!("{:.1} %", share * 100.0));
+                    [sums.unanswered, unanswered].map(|share| format!("{:.1}%", share * 100.0));
                 regressions.push(format!(
-                    "with {target} down, {new_share} of a service's clients are not answered ({old_share} before)"
+                    "with {target} down, {new_share} of a service's clients get no answer (previously \
+                     {old_share})"
                 ));
             }
         }
@@ -224,10 +234,10 @@ impl DiffArgs {
                 let is_new = before.is_none() || old_load.is_some();
                 if is_new {
                     let format_load = |utilization: Option<f64>| {
-                        utilization.map_or("-".into(), |utilization| format!("{:.0} %", utilization * 100.0))
+                        utilization.map_or("n/a".into(), |utilization| format!("{:.0}%", utilization * 100.0))
                     };
                     regressions.push(format!(
-                        "with {killed} down, {} carries {} of its capacity ({} before)",
+                        "with {killed} down, cluster {} is at {} of its capacity (previously {})",
                         overloaded.cluster,
                         format_load(overloaded.full_after),
                         format_load(old_load.and_then(|old_load| old_load.full_after)),
@@ -270,8 +280,8 @@ impl ConfigVersion {
             *removed.entry(name).or_default() += 1;
         }
         let format_message = |(name, count): (&Name, usize)| match count {
-            1 => format!("an expectation of {name} is gone"),
-            _ => format!("{count} expectations of {name} are gone"),
+            1 => format!("1 expectation for {name} was removed"),
+            _ => format!("{count} expectations for {name} were removed"),
         };
         removed.into_iter().map(format_message).collect()
     }
@@ -347,7 +357,7 @@ fn slow_detection_services(plan: &Plan) -> BTreeMap<String, String> {
         (worst.as_secs_f64() > f64::from(service.ttl_secs)).then(|| {
             let [name, ttl_secs] = [service.owner.to_string(), service.ttl_secs.to_string()];
             let message = format!(
-                "a silent death at {name} may go unseen for {:.1} s: longer than its TTL of {ttl_secs} s",
+                "worst-case failure detection for {name} takes {:.1}s, longer than its TTL of {ttl_secs}s",
                 worst.as_secs_f64()
             );
             (name, message)

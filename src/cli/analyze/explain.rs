@@ -25,32 +25,38 @@ use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 use steerdns_io::state;
 
-/// Explains an answer: which address located the client, where that is, which rule applies, the ranked list with its costs, each node's
-/// verdict, the answer, its TTL and its scope. Asks the running server; without one, it reads the files and takes all nodes to be up. With
-/// --down, it foresees the server's answer: nodes that are out of its answers now stay out, and load is balanced.
+/// Show which answer a client gets, and why.
+///
+/// Prints the address used to locate the client, its location, the matching rule, the cluster ranking with
+/// costs, the health status of each node, and the answer with its TTL and ECS scope.
+///
+/// Queries the running server. If no server is running, computes the answer from the configuration and
+/// assumes that all nodes are up. With --down, simulates the response: nodes that are currently out of
+/// rotation stay out, and load balancing is applied.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExplainArgs {
-    /// The name, e.g. play.live.example.com
+    /// Domain name to query, such as play.live.example.com
     name: String,
-    /// A or AAAA
-    #[arg(default_value = "A")]
+    /// Record type: A or AAAA
+    #[arg(value_name = "TYPE", default_value = "A")]
     qtype: String,
-    /// The viewer: an address, of which the query holds the /24 or /56 as from a resolver, or a network
-    #[arg(long, value_name = "IP")]
+    /// Client IP address or prefix; an address is truncated to /24 (IPv4) or /56 (IPv6), as a resolver would
+    /// do
+    #[arg(long, value_name = "ADDRESS")]
     client: Option<String>,
-    /// The resolver that asks
-    #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
+    /// IP address of the resolver that sends the query
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     resolver: IpAddr,
-    /// Take these to be down: a node (`sin-1`), a cluster (`sin`), or `region:name`
+    /// Simulate a failure of a node (`sin-1`), a cluster (`sin`) or a region (`region:NAME`); may be repeated
     #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
     down: Vec<NodeSelector>,
-    /// Read the files, and do not ask the running server: all nodes are up but those that --down names
+    /// Use only the configuration, not the running server; all nodes are up except those selected with --down
     #[arg(long)]
     offline: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
-    /// Print JSON, like --format json
+    /// Print JSON (same as --format json)
     #[arg(long, conflicts_with = "format")]
     json: bool,
     #[command(flatten)]
@@ -87,11 +93,16 @@ impl ExplainArgs {
                 // based on the configuration.
                 Err(ControlError::PermissionDenied(message)) => {
                     return Err(format!(
-                        "{message}; --offline explains by the files, as if all nodes were up"
+                        "{message}; alternatively, use --offline to compute the answer from the \
+                         configuration, assuming that all nodes are up"
                     ));
                 }
                 Err(ControlError::Unreachable(message)) => {
-                    eprintln!("steerdns: {message}; this is by the files, as if all nodes were up:")
+                    eprintln!(
+                        "steerdns: {message}\n\
+                         steerdns: computing the answer from the configuration, assuming that all nodes \
+                         are up"
+                    )
                 }
             }
         }
@@ -119,7 +130,8 @@ impl ExplainArgs {
             if down.is_empty() || self.offline { HashSet::new() } else { self.fetch_unavailable_targets() };
         if !unavailable.is_empty() {
             eprintln!(
-                "steerdns: what is out of the running server's answers now stays out; with --offline it is up"
+                "steerdns: nodes that are out of rotation on the running server are treated as down; use \
+                 --offline to treat them as up"
             );
         }
         let is_down = |target: &ProbeTarget| {
@@ -132,7 +144,8 @@ impl ExplainArgs {
         if !down.is_empty() && is_load_known(&plan) {
             let peak_percent = DEFAULT_PEAK_UTILIZATION * 100.0;
             eprintln!(
-                "steerdns: clusters report their load: this is with the fullest at {peak_percent:.0} % before the failure"
+                "steerdns: simulating load balancing, assuming that the busiest cluster is at \
+                 {peak_percent:.0}% of its capacity before the failure"
             );
         }
         let locations = locations.unwrap_or_else(LocationTable::new_empty);

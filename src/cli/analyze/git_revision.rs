@@ -33,15 +33,20 @@ impl GitRevision {
     /// # Errors
     /// There is no repository, no such commit, or no `git`.
     pub(crate) fn open(directory: &Path, name: &str) -> Result<GitRevision, String> {
-        let root = worktree::find_root(directory)
-            .ok_or_else(|| format!("`{name}` is no directory, and here is no git repository"))?;
+        let root = worktree::find_root(directory).ok_or_else(|| {
+            format!(
+                "`{name}` is not a directory, and no Git repository was found; pass two directories to \
+                 compare"
+            )
+        })?;
         let revision = format!("{name}^{{commit}}");
         let args = ["rev-parse", "--verify", "--quiet", "--end-of-options", &revision];
         let commit = run_git(&root, &args).map_err(|error| match error {
             GitError::Exited { stderr: Some(stderr), .. } if stderr.starts_with(DUBIOUS_OWNERSHIP) => {
                 let root = root.display();
                 format!(
-                    "`{root}` belongs to another user, and git runs commands that its settings name: if you trust that user, \
+                    "the repository `{root}` is owned by another user, and its Git configuration could run \
+                     arbitrary commands; if you trust that user, run \
                      `git config --global --add safe.directory {root}`"
                 )
             }
@@ -126,10 +131,10 @@ impl GitRevision {
 
 /// Formats the error for a name that is not a commit, with a hint if a CI checkout omitted the commit.
 fn unknown_revision_error(root: &Path, name: &str) -> String {
-    let message = format!("`{name}` is neither a directory nor a commit of {}", root.display());
+    let message = format!("`{name}` is neither a directory nor a commit in {}", root.display());
     let remote = format!("refs/remotes/origin/{name}");
     if run_git(root, &["show-ref", "--verify", "--quiet", &remote]).is_ok() {
-        return format!("{message} (there is an `origin/{name}`)");
+        return format!("{message}; did you mean `origin/{name}`?");
     }
     match run_git(root, &["rev-parse", "--is-shallow-repository"]) {
         Ok(output) if output.starts_with(b"true") => format!(
@@ -180,7 +185,7 @@ fn read_object(cat_file: &mut GitProcess, name: &str) -> io::Result<Option<GitOb
     let mut content = Vec::new();
     let read = (&mut cat_file.stdout).take(size + 1).read_to_end(&mut content)?;
     if read as u64 != size + 1 {
-        return Err(io::Error::other("git ended early"));
+        return Err(io::Error::other("unexpected end of output from `git cat-file`"));
     }
     content.pop();
     Ok((!id.is_empty() || kind == EXTERNAL_SYMLINK).then(|| GitObject {

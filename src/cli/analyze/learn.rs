@@ -17,23 +17,28 @@ use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_tabl
 use steerdns_core::topology::cluster::Inventory;
 use steerdns_io::load::{ConfigLoader, LoadedTopology};
 
-/// Turns access logs into a table of round-trip times, for the `rtt` of a policy. Each cluster's log has the time of each viewer's connection;
-/// viewers who never sent one get the times of their neighbours.
+/// Build a table of round-trip times from access logs.
+///
+/// The table is for a policy's `rtt` setting. Each cluster's log provides the round-trip time (RTT) of its
+/// client connections. RTTs for networks without samples are estimated from nearby networks.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LearnArgs {
-    /// Logs of `[unix time,]address,cluster,microseconds`, also .gz; `-` is standard input. `sin=FILE` is a log of the cluster sin, whose
-    /// lines need not name it, or MediaMTX's list of SRT connections
+    /// Access logs with lines of the form `[unix time,]address,cluster,microseconds`, optionally gzipped; `-`
+    /// reads standard input.
+    ///
+    /// Use `CLUSTER=FILE`, such as `sin=access.log`, for a log whose lines omit the cluster, or for a
+    /// MediaMTX list of SRT connections.
     #[arg(required = true, value_name = "LOG")]
     logs: Vec<PathBuf>,
-    /// Follow routes that have changed within this time before the newest line, e.g. 1h
-    #[arg(long, value_name = "TIME", value_parser = parse_recent_window)]
+    /// Adapt to routes whose RTT changed within this period before the newest log line, such as 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_recent_window)]
     recent: Option<Duration>,
-    /// Write the table here, in place of the last one, instead of to standard output
+    /// Write the table to this file, replacing it atomically [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigArgs,
-    /// A working copy of the repository that `[git]` names, whose clusters count in place of those in force
+    /// Use the clusters in this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
 }
@@ -44,7 +49,7 @@ const RECOMMENDED_RTT_MARGIN: Duration = Duration::from_millis(5);
 /// Parses the value of --recent, which must be between one minute and 24 hours.
 fn parse_recent_window(text: &str) -> Result<Duration, String> {
     let parsed = duration::parse_duration(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
-    parsed.ok_or_else(|| "write a time from `1m` to `24h`, e.g. `1h`".into())
+    parsed.ok_or_else(|| "expected a duration from `1m` to `24h`, such as `1h`".into())
 }
 
 impl LearnArgs {
@@ -59,7 +64,7 @@ impl LearnArgs {
                     Some(path) => match write_atomically(path, &table) {
                         Ok(()) => ExitCode::SUCCESS,
                         Err(error) => {
-                            report_failure(format_args!("`{}` cannot be written: {error}", path.display()))
+                            report_failure(format_args!("cannot write `{}`: {error}", path.display()))
                         }
                     },
                 }
@@ -79,25 +84,26 @@ impl LearnArgs {
         })?;
         let mut reader = AccessLogReader::new(&inventory, self.recent.unwrap_or_default());
         for log in &self.logs {
-            reader
-                .read_log(log)
-                .map_err(|message| format!("`{}`: {message}", format_value(&log.to_string_lossy())))?;
+            reader.read_log(log).map_err(|message| {
+                format!("cannot read `{}`: {message}", format_value(&log.to_string_lossy()))
+            })?;
         }
         let (samples, until, mut summary) = reader.finish();
         if self.recent.is_some() && samples.newest_timestamp().is_none() {
-            summary += "no line begins with a unix time, so `--recent` has no effect\n";
+            summary += "`--recent` has no effect because no log line starts with a Unix timestamp\n";
         }
         let LearnedRttTable { rows, stats } = learn_rtt_table(samples, &locations, &inventory, ROWS_MAX);
         summary += &format_learn_summary(&stats, &inventory);
         if rows.is_empty() {
-            return Err(format!("the logs teach nothing, so no table is written:\n{}", summary.trim_end()));
+            return Err(format!("no usable RTT samples; no table written\n{}", summary.trim_end()));
         }
-        summary += &format!("the table has {}\n", format_count(rows.len(), "row"));
+        summary += &format!("generated an RTT table with {}\n", format_count(rows.len(), "row"));
         if !policies
             .iter()
             .any(|policy| policy.clusters.len() > 1 && policy.rtt_margin == RECOMMENDED_RTT_MARGIN)
         {
-            summary += "a policy with this table wants `rtt_margin = \"5ms\"`: the default, 20 ms, is for tables that are thin\n";
+            summary += "hint: set `rtt_margin = \"5ms\"` in policies that use this table; the default of \
+                        20ms is intended for sparse tables\n";
         }
         let keys: Vec<&str> = inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         Ok((rtt::format_rtt_table(&rows, &keys, Some(until)), summary))
@@ -118,33 +124,31 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
         dropped_rows,
     } = stats;
     let countries = if *countries == 1 { "1 country".into() } else { format!("{countries} countries") };
-    let mut summary = format!("{} in {countries}\n", format_count(*networks, "network"));
+    let mut summary = format!("used {} in {countries}\n", format_count(*networks, "network"));
     if *sampling_ratio > 1 {
-        summary += &format!("there are more networks than fit into memory: 1 of {sampling_ratio} counts\n");
+        summary += &format!("sampled 1 in {sampling_ratio} networks to limit memory use\n");
     }
     let mut add_line = |count: usize, message: &str| {
         if count > 0 {
-            summary += &format!("{} {message}\n", format_count(count, "network"));
+            summary += &format!("skipped {} {message}\n", format_count(count, "network"));
         }
     };
-    add_line(*unlocated, "left out, since no GeoIP source places them: a city database knows more");
-    add_line(
-        *mislocated,
-        "left out, since their times are shorter than light takes from where GeoIP sources say they are",
-    );
+    add_line(*unlocated, "with an unknown location (a city-level GeoIP database may locate more)");
+    add_line(*mislocated, "with an RTT below the speed-of-light limit for the GeoIP location");
     if !proxied.is_empty() {
         let keys: Vec<&str> = proxied.iter().map(|id| &*inventory.cluster(*id).key).collect();
         summary += &format!(
-            "left out the times of {}: most are shorter than light takes, so they are those of a proxy\n",
+            "skipped the samples from {}: most RTTs are below the speed-of-light limit, which indicates \
+             a proxy\n",
             format_list(&keys, "and")
         );
     }
     if *slower_routes > 0 {
-        summary += &format!("{} longer now than usual\n", format_count(*slower_routes, "route"));
+        summary += &format!("found {} with a higher RTT than usual\n", format_count(*slower_routes, "route"));
     }
     if *dropped_rows > 0 {
         summary += &format!(
-            "{} left out, of the carriers with the fewest networks: a table has at most {ROWS_MAX}\n",
+            "dropped {} for the carriers with the fewest networks (a table is limited to {ROWS_MAX} rows)\n",
             format_count(*dropped_rows, "row")
         );
     }

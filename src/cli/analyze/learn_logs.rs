@@ -50,15 +50,15 @@ impl LogLineCounts {
     /// Formats the total line count, then one line for each reason why log lines were skipped.
     fn format_summary(&self) -> String {
         let LogLineCounts { total, without_rtt, in_future, invalid, first_error } = self;
-        let mut summary = format!("{}\n", format_count(*total as usize, "line"));
+        let mut summary = format!("read {}\n", format_count(*total as usize, "line"));
         let mut add_line = |count: u64, reason: &str| {
             if count > 0 {
-                summary += &format!("{count} of them left out: {reason}\n");
+                summary += &format!("skipped {} {reason}\n", format_count(count as usize, "line"));
             }
         };
-        add_line(*invalid, first_error);
-        add_line(*without_rtt, "they have no round-trip time, as those of HTTP/3");
-        add_line(*in_future, "they are later than this machine's clock");
+        add_line(*invalid, &format!("with errors (first error: {first_error})"));
+        add_line(*without_rtt, "without an RTT (such as HTTP/3 requests)");
+        add_line(*in_future, "with a timestamp in the future");
         summary
     }
 }
@@ -132,12 +132,12 @@ impl<'i> AccessLogReader<'i> {
     fn parse_log(&mut self, text: &mut impl BufRead, default_cluster: Option<ClusterId>) -> io::Result<()> {
         let start = text.fill_buf()?;
         if UTF16_BOMS.iter().any(|mark| start.starts_with(mark)) {
-            return Err(io::Error::other("it is UTF-16, as Windows programs save text: save it as UTF-8"));
+            return Err(io::Error::other("the file is encoded as UTF-16; convert it to UTF-8"));
         }
         if let Some(compression) = ArchiveFormat::detect(start) {
             let command = compression.extract_command();
             return Err(io::Error::other(format!(
-                "it is packed: pipe `{command} FILE` into `steerdns learn -`"
+                "the file is compressed or archived; pipe `{command} FILE` into `steerdns learn -`"
             )));
         }
         if start.starts_with(UTF8_BOM) {
@@ -158,7 +158,7 @@ impl<'i> AccessLogReader<'i> {
                         self.lines.count_invalid(|| {
                             let trimmed = String::from_utf8_lossy(trimmed);
                             format!(
-                                "`{}` is not like `1767571200,203.0.113.7,sin,12500`",
+                                "expected a line such as `1767571200,203.0.113.7,sin,12500`, found `{}`",
                                 format_value(&trimmed)
                             )
                         });
@@ -182,9 +182,9 @@ impl<'i> AccessLogReader<'i> {
         };
         let Some(cluster) = cluster else {
             return self.lines.count_invalid(|| match sample.cluster {
-                Some(key) => format!("no cluster is called `{}`", format_value(key)),
+                Some(key) => format!("unknown cluster `{}`", format_value(key)),
                 None => {
-                    "they name no cluster: write e.g. `sin=access.log` for a log of the cluster `sin`".into()
+                    "missing cluster name; pass the log as `CLUSTER=FILE`, such as `sin=access.log`".into()
                 }
             });
         };

@@ -5,20 +5,22 @@ use std::process::ExitCode;
 use super::change_args::ChangeArgs;
 use steerdns_io::admin::requests::ChallengeRequest;
 
-/// Publishes or removes the proof of an ACME client on the running server. It is for hooks of ACME clients on this machine; others send
-/// DNS UPDATE.
+/// Publish or remove an ACME DNS-01 challenge.
+///
+/// Changes the TXT record on the running server. Intended for the hooks of ACME clients on this machine;
+/// remote clients use DNS UPDATE (RFC 2136) instead.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChallengeArgs {
-    /// The name of the certificate, e.g. play.live.example.com
+    /// Domain name of the certificate, such as play.live.example.com
     name: String,
-    /// The proof: the text of the TXT record
+    /// Challenge value (the text of the TXT record)
     #[arg(required_unless_present = "remove")]
     text: Option<String>,
-    /// Remove the proof; without TEXT, all proofs of the name
+    /// Remove the challenge; without TEXT, remove all challenges for NAME
     #[arg(long)]
     remove: bool,
-    /// Your reason, for the audit log
-    #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
+    /// Reason to record in the audit log
+    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
     why: String,
     #[command(flatten)]
     change: ChangeArgs,

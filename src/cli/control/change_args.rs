@@ -9,11 +9,11 @@ use crate::cli::support::control_client::{ControlClient, ControlError, extract_o
 use crate::cli::{print_stdout, report_failure};
 use steerdns_io::admin::requests::to_query_string;
 
-/// Who makes a change, on which server, and how the outcome is printed.
+/// The user, server and output format for a change.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
-    /// Your name, for the audit log; by default the logged-in user
-    #[arg(long, value_name = "NAME")]
+    /// User to record in the audit log [default: the logged-in user]
+    #[arg(long, value_name = "USER")]
     who: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]

@@ -9,7 +9,7 @@ use crate::cli::monitor::status_text::{json_array, json_str};
 use crate::cli::support::table::{format_age, format_table};
 use crate::cli::{ConfigArgs, enter_state_dir_as_owner, print_stdout, report_failure};
 use steerdns_config::server::ServerConfig;
-use steerdns_config::text::wording::invalid_key_reason;
+use steerdns_config::text::wording::{format_count, invalid_key_reason};
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_io::admin::requests::RemoveServerRequest;
 use steerdns_io::fleet::credentials::FleetCredentials;
@@ -20,7 +20,10 @@ use steerdns_server::fleet::read_credentials;
 /// The default port for connections between the servers of a fleet.
 const DEFAULT_FLEET_PORT: u16 = 7946;
 
-/// Joins the nameservers of your zones to a fleet: a change at one of them holds at all, and together they decide which nodes are down.
+/// Manage a fleet of nameservers that share state.
+///
+/// A change made on one fleet member is replicated to all others, and the members decide together which nodes
+/// are down.
 #[derive(Debug, clap::Args)]
 pub(crate) struct FleetArgs {
     #[command(subcommand)]
@@ -29,40 +32,43 @@ pub(crate) struct FleetArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum FleetSubcommand {
-    /// Makes a fleet, with this server as its first
+    /// Create a fleet with this nameserver as its first member
     Init {
-        /// The name of this server; by default the one in steerdns.toml
+        /// Name of this nameserver; required unless `[fleet] name` is set in steerdns.toml
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Prints the line that another server needs for `steerdns fleet join`. It holds that server's private key
+    /// Generate a join token for another nameserver.
+    ///
+    /// Pass the token to `steerdns fleet join` on that nameserver. The token contains its private key.
     Add {
-        /// The name of the other server
+        /// Name of the nameserver to add
         #[arg(value_name = "NAME")]
         name: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Joins this server to a fleet, by the line of `steerdns fleet add`
+    /// Join a fleet with a token from `steerdns fleet add`
     Join {
-        /// The line; `-`: from standard input, where no other user of this machine sees the private key in it
-        #[arg(value_name = "LINE")]
+        /// Join token, or `-` to read it from standard input, which hides its private key from other local
+        /// users
+        #[arg(value_name = "TOKEN")]
         line: String,
-        /// Leave the fleet that this server is in
+        /// Leave the current fleet, if this nameserver is a member of another one
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Removes another server, which is gone or stolen: the fleet refuses its certificate
+    /// Remove a decommissioned or compromised nameserver and revoke its certificate
     Remove {
-        /// Its name
+        /// Name of the nameserver to remove
         #[arg(value_name = "NAME")]
         name: String,
-        /// Your reason: the audit log shows it
-        #[arg(long, value_name = "WORDS")]
+        /// Reason to record in the audit log
+        #[arg(long, value_name = "REASON")]
         why: String,
         #[command(flatten)]
         change: ChangeArgs,
@@ -93,10 +99,9 @@ impl FleetArgs {
 fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
     let read = load::read_server_config_lenient(&config.path());
     read.map(|(server, _)| server).map_err(|diagnostics| {
-        diagnostics.first().map_or_else(
-            || "steerdns.toml cannot be read".to_owned(),
-            |diagnostic| diagnostic.message.clone(),
-        )
+        diagnostics
+            .first()
+            .map_or_else(|| "cannot read steerdns.toml".to_owned(), |diagnostic| diagnostic.message.clone())
     })
 }
 
@@ -104,7 +109,9 @@ fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
 fn validate_server_name(name: &str) -> Result<(), String> {
     match invalid_key_reason(name) {
         None => Ok(()),
-        Some(fault) => Err(format!("the name `{name}` {fault}: use letters, digits and hyphens, e.g. `ns1`")),
+        Some(fault) => {
+            Err(format!("the name `{name}` {fault}: use only letters, digits and hyphens, such as `ns1`"))
+        }
     }
 }
 
@@ -117,23 +124,26 @@ fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Re
         // The unreadable file may hold the only copy of the fleet's CA key.
         eprintln!("{}", state::preserve_corrupt_file(&path)?);
     }
-    state::write_credentials(&enter_state_dir_as_owner(server)?, &text)
-        .map_err(|error| format!("{}: {error}", server.state.join(state::CREDENTIALS_FILE).display()))
+    state::write_credentials(&enter_state_dir_as_owner(server)?, &text).map_err(|error| {
+        format!("cannot write `{}`: {error}", server.state.join(state::CREDENTIALS_FILE).display())
+    })
 }
 
 /// Creates a fleet with this server as its first member, and returns the text to print.
 fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
     if let Ok(existing) = read_credentials(&server.state) {
-        return Err(format!("this server is in a fleet already, as `{}`", existing.name));
+        return Err(format!("this nameserver is already a member of a fleet, as `{}`", existing.name));
     }
     let configured_name = server.fleet.as_ref().map(|fleet| fleet.value.name.to_string());
-    let name = name.or(configured_name).ok_or("name this server: `steerdns fleet init --name ns1`")?;
+    let name = name
+        .or(configured_name)
+        .ok_or("missing nameserver name: set one with --name, such as `--name ns1`")?;
     validate_server_name(&name)?;
     save_credentials(&server, &FleetCredentials::create_fleet(&name)?)?;
-    let next = "on it, `steerdns fleet add ns2` prints the line with which ns2 joins";
+    let next = "to add another nameserver, run `steerdns fleet add NAME` on this machine";
     Ok(format!(
-        "the fleet is made, and this server is `{name}` in it; {next}\n{}",
+        "created a fleet with this nameserver as `{name}`; {next}\n{}",
         fleet_config_hint(&server, &name, true, None, config)
     ))
 }
@@ -145,7 +155,7 @@ fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
     let credentials = read_credentials(&server.state)?;
     if *credentials.name == *name {
-        return Err(format!("`{name}` is this server: each needs a name of its own"));
+        return Err(format!("`{name}` is this nameserver's own name; each fleet member needs a unique name"));
     }
     let port = server
         .fleet
@@ -160,7 +170,8 @@ fn add_member(name: &str, config: &ConfigArgs) -> Result<String, String> {
     let peer = addresses.map(|address| address.to_string()).next();
     let added = FleetCredentials { peer, ..credentials.issue_credentials(name)? };
     eprintln!(
-        "on {name}, run `steerdns fleet join -` and paste this line; it holds a private key, so send it by a safe way:"
+        "run `steerdns fleet join -` on {name} and paste this join token (it contains a private key, so \
+         transfer it securely):"
     );
     Ok(format!("{}\n", added.to_join_token()))
 }
@@ -180,12 +191,13 @@ fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<St
         && !replace
     {
         return Err(format!(
-            "this server is `{}` in another fleet: --replace leaves that one",
+            "this nameserver is already a member of another fleet, as `{}`; use --replace to leave that \
+             fleet",
             existing.name
         ));
     }
     save_credentials(&server, &new)?;
-    let output = format!("this server is `{}` in the fleet\n", new.name);
+    let output = format!("joined the fleet as `{}`\n", new.name);
     Ok(output + &fleet_config_hint(&server, &new.name, false, new.peer.as_deref(), config))
 }
 
@@ -201,17 +213,22 @@ fn fleet_config_hint(
 ) -> String {
     match &server.fleet {
         Some(fleet) if *fleet.value.name == *name => String::new(),
-        Some(fleet) => format!("{} calls it `{}`: correct that\n", config.path().display(), fleet.value.name),
+        Some(fleet) => format!(
+            "`[fleet] name` in {} is `{}`; change it to `{name}`\n",
+            config.path().display(),
+            fleet.value.name
+        ),
         None => {
             let peers = match peer {
                 Some(peer) => format!("peers = [\"{peer}\"]\n"),
                 None if is_first => String::new(),
                 None => format!(
-                    "peers = [\"ns1.example.com:{DEFAULT_FLEET_PORT}\"]  # where another server of the fleet is reached\n"
+                    "peers = [\"ns1.example.com:{DEFAULT_FLEET_PORT}\"]  # address of another fleet member\n"
                 ),
             };
             format!(
-                "add this to {}, and restart the server:\n\n[fleet]\nname = \"{name}\"\nlisten = \"[::]:{DEFAULT_FLEET_PORT}\"\n{peers}",
+                "add the following to {} and restart the server:\n\n\
+                 [fleet]\nname = \"{name}\"\nlisten = \"[::]:{DEFAULT_FLEET_PORT}\"\n{peers}",
                 config.path().display()
             )
         }
@@ -223,15 +240,15 @@ fn fleet_config_hint(
 pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     let fleet = &status["fleet"];
     if fleet.is_null() {
-        return "this server is in no fleet: see `steerdns fleet --help`\n".into();
+        return "this nameserver is not a member of a fleet; see `steerdns fleet --help`\n".into();
     }
     if let Some(reason) = fleet["outside"].as_str() {
         let (server, since) = (json_str(fleet, "server"), json_str(fleet, "outside_since"));
-        return format!("{server} is outside its fleet since {since}, and serves alone: {reason}\n");
+        return format!("{server} has been running standalone, outside its fleet, since {since}: {reason}\n");
     }
     let servers = json_array(fleet, "servers");
     let mut rows = vec![
-        ["server", "region", "heard", "changes", "commit", "files", "databases", "clock", "version"]
+        ["nameserver", "region", "status", "changes", "commit", "config", "geoip", "clock offset", "version"]
             .map(str::to_owned)
             .to_vec(),
     ];
@@ -240,16 +257,16 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
     for server in servers {
         let reachability = match (server["heard"].as_bool(), server["heard_s_ago"].as_u64()) {
             (Some(true), _) => "up".to_owned(),
-            (_, Some(seconds)) => format!("silent for {}", format_age(seconds)),
-            _ => "never heard".into(),
+            (_, Some(seconds)) => format!("unreachable for {}", format_age(seconds)),
+            _ => "never seen".into(),
         };
         let changes = match server["lacks"].as_u64() {
-            Some(0) if has_other_records(server) => "other records".to_owned(),
-            Some(0) => "all".to_owned(),
-            Some(count) => format!("lacks {count}"),
+            Some(0) if has_other_records(server) => "records differ".to_owned(),
+            Some(0) => "in sync".to_owned(),
+            Some(count) => format!("{count} behind"),
             None => String::new(),
         };
-        let same = |key: &str| if server[key] == local[key] { "same" } else { "other" }.to_owned();
+        let same = |key: &str| if server[key] == local[key] { "same" } else { "differs" }.to_owned();
         let clock_offset_secs = server["clock_ahead_s"].as_f64().unwrap_or_default();
         rows.push(vec![
             json_str(server, "server").into(),
@@ -259,29 +276,38 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
             short_commit_id(json_str(server, "commit")).into(),
             same("files"),
             same("geoip"),
-            format!("{clock_offset_secs:+.1} s"),
+            format!("{clock_offset_secs:+.1}s"),
             json_str(server, "version").into(),
         ]);
     }
     let lagging = servers.iter().filter(|server| server["heard"] == true && server["lacks"] != 0).count();
     let unreachable = servers.iter().filter(|server| server["heard"] != true).count();
     let differ: Vec<&str> = json_array(fleet, "differ").iter().filter_map(Value::as_str).collect();
+    let nameservers = format_count(servers.len(), "nameserver");
+    let differences = differ.iter().copied().map(difference_label).collect::<Vec<_>>().join(", ");
     let headline = match (fleet["alone"].as_bool(), lagging, unreachable, &differ[..]) {
         (Some(true), ..) if servers.len() > 1 => {
-            "this nameserver hears no other, and goes on with its own view".into()
+            "this nameserver cannot reach any other fleet member and is operating independently".into()
         }
-        (_, 0, 0, []) => format!("all {} nameservers have all changes, and agree", servers.len()),
+        (_, 0, 0, []) => format!("the fleet is in sync ({nameservers})"),
         (_, 0, 0, differ) if differ.contains(&"records") => {
-            format!("the {} nameservers differ in {}", servers.len(), differ.join(", "))
+            format!("the fleet is inconsistent ({nameservers}); differences: {differences}")
         }
-        (_, 0, 0, differ) => format!(
-            "all {} nameservers have all changes; they differ in {}",
-            servers.len(),
-            differ.join(", ")
-        ),
+        (_, 0, 0, _) => format!("all changes are replicated ({nameservers}); differences: {differences}"),
         (_, 0, unreachable, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
-        (_, lagging, ..) => format!("{lagging} of {} nameservers do not have all changes yet", servers.len()),
+        (_, lagging, ..) => format!("replication is behind on {lagging} of {} nameservers", servers.len()),
     };
     let table: String = format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")).collect();
     format!("{headline}\n\n{table}")
+}
+
+/// Returns the display name for a value of `differ` in the fleet status.
+fn difference_label(aspect: &str) -> &str {
+    match aspect {
+        "files" => "configuration",
+        "databases" => "GeoIP databases",
+        "verdicts" => "health status",
+        "records" => "dynamic records",
+        other => other,
+    }
 }

@@ -19,22 +19,22 @@ use steerdns_server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaini
 /// Sets an override.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetOverrideArgs {
-    /// Which nodes: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
+    /// Nodes to override: `CLUSTER`, `CLUSTER/NODE`, `NODE` or `region:NAME`; `*` matches any characters
     #[arg(value_name = "TARGET")]
     target: String,
-    /// When it begins, e.g. "2027-01-10 02:00" in UTC, or "2027-01-10 02:00+07:00"; by default now
+    /// Start time, such as "2027-01-10 02:00" (UTC) or "2027-01-10 02:00+07:00" [default: now]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// How long it lasts, e.g. 30m, 2h, 7d; by default until it is cleared
-    #[arg(long = "for", value_name = "TIME")]
+    /// Duration of the override, such as 30m, 2h or 7d [default: until cleared]
+    #[arg(long = "for", value_name = "DURATION")]
     length: Option<String>,
-    /// Your reason: status, alerts and the audit log show it
-    #[arg(long, value_name = "WORDS")]
+    /// Reason to show in status output, alerts and the audit log
+    #[arg(long, value_name = "REASON")]
     why: String,
-    /// Changes only the server that runs here, not the others of its fleet
+    /// Apply to this nameserver only, not to the rest of its fleet
     #[arg(long)]
     here: bool,
-    /// Do not ask, even if a service loses its last node
+    /// Skip the confirmation prompt, even if a service would lose its last node
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -76,22 +76,25 @@ fn prompt_for_confirmation(message: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;
     }
-    eprint!("{}\nDo you? [y/N] ", message.trim_end());
+    eprint!("{}\nApply anyway? [y/N] ", message.trim_end());
     let mut answer = String::new();
     let is_read = io::stdin().lock().read_line(&mut answer).is_ok();
     is_read && matches!(answer.trim(), "y" | "Y" | "yes")
 }
 
-/// Ends a drain, down or up: checks decide again, or an override in the files. Lets clients return to a cluster with manual failback.
+/// Clear a drain, down or up override.
+///
+/// The nodes' status is again determined by their health checks, or by an override in the configuration. Also
+/// returns clients to a cluster that is awaiting manual failback.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClearOverrideArgs {
-    /// The target of the override, as `steerdns overrides` lists it
+    /// Target of the override, as listed by `steerdns overrides`
     #[arg(value_name = "TARGET")]
     target: String,
-    /// Your reason, for the audit log
-    #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
+    /// Reason to record in the audit log
+    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
     why: String,
-    /// Clears only what was set with --here
+    /// Clear only an override that was set with --here
     #[arg(long)]
     here: bool,
     #[command(flatten)]
@@ -108,10 +111,12 @@ impl ClearOverrideArgs {
     }
 }
 
-/// Lists the overrides that operators set by command.
+/// List drained, forced-down and forced-up nodes.
+///
+/// Shows the overrides that were set at runtime, not those in the configuration.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListOverridesArgs {
-    /// Output format; `toml`: as clusters.toml would have them
+    /// Output format; `toml` prints the overrides in clusters.toml syntax
     #[arg(long, value_enum, default_value_t = OverridesFormat::Text)]
     format: OverridesFormat,
     #[command(flatten)]
@@ -134,7 +139,7 @@ impl ListOverridesArgs {
         };
         print_stdout(match self.format {
             OverridesFormat::Json => serde_json::to_string_pretty(&overrides).unwrap_or_default() + "\n",
-            OverridesFormat::Text if overrides.is_empty() => "there are no overrides\n".into(),
+            OverridesFormat::Text if overrides.is_empty() => "no overrides\n".into(),
             OverridesFormat::Text => overrides.iter().map(format_override).collect(),
             OverridesFormat::Toml => export_as_toml(&overrides),
         })
@@ -149,11 +154,14 @@ pub(crate) fn format_override(entry: &Value) -> String {
         (Some((starts_in_secs, _)), Some(seconds)) => {
             format!("for {}", format_age(seconds.saturating_sub(starts_in_secs)))
         }
-        (None, Some(seconds)) => format!("for {} more", format_age(seconds)),
-        (_, None) => "until it is cleared".into(),
+        (None, Some(seconds)) => format!("expires in {}", format_age(seconds)),
+        (_, None) => "until cleared".into(),
     };
     let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
-        format!("at {start_time}, in {}, ", format_time_remaining(Duration::from_secs(starts_in_secs)))
+        format!(
+            "starts at {start_time} (in {}), ",
+            format_time_remaining(Duration::from_secs(starts_in_secs))
+        )
     });
     let nodes = match entry["nodes"].as_array().map_or(0, Vec::len) {
         1 => "1 node".into(),
@@ -161,8 +169,8 @@ pub(crate) fn format_override(entry: &Value) -> String {
     };
     let (target, verdict, who, why) = (text("target"), text("verdict"), text("who"), text("why"));
     let unsaved_note =
-        if entry["kept"] == false { " (a restart forgets it: it is not on the disk yet)" } else { "" };
-    let scope = if entry["fleet"] == true { " in the whole fleet" } else { "" };
+        if entry["kept"] == false { " (not yet saved to disk; a restart would discard it)" } else { "" };
+    let scope = if entry["fleet"] == true { ", fleet-wide" } else { "" };
     format!("{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{unsaved_note}\n")
 }
 
@@ -183,7 +191,10 @@ fn export_as_toml(overrides: &[Value]) -> String {
     for entry in overrides.iter().rev() {
         if let Some((_, start_time)) = scheduled_start(entry) {
             let [verdict, target] = ["verdict", "target"].map(|key| entry[key].as_str().unwrap_or_default());
-            out += &format!("# `{verdict} {target}` begins at {start_time}: a file cannot say that\n");
+            out += &format!(
+                "# skipped `{verdict} {target}`, which starts at {start_time}: overrides in the \
+                 configuration cannot be scheduled\n"
+            );
             continue;
         }
         let node_list = |key: &str| entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -198,7 +209,8 @@ fn export_as_toml(overrides: &[Value]) -> String {
         let line = format!("override = {{ verdict = \"{}\", why = {why} }}\n", text("verdict"));
         if let Some(seconds) = entry["ends_in_s"].as_u64() {
             let remaining = duration::format_duration(Duration::from_secs(seconds));
-            out += &format!("# ends by itself in {remaining}; in a file it stands until you take it out\n");
+            out +=
+                &format!("# expires in {remaining}; in the configuration, it applies until you remove it\n");
         }
         let is_cluster_wide = !text("target").contains(['/', ':', '*']);
         if is_cluster_wide {
@@ -208,7 +220,7 @@ fn export_as_toml(overrides: &[Value]) -> String {
         for (cluster, node) in new_nodes {
             if !is_cluster_wide || configured.contains(&*format!("{cluster}/{node}")) {
                 out += &format!(
-                    "# in [cluster.{cluster}.node], {node} = {{ addresses = …, and this }}:\n{line}"
+                    "# in [cluster.{cluster}.node], inside {node} = {{ addresses = …, … }}:\n{line}"
                 );
             }
         }

@@ -15,33 +15,35 @@ use steerdns_io::load;
 use steerdns_io::state;
 use steerdns_server::dynamic_update::records::RecordFilter;
 
-/// Lists the records that machines wrote into dynamic zones, and the proofs of ACME clients, with who wrote them and when. With --remove,
-/// takes records out, in a fleet at all servers.
+/// List or delete dynamic (RFC 2136) records.
+///
+/// Lists the records in dynamic zones and the ACME challenges, with the origin and time of each update. With
+/// --remove, deletes the matching records; in a fleet, they are deleted on all nameservers.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecordsArgs {
-    /// A name or a zone; the list has it and all names below it
+    /// Domain name or zone; the listing also includes all names below it
     name: Option<String>,
-    /// The type, e.g. A
+    /// Record type, such as A
     #[arg(value_name = "TYPE")]
     rtype: Option<String>,
-    /// The data of one record, as the list shows it
+    /// Record data, as shown in the listing
     data: Option<String>,
-    /// Whose records: a cluster of `[dynamic.from]`, `keys` for ordinary records, or `acme`
+    /// Select records by writer: a cluster in `[dynamic.from]`, `keys` for ordinary records, or `acme`
     #[arg(long, value_name = "WRITER")]
     by: Option<String>,
-    /// Take the records at NAME out
+    /// Delete the matching records at NAME
     #[arg(long, requires = "name")]
     remove: bool,
-    /// Take out those of all names below NAME, too, as of a cluster that is gone
+    /// Also delete records at all names below NAME, for example after decommissioning a cluster
     #[arg(long, requires_all = ["remove", "by"])]
     below: bool,
-    /// Your reason, for the audit log
-    #[arg(long, value_name = "WORDS", requires = "remove")]
+    /// Reason to record in the audit log
+    #[arg(long, value_name = "REASON", requires = "remove")]
     why: Option<String>,
-    /// Your name, for the audit log; by default the logged-in user
-    #[arg(long, value_name = "NAME", requires = "remove")]
+    /// User to record in the audit log [default: the logged-in user]
+    #[arg(long, value_name = "USER", requires = "remove")]
     who: Option<String>,
-    /// Output format; `json`: one object a line
+    /// Output format; `json` prints one object per line
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
     #[command(flatten)]
@@ -125,7 +127,7 @@ impl RecordsArgs {
                 .iter()
                 .map(|record| serde_json::to_string(record).unwrap_or_default() + "\n")
                 .collect(),
-            OutputFormat::Text if records.is_empty() => "no such record was written\n".into(),
+            OutputFormat::Text if records.is_empty() => "no matching dynamic records\n".into(),
             OutputFormat::Text => {
                 format_table(&records.iter().map(row).collect::<Vec<_>>(), is_color_enabled()).join("\n")
                     + "\n"

@@ -7,17 +7,21 @@ use crate::cli::report_failure;
 use crate::cli::support::control_client::ControlError;
 use steerdns_io::admin::requests::ReloadRequest;
 
-/// Reloads the files of the running server. If they have errors, it prints them, the last good files stay in force, and the exit status is
-/// 1.
+/// Reload the configuration of the running server.
+///
+/// If the configuration has errors, prints them and exits with status 1. The server keeps running the last
+/// known good configuration.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReloadArgs {
-    /// Your reason, for the audit log
-    #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
+    /// Reason to record in the audit log
+    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
     why: String,
-    /// Also take files that are empty now or take much away: you mean it
+    /// Confirm a destructive change: apply the configuration even if files are now empty or it removes many
+    /// services or nodes
     #[arg(long)]
     accept_losses: bool,
-    /// Bring back the last good files, of which the server has a copy; those on the disk wait until they are mended
+    /// Revert to the server's copy of the last known good configuration; the files on disk are ignored until
+    /// they are fixed
     #[arg(long, conflicts_with = "accept_losses")]
     last_good: bool,
     #[command(flatten)]
@@ -38,7 +42,7 @@ impl ReloadArgs {
             Ok(reply) => self.change.print_outcome(&reply),
             Err(ControlError::Rejected(diagnostics)) => {
                 eprint!("{diagnostics}");
-                report_failure("the reload is refused; the last good files stay in force")
+                report_failure("reload failed; the server is still running the last known good configuration")
             }
             Err(error) => report_failure(error),
         }

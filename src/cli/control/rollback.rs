@@ -5,22 +5,25 @@ use std::process::ExitCode;
 use super::change_args::ChangeArgs;
 use steerdns_io::admin::requests::RollbackRequest;
 
-/// Puts an earlier commit of the repository in force and pins it: new commits of the branch wait until --resume.
+/// Roll the configuration back to an earlier Git commit.
+///
+/// Activates the commit and pins it. New commits on the branch are not applied until you run `steerdns
+/// rollback --resume`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RollbackArgs {
-    /// The commit's ID, or its first digits; by default the good commit before the one in force
+    /// Full or abbreviated commit ID [default: the last good commit before the active one]
     #[arg(value_name = "COMMIT", conflicts_with = "resume")]
     commit: Option<String>,
-    /// Follow the branch again
+    /// Unpin the commit and resume following the branch
     #[arg(long)]
     resume: bool,
-    /// Your reason: status and the audit log show it
-    #[arg(long, value_name = "WORDS", required_unless_present = "resume")]
+    /// Reason to show in status output and the audit log
+    #[arg(long, value_name = "REASON", required_unless_present = "resume")]
     why: Option<String>,
-    /// Changes only the server that runs here, not the others of its fleet
+    /// Apply to this nameserver only, not to the rest of its fleet
     #[arg(long)]
     here: bool,
-    /// Also take files that are empty in that commit, and are not now
+    /// Roll back even if files that currently have content are empty in that commit
     #[arg(long)]
     accept_losses: bool,
     #[command(flatten)]

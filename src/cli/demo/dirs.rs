@@ -47,12 +47,13 @@ impl DemoDir {
     pub(crate) fn create() -> Result<DemoDir, String> {
         let root = demo_root();
         let write_error =
-            |error: io::Error| format!("the demo's files cannot be written to `{}`: {error}", root.display());
+            |error: io::Error| format!("cannot write the demo files to `{}`: {error}", root.display());
         match DirBuilder::new().mode(0o700).create(&root) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(write_error(error)),
             _ if !is_private_dir(&root) => {
                 return Err(format!(
-                    "`{}` is not a directory of this user alone: remove it, or set TMPDIR to another directory, here and where you type commands",
+                    "`{}` is not a private directory owned by the current user: remove it, or set TMPDIR to \
+                     another directory in every terminal that you use for the demo",
                     root.display()
                 ));
             }
@@ -71,7 +72,7 @@ impl DemoDir {
         };
         let log = learn::generate_access_log();
         for (name, text) in
-            EXAMPLE_FILES.into_iter().chain([("geoip/carrier.csv", CARRIER_GEOFEED), ("viewers.log", &log)])
+            EXAMPLE_FILES.into_iter().chain([("geoip/carrier.csv", CARRIER_GEOFEED), ("access.log", &log)])
         {
             let path = dir.0.join(name);
             let inserted = INSERTIONS.iter().find(|(file, ..)| *file == name);

@@ -17,7 +17,7 @@ use steerdns_server::Server;
 
 /// The carrier's geofeed. It uses public addresses, because `diff` counts no clients in other ranges.
 pub(crate) const CARRIER_GEOFEED: &str = "\
-# An invented carrier in Perth. It takes a detour to Jakarta: type `learn`, and its viewers get Singapore.
+# A fictional carrier in Perth with a slow route to Jakarta. Type `learn` to move its clients to Singapore.
 1.129.0.0/16,AU,AU-WA,Perth,
 ";
 
@@ -35,7 +35,7 @@ const SAMPLE_RTTS: [NetworkRtts; 4] = [
 /// Generates the demo's fictional access log, the input for `steerdns learn`. Each line has a client address,
 /// a cluster and the RTT in microseconds.
 pub(crate) fn generate_access_log() -> String {
-    let mut log = String::from("# address,cluster,microseconds; invented\n");
+    let mut log = String::from("# address,cluster,microseconds (synthetic data)\n");
     for (networks, times) in SAMPLE_RTTS {
         for (network, (cluster, ms)) in
             networks.iter().flat_map(|network| times.iter().map(move |time| (network, time)))
@@ -62,36 +62,32 @@ pub(crate) async fn run_learn_demo(server: &Server, demo_dir: &Path) {
 async fn learn_and_apply(server: &Server, demo_dir: &Path) -> Result<String, String> {
     let next = demo_dir.join("next");
     let table = Path::new("geoip").join("rtt.csv");
-    copy_config(demo_dir, &next)
-        .map_err(|error| format!("`{}` cannot be written: {error}", next.display()))?;
+    copy_config(demo_dir, &next).map_err(|error| format!("cannot write `{}`: {error}", next.display()))?;
     let text = |path: &Path| path.display().to_string();
-    let (config, output, log) = (
-        text(&demo_dir.join("steerdns.toml")),
-        text(&next.join(&table)),
-        text(&demo_dir.join("viewers.log")),
-    );
+    let (config, output, log) =
+        (text(&demo_dir.join("steerdns.toml")), text(&next.join(&table)), text(&demo_dir.join("access.log")));
     run_subcommand(&["learn", "--config", &config, "--output", &output, &log]).await?;
     run_subcommand(&["diff", &text(demo_dir), &text(&next)]).await?;
     let (before, started_at) = (carrier_cluster(server)?, Instant::now());
     let copied = fs::copy(next.join(&table), demo_dir.join(&table));
-    copied.map_err(|error| format!("the table cannot be written: {error}"))?;
+    copied.map_err(|error| format!("cannot write the RTT table: {error}"))?;
     while started_at.elapsed() < CHANGE_TIMEOUT {
         let current = carrier_cluster(server)?;
         if current != before {
             let seconds = started_at.elapsed().as_secs_f64();
             return Ok(format!(
-                "the carrier's viewers in Perth got {before}, and get {current} after {seconds:.1} s\n"
+                "the carrier's clients in Perth moved from {before} to {current} after {seconds:.1}s\n"
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(format!("the carrier's viewers in Perth get {before}, as before\n"))
+    Ok(format!("the carrier's clients in Perth are still routed to {before}\n"))
 }
 
 /// Runs this program with `args`, and prints the command line and its output.
 async fn run_subcommand(args: &[&str]) -> Result<(), String> {
     print_stdout(format_args!("\n$ steerdns {}\n", args.join(" ")));
-    let spawn_error = |error: io::Error| format!("`steerdns {}` does not start: {error}", args[0]);
+    let spawn_error = |error: io::Error| format!("cannot run `steerdns {}`: {error}", args[0]);
     let output = Command::new(std::env::current_exe().map_err(spawn_error)?)
         .args(args)
         .output()

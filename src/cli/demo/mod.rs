@@ -40,15 +40,19 @@ pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often `kill`, `freeze` and `revive` check the answers while waiting.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Runs an example on this machine: twelve clusters on five continents, with a small server for each node, and the nameserver on
-/// 127.0.0.1:5300 and [::1]:5300. Ask it with dig, kill a node, and watch it leave the answers.
+/// Run a local demo with 12 clusters that you can query with dig.
+///
+/// Simulates clusters on five continents, with a mock server for each node, and runs the nameserver on
+/// 127.0.0.1:5300 and [::1]:5300. Query it with dig, kill a node, and watch the node drop out of DNS
+/// responses.
 #[allow(rustdoc::broken_intra_doc_links, reason = "help text: `[::1]` is an address")]
 #[derive(Debug, clap::Args)]
 pub(super) struct DemoArgs {
-    /// Answer on this address instead of the two above
+    /// Address to listen on for DNS queries; may be repeated [default: port 5300 on the IPv4 and IPv6
+    /// loopback addresses]
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Vec<SocketAddr>,
-    /// Serve the operator's page and the API here instead of on 127.0.0.1:9353
+    /// Address to serve the dashboard and API on [default: 127.0.0.1:9353]
     #[arg(long, value_name = "ADDRESS:PORT")]
     admin: Option<SocketAddr>,
 }
@@ -89,9 +93,9 @@ impl DemoArgs {
     fn start_servers(self, config: PathBuf) -> Result<(Server, Arc<MockNodeSet>), StartError> {
         let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
         if !has_ipv6 {
-            print_stdout("This machine has no IPv6: the demo does without.\n");
+            print_stdout("IPv6 is not available on this machine; the demo uses IPv4 only.\n");
         }
-        let start_error = |error: io::Error| format!("the demo's nodes do not start: {error}");
+        let start_error = |error: io::Error| format!("cannot start the mock nodes: {error}");
         let nodes = MockNodeSet::new(has_ipv6).map_err(|error| StartError(start_error(error)))?;
         let nodes = Arc::new(nodes);
         let loader_nodes = Arc::clone(&nodes);
@@ -133,48 +137,47 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
     let nodes: usize = inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
     print_stdout(format_args!(
         "steerdns demo: {nodes} nodes in {} clusters, answering on {}\n\n\
-         Who gets what? In another terminal:\n\
-         \x20 {dig} play.live.example.com +subnet=175.139.142.0/24      # a viewer in Kuala Lumpur: Singapore\n\
-         \x20 {dig} play.live.example.com +subnet=177.32.10.0/24        # a viewer in Brazil: São Paulo\n\
-         \x20 {dig} play.live.example.com AAAA +subnet=2003:e2::/32     # a viewer in Germany: Frankfurt\n\
-         \x20 {dig} TXT _why.play.live.example.com +subnet=175.139.142.0/24   # and why\n\n",
+         Query the nameserver from another terminal:\n\
+         \x20 {dig} play.live.example.com +subnet=175.139.142.0/24      # client in Kuala Lumpur -> Singapore\n\
+         \x20 {dig} play.live.example.com +subnet=177.32.10.0/24        # client in Brazil -> São Paulo\n\
+         \x20 {dig} play.live.example.com AAAA +subnet=2003:e2::/32     # client in Germany -> Frankfurt\n\
+         \x20 {dig} TXT _why.play.live.example.com +subnet=175.139.142.0/24   # explain the answer\n\n",
         inventory.clusters.len(),
         server.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
     ));
     let file = demo_dir.config_path();
     let (hint, flag) = match is_first {
-        true => ("from any directory without a steerdns.toml of your own".to_owned(), String::new()),
-        false => {
-            ("by its file, since another demo runs, too".into(), format!(" --config {}", file.display()))
-        }
+        true => ("from any directory that has no steerdns.toml of your own".to_owned(), String::new()),
+        false => (
+            "with --config, because another demo is also running".into(),
+            format!(" --config {}", file.display()),
+        ),
     };
-    print_stdout(format_args!("All commands reach this demo, {hint}:\n"));
+    print_stdout(format_args!("Run steerdns commands against this demo {hint}:\n"));
     if let Some(program) = exe_outside_path() {
         print_stdout(format_args!("  alias steerdns='{}'\n", program.display()));
     }
     print_stdout(format_args!(
-        "\x20 steerdns status{flag}                               # are viewers served, and what is wrong?\n\
+        "\x20 steerdns status{flag}                               # service status and active alerts\n\
          \x20 steerdns explain play.live.example.com --client 175.139.142.7{flag}\n\
-         \x20 steerdns explain play.live.example.com --client 177.32.10.7 --down gru{flag}   # Brazil without São Paulo\n\
-         \x20 steerdns drain sin-1 --why \"new disk\"{flag}         # no new viewers; `steerdns undrain sin-1` ends it\n\
-         \x20 steerdns top{flag}                                  # all of it, live\n\n\
-         Here:\n\
-         \x20 kill sin-1      its process dies: connections are refused. `kill gru` kills all of São Paulo\n\
-         \x20 freeze sin-1    it hangs: connections open, nothing answers\n\
-         \x20 revive sin-1\n\
-         \x20 learn           a carrier in Perth takes a detour: learns that from its viewers' times, and moves them\n\
-         \x20 nodes           lists all nodes\n\
-         \x20 quit\n\n\
-         Change its files, and a moment later the change is in force: {}\n",
+         \x20 steerdns explain play.live.example.com --client 177.32.10.7 --down gru{flag}   # Brazil with São Paulo down\n\
+         \x20 steerdns drain sin-1 --why \"new disk\"{flag}         # remove from rotation; undo with `steerdns undrain sin-1`\n\
+         \x20 steerdns top{flag}                                  # live view\n\n\
+         Commands for this terminal:\n\
+         \x20 kill sin-1      Stop a node, so that it refuses connections (`kill gru` stops the São Paulo cluster)\n\
+         \x20 freeze sin-1    Hang a node, so that it accepts connections but never responds\n\
+         \x20 revive sin-1    Restore a killed or frozen node\n\
+         \x20 learn           Detect a Perth carrier's slow route from access logs and reroute its clients\n\
+         \x20 nodes           List all nodes\n\
+         \x20 quit            Stop the demo\n\n\
+         Configuration (reloaded automatically when you edit it): {}\n",
         file.parent().unwrap_or(&file).display(),
     ));
     if let Some(player) = player.and_then(|player| player.local_addr().ok()) {
-        print_stdout(format_args!("See a player change over while it plays: http://{player}/\n"));
+        print_stdout(format_args!("Video player with live failover: http://{player}/\n"));
     }
     if let Some(admin) = server.admin_address() {
-        print_stdout(format_args!(
-            "Watch it in a browser: http://{admin}/   (metrics: http://{admin}/metrics)\n"
-        ));
+        print_stdout(format_args!("Dashboard: http://{admin}/   (metrics: http://{admin}/metrics)\n"));
     }
     print_stdout("\n");
 }
@@ -230,7 +233,8 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
             (None, _) => continue,
             _ => {
                 print_stdout(
-                    "Type `kill sin-1`, `freeze sin-1`, `revive sin-1`, `learn`, `nodes` or `quit`.\n",
+                    "Commands: `kill TARGET`, `freeze TARGET`, `revive TARGET`, `learn`, `nodes`, `quit`. \
+                     TARGET is a node or cluster, such as `sin-1`.\n",
                 );
                 continue;
             }
@@ -273,14 +277,14 @@ async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, s
     while started_at.elapsed() < CHANGE_TIMEOUT {
         if keys.iter().all(|node| is_in_rotation(server, node) == should_be_served) {
             let seconds = started_at.elapsed().as_secs_f64();
-            let message = if should_be_served { "is in the answers again" } else { "left the answers" };
-            print_stdout(format_args!("{target} {message} after {seconds:.2} s\n"));
+            let message = if should_be_served { "is back in rotation" } else { "was removed from rotation" };
+            print_stdout(format_args!("{target} {message} after {seconds:.2}s\n"));
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     print_stdout(format_args!(
-        "{target}: the answers did not follow within {} s\n",
+        "{target}: DNS responses did not reflect the change within {}s\n",
         CHANGE_TIMEOUT.as_secs()
     ));
 }

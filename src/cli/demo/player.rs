@@ -42,6 +42,6 @@ fn render_page(snapshot_cell: &SnapshotCell, steering: SocketAddr) -> String {
         Some((address.ip.to_string(), format!("http://{server}")))
     };
     let nodes: BTreeMap<String, String> = addresses.filter_map(mock_url).collect();
-    let nodes = serde_json::to_string(&nodes).expect("texts are JSON");
+    let nodes = serde_json::to_string(&nodes).expect("a map of strings serializes to JSON");
     PAGE_TEMPLATE.replace("STEERING", &format!("http://{steering}")).replace("NODES", &nodes)
 }

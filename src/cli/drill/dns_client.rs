@@ -90,7 +90,8 @@ impl DrillClient {
         };
         let bytes = exchange_over_tcp(stream, message.encode_with_id(self.id.to_be_bytes())).await?;
         let response = message.parse_response(&bytes);
-        let response = response.map_err(|_| io::Error::other("no response to this question"))?;
+        let response = response
+            .map_err(|_| io::Error::other("the response is malformed or does not match the query"))?;
         let address = |rdata: &[u8]| match rdata.len() {
             4 => rdata.first_chunk::<4>().map(|v4| IpAddr::from(*v4)),
             _ => rdata.first_chunk::<16>().map(|v6| IpAddr::from(*v6)),

@@ -29,36 +29,42 @@ use steerdns_core::topology::cluster::Inventory;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::ConfigLoader;
 
-/// Shows what a failure would do, from the files alone: where clients would go, at which latency, and how full clusters would get; without
-/// --kill, for the worst single failure of a node, of a cluster and of a region. With --real, the running server treats the nodes as
-/// failed, and the drill measures how fast they leave the answers.
+/// Simulate a failure, or inject one with --real.
+///
+/// Uses the configuration to predict where clients would go, their latency, and the utilization of each
+/// cluster. Without --kill, simulates the worst single failure of a node, a cluster and a region.
+///
+/// With --real, the running server treats the nodes as failed, and the drill measures how quickly they are
+/// removed from rotation.
 #[derive(Debug, clap::Args)]
 pub(super) struct DrillArgs {
-    /// What fails: `cluster`, `cluster/node`, `node` or `region:name`; `*` stands for any characters
+    /// Nodes to fail: `CLUSTER`, `CLUSTER/NODE`, `NODE` or `region:NAME`; `*` matches any characters; may be
+    /// repeated
     #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
     kill: Vec<NodeSelector>,
-    /// Show the worst single failure of this kind
+    /// Simulate only the worst single failure of this kind
     #[arg(long, value_enum, value_name = "KIND", conflicts_with = "kill")]
     worst: Option<FailureDomain>,
-    /// What is down before the failure
+    /// Nodes that are already down before the failure; may be repeated
     #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
     down: Vec<NodeSelector>,
-    /// In which format the report is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Weigh clients by how often the running server answered with each cluster: who moves, what clusters carry, --fail-if-moved
+    /// Weight clients by the running server's per-cluster answer counts; affects rerouted traffic, cluster
+    /// load and --fail-if-moved
     #[arg(long)]
     live: bool,
-    /// How full the fullest cluster is assumed to be, in percent of its `capacity`
+    /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
     /// Fail if clients of any service get no answer
     #[arg(long)]
     fail_if_unanswered: bool,
-    /// Fail if more than this share of all clients move to another cluster
+    /// Fail if more than this percentage of all clients move to another cluster
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
-    /// Fail if a cluster exceeds its `capacity`, after load is balanced again
+    /// Fail if a cluster exceeds its `capacity` after load is rebalanced
     #[arg(long)]
     fail_if_over_capacity: bool,
     #[command(flatten)]
@@ -71,11 +77,11 @@ pub(super) struct DrillArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 pub(crate) enum ImpactFormat {
-    /// For a terminal.
+    /// Plain text
     Text,
-    /// For programs.
+    /// JSON
     Json,
-    /// For a ticket.
+    /// Markdown, for tickets and pull requests
     Markdown,
 }
 
@@ -168,7 +174,7 @@ impl DrillArgs {
             Ok(outcome) => outcome,
             Err(DrillError::Usage(message)) => return usage(message),
             Err(DrillError::Canceled) => {
-                DrillRunOutcome { is_canceled: true, ..failure("no drill was started".into()) }
+                DrillRunOutcome { is_canceled: true, ..failure("drill canceled before it started".into()) }
             }
             Err(DrillError::Failed(message)) => failure(message),
         };
@@ -251,7 +257,7 @@ impl DrillArgs {
             if let Some(kind) = kind {
                 let line = if index == 0 { "" } else { "\n" };
                 let mark = if self.format == ImpactFormat::Markdown { "##" } else { "==" };
-                text += &format!("{line}{mark} the worst single {}:\n", kind.as_str());
+                text += &format!("{line}{mark} Worst single {} failure\n", kind.as_str());
             }
             text += &if self.format == ImpactFormat::Markdown {
                 impact.format_markdown()
@@ -268,23 +274,27 @@ impl DrillArgs {
         let mut violations = Vec::new();
         if self.fail_if_unanswered && impact.unanswered > 0.0 {
             violations.push(format!(
-                "{killed}: {:.1} % of a service's clients are not answered",
+                "{killed}: {:.1}% of a service's clients get no answer",
                 impact.unanswered * 100.0
             ));
         }
         let (moved, subject) = match &impact.queries {
-            Some(queries) => (queries.moved, "the queries"),
+            Some(queries) => (queries.moved, "all queries"),
             None => (impact.moved, "all clients"),
         };
         let violation = check_moved_limit(self.fail_if_moved, moved, subject);
         violations.extend(violation.map(|message| format!("{killed}: {message}")));
         if self.fail_if_over_capacity && impact.fullest.is_none() {
-            let message = "no cluster with a `capacity` is asked for anything";
-            violations.push(format!("{message}: --fail-if-over-capacity has nothing to judge"));
+            let message = "no cluster with a `capacity` receives any traffic";
+            violations.push(format!("cannot evaluate --fail-if-over-capacity: {message}"));
         }
         if self.fail_if_over_capacity {
             violations.extend(impact.overloaded_clusters().map(|over| {
-                format!("{killed}: {} is at {:.0} %", over.cluster, over.full_after.unwrap_or(0.0) * 100.0)
+                format!(
+                    "{killed}: cluster {} is at {:.0}% of its capacity",
+                    over.cluster,
+                    over.full_after.unwrap_or(0.0) * 100.0
+                )
             }));
         }
         violations
@@ -311,13 +321,13 @@ fn impacts_to_json(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> serde_j
 fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportSection {
     let row = |(kind, impact): &(Option<FailureDomain>, ImpactReport)| ReportRow {
         cells: vec![
-            kind.map_or("--kill".into(), |kind| format!("the worst single {}", kind.as_str())),
+            kind.map_or("--kill".into(), |kind| format!("worst single {} failure", kind.as_str())),
             impact.summary(),
         ],
         span: None,
         is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
-    let (title, columns) = ("The drill on paper".into(), vec!["failure", "what it would do"]);
+    let (title, columns) = ("Simulated drill".into(), vec!["failure", "impact"]);
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }
 }
 
@@ -325,7 +335,11 @@ fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportS
 /// cluster, exceeds `limit`. `subject` names what moves in the message.
 pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -> Option<String> {
     let limit = limit.filter(|limit| moved > *limit + ROUNDING_TOLERANCE)?;
-    Some(format!("{:.1} % of {subject} change the cluster, more than {:.1} %", moved * 100.0, limit * 100.0))
+    Some(format!(
+        "{:.1}% of {subject} move to another cluster, exceeding the limit of {:.1}%",
+        moved * 100.0,
+        limit * 100.0
+    ))
 }
 
 /// Fetches how many times the running server has answered with each cluster since it started.
@@ -334,7 +348,7 @@ pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc
     let counts: BTreeMap<Arc<str>, u64> =
         answer_counts(&status).into_iter().map(|(cluster, count)| (cluster.into(), count)).collect();
     match counts.values().sum::<u64>() {
-        0 => Err("the running server has answered nothing yet: leave --live out".into()),
+        0 => Err("the running server has not answered any queries for a service yet; omit --live".into()),
         _ => Ok(counts),
     }
 }
@@ -344,9 +358,9 @@ pub(super) fn fetch_answer_counts(server: &ControlClient) -> Result<BTreeMap<Arc
 fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
     match kind {
         FailureDomain::Region if inventory.clusters.iter().all(|cluster| cluster.region.is_none()) => {
-            "no cluster has a `region`: there is no worst one".into()
+            "cannot simulate a region failure: no cluster has a `region`".into()
         }
-        kind => format!("no {} is left that could fail: all are down", kind.as_str()),
+        kind => format!("cannot simulate a {} failure: all nodes are already down", kind.as_str()),
     }
 }
 
@@ -354,5 +368,7 @@ fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
 pub(super) fn parse_percent(text: &str) -> Result<f64, String> {
     let number = text.trim_end_matches('%').trim().parse::<f64>().ok();
     let number = number.filter(|number| number.is_finite() && (0.0..=1000.0).contains(number));
-    number.map(|number| number / 100.0).ok_or_else(|| "write e.g. `5%`, from 0 to 1000".into())
+    number
+        .map(|number| number / 100.0)
+        .ok_or_else(|| "expected a percentage from 0 to 1000, such as `5%`".into())
 }

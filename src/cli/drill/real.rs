@@ -25,23 +25,24 @@ use steerdns_server::traffic::drill_requests::DRILL_POLL_INTERVAL;
 /// A drill on the running server.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LiveDrillArgs {
-    /// Rehearse on the running server: it treats the nodes of --kill as failed, and the drill measures how fast they leave the answers
+    /// Run a live drill: the running server treats the --kill nodes as failed, and the drill measures how
+    /// quickly they are removed from rotation
     #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
     real: bool,
-    /// How long the drill lasts, at most 10m
-    #[arg(long = "for", value_name = "TIME", default_value = "60s", requires = "real")]
+    /// Duration of the live drill, at most 10m
+    #[arg(long = "for", value_name = "DURATION", default_value = "60s", requires = "real")]
     length: String,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long, requires = "real")]
     yes: bool,
-    /// Execute the drill even if clients of a service would get no answer
+    /// Run the live drill even if clients of a service would get no answer
     #[arg(long, requires = "real")]
     force: bool,
-    /// Your name, for the audit log; by default the logged-in user
-    #[arg(long, value_name = "NAME", requires = "real")]
+    /// User to record in the audit log [default: the logged-in user]
+    #[arg(long, value_name = "USER", requires = "real")]
     who: Option<String>,
-    /// Your reason, for the audit log
-    #[arg(long, value_name = "WORDS", requires = "real")]
+    /// Reason to record in the audit log
+    #[arg(long, value_name = "REASON", requires = "real")]
     why: Option<String>,
 }
 
@@ -107,7 +108,9 @@ impl LiveDrillArgs {
         let who = request.who.clone();
         let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
         monitor.started_at = Instant::now();
-        let id = description.id.ok_or_else(|| DrillError::Failed("the server's reply has no `id`".into()))?;
+        let id = description.id.ok_or_else(|| {
+            DrillError::Failed("invalid response from the server: missing drill `id`".into())
+        })?;
         let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who }));
         let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -160,7 +163,7 @@ struct StopSignals {
 impl StopSignals {
     /// Installs handlers for SIGINT and SIGTERM, which then no longer end the process.
     fn new() -> Result<StopSignals, String> {
-        let signal_error = |error: io::Error| format!("signals cannot be received: {error}");
+        let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
         let listen = |kind| signal(kind).map_err(signal_error);
         Ok(StopSignals {
             interrupt: listen(SignalKind::interrupt())?,
@@ -181,20 +184,22 @@ impl StopSignals {
 /// `preview`, and asks whether to start it. `length` is the formatted duration of the drill.
 fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() {
-        return Err("standard input is no terminal, so nobody can confirm the drill: use --yes".into());
+        return Err(
+            "cannot prompt for confirmation because standard input is not a terminal; use --yes".into()
+        );
     }
     let services = preview.services.len();
     eprintln!(
-        "the server will treat {} as failed for {length}; {services} services use them",
+        "The server will treat {} as failed for {length} (affected services: {services}).",
         preview.nodes.join(", ")
     );
     for other in &preview.not_in_rotation {
-        eprintln!("{other} is in no answer now, so the drill cannot measure it");
+        eprintln!("{other} is not in rotation, so the drill cannot measure it.");
     }
     if !preview.unserved.is_empty() {
-        eprintln!("clients of {} will get NO ANSWER", preview.unserved.join(", "));
+        eprintln!("WARNING: clients of {} will get NO ANSWER.", preview.unserved.join(", "));
     }
-    eprint!("start the drill? [yes/no] ");
+    eprint!("Start the drill? [yes/no] ");
     let _ = io::stderr().flush();
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line).map_err(|error| error.to_string())?;
@@ -225,7 +230,7 @@ impl DrillMonitor {
     /// Creates a monitor that sends a live drill's test queries, to measure how long the failed addresses
     /// stay in DNS answers. Fails if `description` lacks the server's DNS address.
     fn new(description: &DrillDescription) -> Result<DrillMonitor, String> {
-        let server = description.query_addr.ok_or("the server does not say where it answers")?;
+        let server = description.query_addr.ok_or("the server did not report its DNS listen address")?;
         let new_stats = |test_query: &DrillTestQuery| {
             let query = DrillQuery::parse(test_query)?;
             Some(DrillQueryStats {
@@ -351,7 +356,7 @@ mod tests {
             monitor.into_report(&description, &status, false).faults
         };
         assert!(faults(true, None).is_empty() && faults(false, Some(0.5)).is_empty());
-        let never = "no DNS answer ever held one of these addresses, so nothing was measured";
+        let never = "nothing was measured: no DNS response contained an address of the target nodes";
         assert_eq!(faults(false, None), [never]);
     }
 }

@@ -77,30 +77,36 @@ impl LiveDrillReport {
         let mut faults = Vec::new();
         let ttl_secs = self.ttl_s.unwrap_or(0) as f64;
         match self.removed_s {
-            None => faults.push("not every address left the answers".to_owned()),
+            None => faults.push("not all addresses were removed from rotation".to_owned()),
             Some(removed) if removed > ttl_secs => {
                 faults.push(format!(
-                    "the last address left the answers after {removed:.1} s: the TTL is {ttl_secs} s"
+                    "the last address was removed from rotation after {removed:.1}s, longer than the TTL of \
+                     {ttl_secs}s"
                 ));
             }
             Some(_) => {}
         }
         if let Some(last) = self.last_answer_s.filter(|last| *last > ttl_secs) {
-            faults.push(format!("an answer held a dead node after {last:.1} s: the TTL is {ttl_secs} s"));
+            faults.push(format!(
+                "a DNS response still contained a failed node after {last:.1}s, longer than the TTL of \
+                 {ttl_secs}s"
+            ));
         }
         if self.unanswered > 0 {
-            faults.push(format!("{} of {} questions had no answer", self.unanswered, self.queries_sent));
+            faults.push(format!("{} of {} queries got no answer", self.unanswered, self.queries_sent));
         }
         if self.queries_sent == 0 {
-            faults.push("no client gets these nodes, so no DNS query could measure them".into());
+            faults.push("nothing was measured: no clients are routed to the target nodes".into());
         } else if self.last_answer_s.is_none() && !self.questions.iter().any(|stats| stats.seen) {
-            faults.push("no DNS answer ever held one of these addresses, so nothing was measured".into());
+            faults.push(
+                "nothing was measured: no DNS response contained an address of the target nodes".into(),
+            );
         }
         if interrupted {
             self.is_interrupted = true;
             faults.push("the drill was interrupted".into());
         } else if self.recovery_s.is_none() {
-            faults.push(format!("not every node came back within {} s", RECOVERY_TIMEOUT.as_secs()));
+            faults.push(format!("not all nodes recovered within {}s", RECOVERY_TIMEOUT.as_secs()));
         }
         self.passed = faults.is_empty();
         self.faults = faults;
@@ -109,20 +115,17 @@ impl LiveDrillReport {
     /// Returns a live failover drill's measurements as pairs of label and formatted value, such as the times
     /// until the failed nodes were marked down, left the DNS answers and came back.
     fn labeled_measurements(&self) -> [(&'static str, String); 8] {
-        let seconds = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2} s"));
-        let ttl = self.ttl_s.map_or("-".into(), |ttl| format!("{ttl} s"));
+        let seconds = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}s"));
+        let ttl = self.ttl_s.map_or("-".into(), |ttl| format!("{ttl}s"));
         [
-            ("suspect", seconds(self.suspect_s)),
-            ("down", seconds(self.down_s)),
-            ("out of the answers, by the server", seconds(self.removed_s)),
-            ("last DNS answer with one of them", seconds(self.last_answer_s)),
-            ("that answer expires in caches", seconds(self.last_cached_s)),
-            ("lowest TTL of their services", ttl),
-            ("back in the answers after the end", seconds(self.recovery_s)),
-            (
-                "DNS queries, and those without an answer",
-                format!("{}, {}", self.queries_sent, self.unanswered),
-            ),
+            ("time until suspect", seconds(self.suspect_s)),
+            ("time until down", seconds(self.down_s)),
+            ("time until removed from rotation", seconds(self.removed_s)),
+            ("last DNS response with a failed node", seconds(self.last_answer_s)),
+            ("expiry of that response from caches", seconds(self.last_cached_s)),
+            ("lowest TTL of the affected services", ttl),
+            ("recovery time after the drill ended", seconds(self.recovery_s)),
+            ("DNS queries (sent, unanswered)", format!("{}, {}", self.queries_sent, self.unanswered)),
         ]
     }
 
@@ -134,21 +137,25 @@ impl LiveDrillReport {
             ..ReportRow::default()
         };
         ReportSection {
-            title: format!("The drill of {}", self.kill.join(", ")),
-            columns: vec!["measured", "result"],
+            title: format!("Live drill: {}", self.kill.join(", ")),
+            columns: vec!["measurement", "result"],
             rows: self.labeled_measurements().map(row).into(),
-            remarks: self.not_in_answers.iter().map(|other| format!("Not in answers: {other}")).collect(),
+            remarks: self
+                .not_in_answers
+                .iter()
+                .map(|other| format!("Not measured (not in rotation): {other}"))
+                .collect(),
         }
     }
 
     /// Formats the report for a terminal.
     pub(crate) fn to_text(&self) -> String {
-        let mut out = format!("drill of {}\n", self.kill.join(", "));
+        let mut out = format!("live drill: {}\n", self.kill.join(", "));
         for (label, value) in self.labeled_measurements() {
             out += &format!("  {label:<42} {value}\n");
         }
         for other in &self.not_in_answers {
-            out += &format!("not in answers: {other}\n");
+            out += &format!("not measured (not in rotation): {other}\n");
         }
         for fault in &self.faults {
             out += &format!("FAILED: {fault}\n");

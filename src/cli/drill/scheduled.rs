@@ -34,16 +34,21 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the history is read while waiting.
 const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The options for a drill from a timer.
+/// The options for scheduled drills.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ScheduledDrillArgs {
-    /// Afterwards send a test alert to each receiver, as `steerdns alert test` does, and fail if one does not take it
+    /// After the drill, send a test alert to each receiver (as `steerdns alert test` does), and fail if a
+    /// delivery fails
     #[arg(long)]
     test_alerts: bool,
-    /// Write the report of `steerdns report`, with the drill's results: to a file (*.html, *.json, else Markdown), or into a directory
+    /// Write an incident report that includes the drill results to a file or directory.
+    ///
+    /// Files that end in `.html` or `.json` use that format, and all others use Markdown. A directory
+    /// receives both a Markdown and an HTML report.
     #[arg(long, value_name = "PATH")]
     report: Option<PathBuf>,
-    /// When the period of --report begins; by default with a drill of --real, else 7 days ago
+    /// Start of the period that --report covers [default: the start of the drill with --real, otherwise 7
+    /// days ago]
     #[arg(long, value_name = "TIME", requires = "report")]
     since: Option<String>,
 }
@@ -83,7 +88,7 @@ impl ScheduledDrillArgs {
                 false => path.parent().unwrap_or(path),
             });
         if let Some(missing) = directory.filter(|dir| *dir != Path::new("") && !dir.is_dir()) {
-            return Err(format!("--report: there is no directory `{}`", missing.display()));
+            return Err(format!("--report: directory `{}` does not exist", missing.display()));
         }
         // A period must not be empty.
         let default_since = if is_real { "1ms" } else { DEFAULT_LOOKBACK };
@@ -102,13 +107,13 @@ impl ScheduledDrillArgs {
         if self.test_alerts && !outcome.is_canceled {
             let before = outcome.faults.len();
             test_results = send_test_alerts(server).unwrap_or_else(|message| {
-                outcome.faults.push(format!("no test alert was sent: {}", message.trim_end()));
+                outcome.faults.push(format!("cannot send test alerts: {}", message.trim_end()));
                 Vec::new()
             });
             for AlertTestResult { receiver, why: reason, .. } in &test_results {
                 match reason {
                     Some(reason) => outcome.faults.push(format!("{receiver}: {reason}")),
-                    None => eprintln!("steerdns: {receiver}: took the test alert"),
+                    None => eprintln!("steerdns: {receiver}: delivered the test alert"),
                 }
             }
             outcome.faults[before..].iter().for_each(|fault| eprintln!("steerdns: {fault}"));
@@ -131,7 +136,10 @@ fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, Stri
     let (alerting, server) = load::read_alert_config(config)
         .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short))?;
     if alerting.receivers.is_empty() {
-        return Err(format!("`{}` names no receiver: there is no `[alert.to.…]`", config.display()));
+        return Err(format!(
+            "no alert receivers are configured: add an `[alert.to.NAME]` table to `{}`",
+            config.display()
+        ));
     }
     let notifiers = alerting
         .receivers
@@ -139,7 +147,7 @@ fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, Stri
         .flat_map(|receiver| NotifyDestination::for_receiver(receiver, &server.name()));
     let test_results = notifiers.map(|notifier| {
         let reason = crate::cli::block_on(send_test_alert(&notifier))?
-            .map(|(label, reason)| format!("{label} was not taken: {reason}"));
+            .map(|(label, reason)| format!("failed to deliver {label}: {reason}"));
         Ok(AlertTestResult { receiver: notifier.name().to_string(), taken: reason.is_none(), why: reason })
     });
     test_results.collect()
@@ -185,9 +193,8 @@ fn write_report(
             }
             _ => document.to_markdown(),
         };
-        std::fs::write(&path, text)
-            .map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
-        eprintln!("steerdns: the report is `{}`", path.display());
+        std::fs::write(&path, text).map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
+        eprintln!("steerdns: wrote the report to `{}`", path.display());
     }
     Ok(())
 }
@@ -228,17 +235,17 @@ fn prepend_drill_results(
     outcome: &DrillRunOutcome,
     test_results: &[AlertTestResult],
 ) -> ReportDocument {
-    let failed = outcome.faults.iter().map(|fault| format!("THE DRILL FAILED: {fault}"));
+    let failed = outcome.faults.iter().map(|fault| format!("DRILL FAILED: {fault}"));
     let passed = outcome.faults.is_empty().then(|| "The drill passed.".to_owned());
     let rows = test_results.iter().map(|AlertTestResult { receiver, taken, why: reason }| {
-        let cells = vec![receiver.clone(), reason.clone().unwrap_or_else(|| "took the test alert".into())];
+        let cells = vec![receiver.clone(), reason.clone().unwrap_or_else(|| "delivered".into())];
         ReportRow { cells, span: None, is_severe: !taken }
     });
-    let (title, columns) = ("Test alerts".into(), vec!["receiver", "outcome"]);
+    let (title, columns) = ("Test alerts".into(), vec!["receiver", "result"]);
     let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };
     let tests = Some(tests).filter(|tests| !tests.rows.is_empty());
     ReportDocument {
-        title: format!("Drill. {}", report.title),
+        title: format!("{} with drill results", report.title),
         findings: failed.chain(passed).chain(report.findings).collect(),
         sections: outcome.section.clone().into_iter().chain(tests).chain(report.sections).collect(),
     }

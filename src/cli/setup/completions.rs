@@ -12,16 +12,18 @@ use steerdns_config::text::wording::format_value;
 const FORMAT_ENV_VAR: &str = "STEERDNS_FORMAT";
 
 const INSTALL_HELP: &str = "\
-To install it:
+Installation:
   bash  steerdns completions bash >~/.local/share/bash-completion/completions/steerdns
   zsh   steerdns completions zsh >\"${fpath[1]}/_steerdns\"
   fish  steerdns completions fish >~/.config/fish/completions/steerdns.fish";
 
-/// Prints the script with which a shell completes commands and flags. The Debian package installs those of bash, zsh and fish.
+/// Generate a shell completion script.
+///
+/// The Debian package already installs completions for bash, zsh and fish.
 #[derive(Debug, clap::Args)]
 #[command(after_help = INSTALL_HELP)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -45,7 +47,7 @@ pub(crate) fn apply_format_env(command: clap::Command) -> clap::Command {
         "json" => set_default_format(command, "json"),
         other => {
             eprintln!(
-                "steerdns: {FORMAT_ENV_VAR} is ignored: it must be `text` or `json`, is `{}`",
+                "steerdns: ignoring {FORMAT_ENV_VAR}: expected `text` or `json`, found `{}`",
                 format_value(other)
             );
             command

@@ -20,37 +20,52 @@ use steerdns_io::load::disk::{list_entries, read_file};
 /// The maximum number of existing files listed in the error message.
 const MAX_LISTED_FILES: usize = 5;
 
-/// Converts the configuration of another nameserver, of Route 53, Terraform, octoDNS or DNSControl, and lists what steerdns does differently.
+/// Convert the configuration of another nameserver or DNS tool.
+///
+/// Writes an equivalent steerdns configuration, and reports where steerdns behaves differently. In addition
+/// to other nameservers, supports Route 53, Terraform, octoDNS and DNSControl.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ImportArgs {
-    /// The nameserver or tool that it is from
-    #[arg(value_enum, id = "peer", value_name = "PEER")]
+    /// Nameserver or tool to import from
+    #[arg(value_enum, id = "peer", value_name = "SOURCE")]
     source: ImportSourceArg,
-    /// gdnsd: its config; knot: knot.conf; pdns: pdns.conf, named.conf, the geoip backend's YAML or a zone; bind: named.conf or
-    /// a zone; nsd: nsd.conf; route53: what `aws route53 list-resource-record-sets` and `list-health-checks`, or `cli53 export` write;
-    /// terraform: what `terraform show -json` writes of a state or a plan; octodns: zones, or the configuration; dnscontrol: what
-    /// `print-ir` or `get-zones --format=zone` write
+    /// Files to import, depending on SOURCE.
+    ///
+    /// gdnsd: the `config` file. knot: knot.conf. nsd: nsd.conf. bind: named.conf or a zone file.
+    ///
+    /// pdns: pdns.conf, named.conf, the GeoIP backend's YAML file, or a zone file.
+    ///
+    /// route53: the output of `aws route53 list-resource-record-sets` and `list-health-checks`, or of `cli53
+    /// export`.
+    ///
+    /// terraform: the output of `terraform show -json` for a state or a plan.
+    ///
+    /// octodns: zone files or the configuration file.
+    ///
+    /// dnscontrol: the output of `print-ir` or `get-zones --format=zone`.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Write steerdns.toml and zones/ into this directory
+    /// Directory to write steerdns.toml and zones/ to
     #[arg(long, value_name = "DIR", default_value = "imported")]
     into: PathBuf,
     /// Overwrite existing files
     #[arg(long)]
     force: bool,
-    /// The TCP port of the check for nodes that the source does not probe
+    /// TCP port to check on nodes that have no health check in the source
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
-    /// The directory that stands for `/` in the paths of a copied configuration [default: files are looked for beside it]
+    /// Directory to treat as `/` when resolving paths in a copied configuration [default: look for files next
+    /// to the configuration]
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// The view of BIND, the tag of DNSControl, or `private` for the private zones of Terraform [default: what the public gets]
+    /// BIND view or DNSControl tag to import, or `private` for Terraform private zones [default: the public
+    /// view]
     #[arg(long, value_name = "NAME")]
     view: Option<String>,
-    /// A zone for records of Terraform whose zone is not in its files; may be repeated
-    #[arg(long = "zone", value_name = "NAME", value_parser = parse_zone_name)]
+    /// Zone for Terraform records whose zone is not defined in the input; may be repeated
+    #[arg(long = "zone", value_name = "ZONE", value_parser = parse_zone_name)]
     zones: Vec<Name>,
-    /// How remarks are printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = DiagnosticFormatArg::Full)]
     format: DiagnosticFormatArg,
 }
@@ -104,7 +119,9 @@ impl ImportArgs {
                 Ok(imported) => imported,
                 Err(diagnostics) => {
                     print_stdout(self.format_diagnostics(&diagnostics));
-                    return report_failure("nothing was written, since the files have errors");
+                    return report_failure(
+                        "import failed because the source files have errors; no files were written",
+                    );
                 }
             };
         if let Err(message) = self.write_files(&files) {
@@ -117,21 +134,26 @@ impl ImportArgs {
             let remarks = if remarks.is_empty() {
                 "everything was converted".into()
             } else {
-                format_count(remarks.len(), "remark")
+                render::format_counts(&remarks)
             };
-            text += &format!("{remarks}; {} in {}\n", format_count(files.len(), "file"), self.into.display());
+            text += &format!(
+                "wrote {} to {} ({remarks})\n",
+                format_count(files.len(), "file"),
+                self.into.display()
+            );
         }
         match &loaded {
             Ok(_) if self.format == DiagnosticFormatArg::Full => {
                 let config = config.display();
                 print_stdout(format_args!(
-                    "{text}`steerdns check --config {config}` accepts them; `steerdns serve --config {config}` answers on port 5300\n"
+                    "{text}the new configuration passes `steerdns check --config {config}`; run \
+                     `steerdns serve --config {config}` to serve it on port 5300\n"
                 ))
             }
             Ok(_) => print_stdout(text),
             Err(diagnostics) => {
                 print_stdout(text + &self.format_diagnostics(diagnostics));
-                report_failure("the new files have errors: correct them, and run `steerdns check`")
+                report_failure("the generated configuration has errors; fix them and run `steerdns check`")
             }
         }
     }
@@ -147,13 +169,15 @@ impl ImportArgs {
         let existing: Vec<String> = existing.map(|path| path.display().to_string()).collect();
         if !existing.is_empty() && !self.force {
             let names = format_list(&existing[..existing.len().min(MAX_LISTED_FILES)], "and");
-            return Err(format!("{names} would be overwritten: choose another `--into`, or use `--force`"));
+            return Err(format!(
+                "{names} would be overwritten: choose another directory with `--into`, or use `--force`"
+            ));
         }
         for (path, text) in files {
             let path = self.into.join(path);
             let directory = path.parent().unwrap_or(Path::new("."));
             let result = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
-            result.map_err(|error| format!("`{}` cannot be written: {error}", path.display()))?;
+            result.map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
         }
         Ok(())
     }

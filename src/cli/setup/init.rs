@@ -24,43 +24,53 @@ Examples:
       --cluster hq=192.0.2.11+2001:db8::11 --place hq=48.14,11.58 \\
       --service play=http/healthz --service ingest=rtmp";
 
-/// Writes starter files for a zone and its clusters, and prints the delegation that the parent zone needs. At a terminal, it asks for what
-/// is missing unless --zone and --cluster are given.
+/// Generate a starter configuration for your zone and clusters.
+///
+/// Also prints the delegation records to add to the parent zone. In a terminal, prompts for missing settings
+/// unless both --zone and --cluster are set.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct InitArgs {
-    /// The zone that is delegated to steerdns, such as live.example.com
-    #[arg(long, value_name = "NAME", value_parser = input::parse_host_name)]
+    /// Zone that is delegated to steerdns, such as live.example.com
+    #[arg(long, value_name = "ZONE", value_parser = input::parse_host_name)]
     zone: Option<String>,
-    /// A cluster and its nodes; may be repeated. A NAME that is a city or an airport code is also its place. Commas separate nodes, `+` joins
-    /// the addresses of one node, and `@ADDRESS:PORT` behind a node sends its probes there
+    /// Cluster and its node addresses; may be repeated.
+    ///
+    /// If NAME is a city or an airport code, it also sets the cluster's location. Separate nodes with commas,
+    /// and join the addresses of one node with `+`. Append `@ADDRESS:PORT` to a node to send its health
+    /// checks to a different address.
     #[arg(long = "cluster", value_name = "NAME=NODES")]
     clusters: Vec<String>,
-    /// The place of a cluster whose name does not tell it: a city, an airport code, or LATITUDE,LONGITUDE; may be repeated
-    #[arg(long = "place", value_name = "NAME=PLACE")]
+    /// Location of a cluster, if it cannot be inferred from the name: a city, an airport code, or
+    /// LATITUDE,LONGITUDE; may be repeated
+    #[arg(long = "place", value_name = "NAME=LOCATION")]
     locations: Vec<String>,
-    /// A steered name in the zone, and how its nodes are checked; may be repeated. CHECK is `KIND[:PORT][/PATH]`, with the kinds tcp, tls, http,
-    /// https, hls, flv, rtmp, rtmps and srt, or just a port (80 and 8080: http, 443 and 8443: https, 1935: rtmp, others: tcp). Without a
-    /// PATH, any response and any certificate pass [default: play=http:80]
+    /// Service name in the zone, and its health check; may be repeated [default: play=http:80].
+    ///
+    /// CHECK is `KIND[:PORT][/PATH]`, where KIND is tcp, tls, http, https, hls, flv, rtmp, rtmps or srt. A
+    /// port on its own implies the kind: http for 80 and 8080, https for 443 and 8443, rtmp for 1935, and tcp
+    /// otherwise. Without a PATH, any response and any certificate are accepted.
     #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = input::parse_service)]
     services: Vec<InitService>,
-    /// The public addresses of the machines that will run steerdns, or their names in another zone. Commas separate machines, and `+` joins
-    /// the addresses of one [default: two example addresses]
+    /// Public IP addresses of your nameservers, or their hostnames in another zone [default: two placeholder
+    /// addresses].
+    ///
+    /// Separate nameservers with commas, and join the addresses of one nameserver with `+`.
     #[arg(long = "nameserver", value_name = "ADDRESSES")]
     nameservers: Vec<String>,
-    /// Where the server answers; may be repeated
+    /// Address to listen on for DNS queries; may be repeated
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:5300")]
     listen: Vec<SocketAddr>,
-    /// Where the operator's page and /metrics are
+    /// Address to serve the dashboard and /metrics on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9353")]
     admin: SocketAddr,
-    /// The language of the comments in the files
+    /// Language of the comments in the generated files
     #[arg(long, value_enum, default_value_t = LanguageArg::En)]
     lang: LanguageArg,
-    /// Write steerdns.toml and zones/ into this directory
+    /// Directory to write steerdns.toml and zones/ to
     #[arg(long, value_name = "DIR", default_value = ".")]
     into: PathBuf,
-    /// Replace existing files, and keep each as NAME.bak
+    /// Overwrite existing files, and back up each one as NAME.bak
     #[arg(long)]
     force: bool,
 }
@@ -82,7 +92,7 @@ impl InitArgs {
         let mut starter = match self.starter_from_flags() {
             Ok(_) if !has_required_flags && !io::stdin().is_terminal() => {
                 return report_usage_error(&format!(
-                    "without a terminal, `init` needs --zone and --cluster\n\n{EXAMPLES}"
+                    "--zone and --cluster are required when standard input is not a terminal\n\n{EXAMPLES}"
                 ));
             }
             Ok(starter) => starter,
@@ -120,8 +130,9 @@ impl InitArgs {
         let mut locations = Vec::new();
         for flag in &self.locations {
             let flag_error = |message| format!("--place {}: {message}", format_value(flag));
-            let (name, location) =
-                flag.split_once('=').ok_or_else(|| flag_error("write NAME=PLACE".into()))?;
+            let (name, location) = flag
+                .split_once('=')
+                .ok_or_else(|| flag_error("expected NAME=LOCATION, such as `hq=Munich`".into()))?;
             locations.push((
                 input::parse_cluster_name(name).map_err(flag_error)?.0,
                 input::parse_location(location).map_err(flag_error)?,
@@ -132,7 +143,7 @@ impl InitArgs {
             let flag_error = |message| format!("--cluster {}: {message}", format_value(flag));
             let (name, nodes) = flag
                 .split_once('=')
-                .ok_or_else(|| flag_error("write NAME=NODES, as in `sin=192.0.2.11`".into()))?;
+                .ok_or_else(|| flag_error("expected NAME=NODES, such as `sin=192.0.2.11`".into()))?;
             let ((key, inferred), nodes) = (
                 input::parse_cluster_name(name).map_err(flag_error)?,
                 input::parse_nodes(nodes).map_err(flag_error)?,
@@ -146,7 +157,7 @@ impl InitArgs {
             }
         }
         match locations.iter().find(|(key, _)| clusters.iter().all(|cluster| cluster.key != *key)) {
-            Some((key, _)) => Err(format!("--place {key}: no --cluster has that name")),
+            Some((key, _)) => Err(format!("--place {key}: unknown cluster; define it with --cluster")),
             None => Ok(clusters),
         }
     }
@@ -189,8 +200,9 @@ impl InitArgs {
         for service in starter.services.iter().filter(|service| service.kind == "tcp") {
             let (name, port) = (&service.name, service.port);
             report += &format!(
-                "\nThe `tcp` check of `{name}` does not detect a hung server. If port {port} speaks HTTP, HTTPS or RTMP,\n\
-                 name that protocol: `--service {name}=http:{port}`.\n"
+                "\nThe `tcp` health check for `{name}` cannot detect a hung server. If port {port} serves \
+                 HTTP, HTTPS or RTMP,\n\
+                 specify that protocol instead, such as `--service {name}=http:{port}`.\n"
             );
         }
         if !notes.is_empty() {
@@ -213,21 +225,23 @@ impl InitArgs {
         };
         let (name, zone) = (starter.service_fqdn(&starter.services[0]), &starter.zone);
         let parent = match zone.split_once('.') {
-            Some((_, parent)) if parent.contains('.') => format!("whoever runs {parent}"),
+            Some((_, parent)) if parent.contains('.') => format!("the operator of {parent}"),
             _ => format!("the registrar of {zone}"),
         };
         let examples = match starter.nameservers.is_empty() {
             true => format!(
-                ".\nTheir addresses are examples: write your nameservers' own, here and in zones/{zone}.zone"
+                ".\nThe addresses are placeholders; replace them with your nameservers' addresses, both \
+                 here and in zones/{zone}.zone"
             ),
             false => String::new(),
         };
         let records: String =
             starter.render_delegation().lines().map(|record| format!("  {record}\n")).collect();
         format!(
-            "\nStart the server, and ask it for a viewer in Kuala Lumpur:\n\n  {serve}\n  \
+            "\nStart the server and query it as a client in Kuala Lumpur:\n\n  {serve}\n  \
              dig @{address} -p {port} +short {name} +subnet=175.139.142.0/24\n\n\
-             Once your nameservers answer on port 53, ask {parent} for these records{examples}:\n\n{records}"
+             Once your nameservers are listening on port 53, ask {parent} to add these \
+             records{examples}:\n\n{records}"
         )
     }
 }

@@ -18,7 +18,8 @@ pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p 
     match existing.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "{} would be overwritten: choose another `--into`, or use `--force`, which keeps a copy of each",
+            "{} would be overwritten: choose another directory with `--into`, or use `--force`, which backs \
+             up existing files",
             format_list(&existing, "and")
         )),
     }
@@ -60,11 +61,12 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
     };
     let hint = match diagnostics.iter().all(is_in_generated_file) {
         true => "",
-        false => "; move the files of other zones away, or choose another `--into`",
+        false => "; move the files of other zones elsewhere, or choose another directory with `--into`",
     };
     let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);
     Err(format!(
-        "nothing was written, since the files would not pass `steerdns check --strict`{hint}\n\n{rendered}"
+        "no files were written because the configuration would fail `steerdns check --strict`{hint}\n\n\
+         {rendered}"
     ))
 }
 
@@ -73,12 +75,13 @@ pub(crate) fn write_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<Str
     let mut report = String::new();
     for (path, text) in files {
         let path = join_path(dir, path);
-        let write_error = |error| format!("`{}` cannot be written: {error}\n{report}", path.display());
+        let write_error = |error| format!("cannot write `{}`: {error}\n{report}", path.display());
         let directory = path.parent().unwrap_or(dir);
         let backup =
             fs::create_dir_all(directory).and_then(|()| back_up_existing(&path)).map_err(write_error)?;
-        let backup =
-            backup.map(|backup| format!(" (the earlier one is {})", backup.display())).unwrap_or_default();
+        let backup = backup
+            .map(|backup| format!(" (previous version saved as {})", backup.display()))
+            .unwrap_or_default();
         create_new_file(&path, text)
             .map_err(|error| write_error(io::Error::other(format!("{error}{backup}"))))?;
         report += &format!("wrote {}{backup}\n", path.display());
@@ -93,13 +96,13 @@ pub(crate) fn gitignore_state_dir(dir: &Path) -> Result<String, String> {
     let display_path = path.display();
     if !path_exists(&path) {
         create_new_file(&path, "/state/\n")
-            .map_err(|error| format!("`{display_path}` cannot be written: {error}"))?;
+            .map_err(|error| format!("cannot write `{display_path}`: {error}"))?;
         return Ok(format!("wrote {display_path}\n"));
     }
     let text = fs::read_to_string(&path).unwrap_or_default();
     Ok(match text.lines().any(|line| line.trim().trim_matches('/') == "state") {
         true => String::new(),
-        false => format!("add `/state/` to {display_path}: the server keeps secrets there\n"),
+        false => format!("add `/state/` to {display_path}, because the state directory contains secrets\n"),
     })
 }
 

@@ -10,11 +10,8 @@ pub(crate) const DEFAULT_SERVICE: &str = "play";
 /// Prompts for each part of `starter` that is still empty.
 pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufRead) -> Result<(), String> {
     if starter.zone.is_empty() {
-        starter.zone = prompt_until_valid(
-            input,
-            "The zone that steerdns will answer for, such as live.example.com",
-            input::parse_host_name,
-        )?;
+        starter.zone =
+            prompt_until_valid(input, "Zone to serve (such as live.example.com)", input::parse_host_name)?;
     }
     if starter.clusters.is_empty() {
         eprintln!("\nName each cluster after its city or airport code, such as Mumbai or sin.");
@@ -23,16 +20,16 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
         }
     }
     if starter.services.is_empty() {
-        let question =
-            format!("\nThe name before .{} that viewers ask for [{DEFAULT_SERVICE}]", starter.zone);
+        let question = format!(
+            "\nService name that clients query (the label before .{}) [{DEFAULT_SERVICE}]",
+            starter.zone
+        );
         let name = prompt_until_valid(input, &question, |name| {
             input::parse_service(non_empty_or(name, DEFAULT_SERVICE))
         })?
         .name;
-        let question = format!(
-            "How its nodes are checked, such as http/healthz, https:8443/ok or rtmp [{}]",
-            input::DEFAULT_CHECK
-        );
+        let question =
+            format!("Health check (such as http/healthz, https:8443/ok or rtmp) [{}]", input::DEFAULT_CHECK);
         let service = |check: &str| match check {
             "" => input::parse_service(&name),
             _ => input::parse_service(&format!("{name}={check}")),
@@ -40,7 +37,7 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
         starter.services.push(prompt_until_valid(input, &question, service)?);
     }
     if starter.nameservers.is_empty() {
-        let question = "\nThe public addresses of the machines that will run steerdns [later]";
+        let question = "\nPublic IP addresses of your nameservers (leave empty to set them later)";
         starter.nameservers =
             prompt_until_valid(input, question, |text| input::parse_nameservers(text, &starter.zone))?;
     }
@@ -53,18 +50,18 @@ fn prompt_for_cluster(
     existing: &[InitCluster],
     input: &mut impl BufRead,
 ) -> Result<Option<InitCluster>, String> {
-    let question = if existing.is_empty() { "First cluster" } else { "Next cluster [no more]" };
+    let question = if existing.is_empty() { "First cluster" } else { "Next cluster (leave empty to finish)" };
     let named = prompt_until_valid(input, question, |name| {
         if name.is_empty() {
             return if existing.is_empty() {
-                Err("a zone needs at least one cluster".into())
+                Err("at least one cluster is required".into())
             } else {
                 Ok(None)
             };
         }
         match input::parse_cluster_name(name)? {
             (key, _) if existing.iter().any(|cluster| cluster.key == key) => {
-                Err(format!("`{key}` is a cluster already"))
+                Err(format!("cluster `{key}` already exists"))
             }
             named => Ok(Some(named)),
         }
@@ -74,7 +71,7 @@ fn prompt_for_cluster(
         Some(location) => location,
         None => prompt_until_valid(
             input,
-            "  Its city, airport code, or latitude,longitude",
+            "  Location (city, airport code, or latitude,longitude)",
             input::parse_location,
         )?,
     };
@@ -82,8 +79,7 @@ fn prompt_for_cluster(
         InitLocation::City(city) => format!(" in {} ({})", city.name, city.country()),
         InitLocation::Point(_) => String::new(),
     };
-    let nodes =
-        prompt_until_valid(input, &format!("  The addresses of its nodes{city}"), input::parse_nodes)?;
+    let nodes = prompt_until_valid(input, &format!("  IP addresses of the nodes{city}"), input::parse_nodes)?;
     Ok(Some(InitCluster { key, location, nodes }))
 }
 
@@ -98,7 +94,7 @@ fn prompt_until_valid<T>(
         let mut line = Vec::new();
         if !matches!(input.read_until(b'\n', &mut line), Ok(1..)) {
             eprintln!();
-            return Err("the input has ended, and nothing was written".into());
+            return Err("unexpected end of input; no files were written".into());
         }
         match parse(String::from_utf8_lossy(&line).trim()) {
             Ok(value) => return Ok(value),

@@ -7,16 +7,21 @@ use crate::cli::monitor::status::OutputFormat;
 use crate::cli::print_stdout;
 use steerdns_config::schema;
 
-/// Prints every key that a file may have: as a JSON Schema, with which editors complete and check the file, or in words.
+/// Print the configuration schema or key reference.
+///
+/// Describes every key of a configuration file, either as a JSON Schema for completion and validation in
+/// editors, or as human-readable text.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SchemaArgs {
-    /// steerdns.toml, clusters.toml, or the file of a zone under any name; it need not exist
+    /// File to describe: steerdns.toml, clusters.toml, or any other name for a zone's TOML file; the file
+    /// does not have to exist
     #[arg(value_name = "FILE", required_unless_present = "words")]
     file: Option<PathBuf>,
-    /// Print all keys of all files in words, as in docs/keys.md
+    /// Print a human-readable reference of all keys in all files, as in docs/keys.md
     #[arg(long, conflicts_with = "file")]
     words: bool,
-    /// Output format: `json`, the default for a FILE, is a JSON Schema; `text` is a table in words
+    /// Output format: `json` prints a JSON Schema (the default with FILE), and `text` prints a reference
+    /// table
     #[arg(long, value_enum)]
     format: Option<OutputFormat>,
 }

@@ -10,14 +10,17 @@ use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::text::wording::format_count;
 use steerdns_server::backup::create_backup;
 
-/// Saves a server into one file: steerdns.toml, the files that it names, and the state directory. The server may run meanwhile. Only you
-/// can read the file, since it may hold keys and tokens.
+/// Back up the configuration and server state.
+///
+/// Writes one archive that contains steerdns.toml, the files it references, and the state directory. The
+/// server can keep running. Only you can read the archive, because it may contain keys and tokens.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// Path of the new file; `-`: standard output, e.g. for a program that encrypts it
+    /// Archive to create, or `-` for standard output (for example, to pipe it into an encryption tool)
     #[arg(value_name = "FILE")]
     to: PathBuf,
-    /// Include the GeoIP databases. They are large, and their maker offers newer ones
+    /// Include the GeoIP databases, which are omitted by default because they are large and can be downloaded
+    /// again
     #[arg(long)]
     databases: bool,
     /// Output format
@@ -47,19 +50,19 @@ impl BackupArgs {
             ));
         }
         let mut report = format!(
-            "{}: {}, and {} of the server's state; keep it as secret as the keys in it\n",
+            "backed up {} and {} to {}; keep the backup private, because it may contain keys and tokens\n",
+            format_count(summary.config_files, "configuration file"),
+            format_count(summary.state_files, "state file"),
             output.display(),
-            format_count(summary.config_files, "file"),
-            format_count(summary.state_files, "file"),
         );
         if summary.omitted_databases > 0 {
-            let omitted = format_count(summary.omitted_databases, "database");
-            report += &format!("{omitted} that steerdns.toml names are not in it (`--databases`)\n");
+            let omitted = format_count(summary.omitted_databases, "GeoIP database");
+            report += &format!("skipped {omitted}; use `--databases` to include GeoIP databases\n");
         }
         if let Some(key) = &summary.omitted_tls_key {
             let key = key.display();
             report += &format!(
-                "the certificate of `[https]` and its key are not in it: `{key}` or the certificate cannot be read\n"
+                "skipped the `[https]` certificate and key: cannot read `{key}` or the certificate\n"
             );
         }
         print_stdout(report)

@@ -24,7 +24,9 @@ use steerdns_io::probe::parent_ds::lookup_parent_ds;
 use steerdns_io::state::{KEYS_DIR, read_zone_keys, write_key};
 use steerdns_server::dnssec::key_manager::generate_zone_keys;
 
-/// Manages the keys that sign zones. They are in `keys/` in the state directory; a running server takes changes over within seconds.
+/// Manage DNSSEC keys.
+///
+/// Keys are stored in `keys/` in the state directory. A running server picks up changes within seconds.
 #[derive(Debug, clap::Args)]
 pub(crate) struct KeyArgs {
     #[command(subcommand)]
@@ -33,35 +35,45 @@ pub(crate) struct KeyArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum KeySubcommand {
-    /// Lists the keys, and what each does now
+    /// List keys with their roles and rollover states
     List {
         #[command(flatten)]
         zone: KeyZoneArgs,
     },
-    /// Prints what the parent zone must have, in every form that registrars ask for
+    /// Print the DS and DNSKEY records for the parent zone, in the formats that registrars require
     Ds {
         #[command(flatten)]
         zone: KeyZoneArgs,
     },
-    /// Makes the keys of a zone, as its `[dnssec]` says. A server does so itself where a signed zone has none
+    /// Generate keys for a zone according to its `[dnssec]` settings.
+    ///
+    /// The server does this automatically for a signed zone that has no keys.
     Generate {
         #[command(flatten)]
         zone: KeyZoneArgs,
     },
-    /// Takes over the keys of zones from BIND (`K….key` and `K….private`), Knot (PEM) or another server: all of a zone at once
+    /// Import keys from BIND, Knot or another nameserver.
+    ///
+    /// Reads BIND key files (`K*.key` and `K*.private`) and PEM files, as used by Knot. Import all keys of a
+    /// zone in one command.
     Import {
-        /// The private keys: `.private` files, each with its `.key` beside it; with --dnskey also PEM files
+        /// Private key files: `.private` files, each next to its `.key` file, or PEM files with --dnskey
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
-        /// The DNSKEY records to take over, as `dig ZONE DNSKEY` prints them: they tell the zone and the role of each key
+        /// File with the DNSKEY records to import, as printed by `dig ZONE DNSKEY`; identifies the zone and
+        /// role of each key
         #[arg(long, value_name = "FILE")]
         dnskey: Option<PathBuf>,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Begins to replace a key. The server takes the further steps itself, when caches and the parent zone permit
+    /// Start a key rollover.
+    ///
+    /// The server performs the remaining steps automatically, as soon as cache expiry and the parent zone
+    /// allow.
     Roll {
-        /// Replace the key that signs data; also adds it or takes it away after `keys` was changed
+        /// Roll over the zone-signing key (ZSK) instead of the key-signing key; also adds or removes the ZSK
+        /// after the `keys` setting has changed
         #[arg(long)]
         data: bool,
         #[command(flatten)]
@@ -71,7 +83,7 @@ enum KeySubcommand {
 
 #[derive(Debug, clap::Args)]
 struct KeyZoneArgs {
-    /// The zone; by default the only one that is signed
+    /// Zone name; may be omitted if only one zone is signed
     #[arg(value_name = "ZONE")]
     zone: Option<String>,
     #[command(flatten)]
@@ -117,7 +129,7 @@ impl KeyArgs {
 /// Loads the configuration without GeoIP data.
 fn load_config(config: &ConfigArgs) -> Result<(ServerConfig, Plan), String> {
     load_without_geo_data(&config.path())
-        .ok_or_else(|| "the files have mistakes: `steerdns check` lists them".into())
+        .ok_or_else(|| "the configuration has errors; run `steerdns check` for details".into())
 }
 
 impl KeyZoneArgs {
@@ -143,11 +155,13 @@ impl KeyZoneArgs {
                 let zones: Vec<_> =
                     plan.served_zones.iter().take(5).map(|zone| zone.origin.to_string()).collect();
                 let more = if plan.served_zones.len() > zones.len() { " …" } else { "" };
-                Err(format!("there is no zone {name} here, but {}{more}", zones.join(", ")))
+                Err(format!("unknown zone {name}; configured zones: {}{more}", zones.join(", ")))
             }
-            (true, None) => Err("no zone is signed: write `[dnssec] sign = true` into its TOML file".into()),
+            (true, None) => {
+                Err("no zone is signed: set `[dnssec] sign = true` in the zone's TOML file".into())
+            }
             (true, Some(name)) => {
-                Err(format!("{name} is not signed here: write `[dnssec] sign = true` into its TOML file"))
+                Err(format!("zone {name} is not signed: set `[dnssec] sign = true` in its TOML file"))
             }
         }
     }
@@ -159,7 +173,7 @@ impl KeyZoneArgs {
             1 => Ok(zones.remove(0)),
             _ => {
                 let names: Vec<String> = zones.iter().map(|zone| zone.origin.to_string()).collect();
-                Err(format!("several zones are signed: name one of {}", names.join(", ")))
+                Err(format!("multiple zones are signed; specify one of {}", names.join(", ")))
             }
         }
     }
@@ -177,7 +191,8 @@ impl ManagedZone {
         match keys.is_empty() {
             false => Ok(keys),
             true => Err(format!(
-                "{} has no keys here yet. The server makes them when it loads the zone with `sign = true`; if the zone was signed before, import or restore its keys first",
+                "zone {} has no keys yet. The server generates them when it loads the zone with \
+                 `sign = true`; if the zone was signed before, import or restore its keys first",
                 self.origin
             )),
         }
@@ -193,7 +208,7 @@ impl ManagedZone {
 fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
     let now = unix_now().as_secs();
     let mut rows =
-        vec![["zone", "key", "algorithm", "signs", "next step", "state"].map(String::from).to_vec()];
+        vec![["zone", "key tag", "algorithm", "role", "next step", "state"].map(String::from).to_vec()];
     for zone in zones {
         let keys = match zone.load_keys() {
             Ok(keys) => keys,
@@ -208,10 +223,10 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
         let is_split = keys.iter().any(|held| !held.key.public_key().is_ksk() && held.times.is_active(now));
         for ZoneKey { key, times } in &keys {
             let public = key.public_key();
-            let signs = match (public.is_ksk(), is_split) {
-                (true, false) => "everything",
-                (true, true) => "keys",
-                (false, _) => "data",
+            let role = match (public.is_ksk(), is_split) {
+                (true, false) => "CSK",
+                (true, true) => "KSK",
+                (false, _) => "ZSK",
             };
             let rollover_state = rollover::describe_key_state(
                 &zone.origin,
@@ -225,7 +240,7 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
                 .map_or("-".into(), |seconds| format!("in {}", format_age(seconds)));
             let (zone, tag) = (zone.origin.to_string(), key.key_tag().to_string());
             let algorithm = public.algorithm.mnemonic().into();
-            rows.push(vec![zone, tag, algorithm, signs.into(), next, rollover_state.into()]);
+            rows.push(vec![zone, tag, algorithm, role.into(), next, rollover_state.into()]);
         }
     }
     Ok(format_table(&rows, is_color_enabled()).join("\n") + "\n")
@@ -236,7 +251,8 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
     let now = unix_now().as_secs();
     if zone.policy.withdraw_ds {
         return Ok(format!(
-            "; {} goes unsigned (`withdraw = true`): remove all of its DS records\n",
+            "; DNSSEC is being disabled for {} (`withdraw = true`): remove all of its DS records from the \
+             parent zone\n",
             zone.origin
         ));
     }
@@ -255,7 +271,8 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
         let (tag, algorithm_number) = (public.key_tag(), public.algorithm.number());
         let _ = writeln!(
             text,
-            "; forms ask for: key tag {tag}, algorithm {algorithm_number}, digest type 2, and the digest of the first line"
+            "; for registrar forms: key tag {tag}, algorithm {algorithm_number}, digest type 2, and the \
+             digest from the first line"
         );
     }
     Ok(text)
@@ -265,13 +282,17 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
 fn generate_keys(zone: &ManagedZone) -> Result<String, String> {
     let state_dir = enter_state_dir_as_owner(&zone.server)?;
     if !read_zone_keys(&state_dir, &zone.origin)?.is_empty() {
-        return Err(format!("{} has keys already: `steerdns key roll` replaces one", zone.origin));
+        return Err(format!(
+            "zone {} already has keys; use `steerdns key roll` to replace a key",
+            zone.origin
+        ));
     }
     let keys = generate_zone_keys(&state_dir, &zone.origin, &zone.policy, unix_now().as_secs())?;
     let ksk = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
     let ds = ksk.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
     Ok(format!(
-        "{} has keys now. Give its parent zone this record once all nameservers sign:\n{ds}\n",
+        "generated keys for {} (add this DS record to the parent zone once all nameservers serve the signed \
+         zone):\n{ds}\n",
         zone.origin
     ))
 }
@@ -295,7 +316,8 @@ fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) ->
         if let Some(colliding) = read_zone_keys(&state_dir, origin)?.iter().find(has_tag_collision) {
             // Files are named by tag and algorithm, and validators would have to try both keys.
             return Err(format!(
-                "{origin} has another key {} of the same algorithm: replace that one first, with `steerdns key roll`",
+                "zone {origin} already has a different key with key tag {} and the same algorithm; replace \
+                 that key first with `steerdns key roll`",
                 colliding.key.key_tag()
             ));
         }
@@ -325,7 +347,8 @@ fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) ->
         if is_split && policy.is_some_and(|policy| !policy.has_separate_zsk) {
             let _ = writeln!(
                 output,
-                "{origin} has a key for data alone: write `keys = \"two\"` into its `[dnssec]` to keep it so"
+                "zone {origin} has a separate zone-signing key; set `keys = \"two\"` in its `[dnssec]` table \
+                 to keep separate keys"
             );
         }
         new.sort_by_key(|held| held.times.created);
@@ -334,9 +357,9 @@ fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) ->
         for ZoneKey { key, times } in &held[first_new..] {
             write_key(&state_dir, &origin, key, times).map_err(|error| {
                 let directory = server.state.join(KEYS_DIR);
-                format!("key {} cannot be kept in `{}`: {error}", key.key_tag(), directory.display())
+                format!("cannot save key {} in `{}`: {error}", key.key_tag(), directory.display())
             })?;
-            let _ = writeln!(output, "{origin} has key {} now", key.key_tag());
+            let _ = writeln!(output, "imported key {} for {origin}", key.key_tag());
         }
     }
     Ok(output)
@@ -348,16 +371,16 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
     let state_dir = enter_state_dir_as_owner(&zone.server)?;
     let (now, mut held) = (unix_now().as_secs(), zone.load_keys_from(&state_dir)?);
     let zone_error = |message: String| format!("{}: {message}", zone.origin);
-    let write_error = |error: std::io::Error| {
-        format!("the keys cannot be kept in `{}`: {error}", zone.server.state.display())
-    };
+    let write_error =
+        |error: std::io::Error| format!("cannot save the keys in `{}`: {error}", zone.server.state.display());
     if roll_zsk && !zone.policy.has_separate_zsk {
         rollover::retire_zsks(&mut held, zone.max_ttl_secs, now).map_err(zone_error)?;
         for ZoneKey { key, times } in &held {
             write_key(&state_dir, &zone.origin, key, times).map_err(write_error)?;
         }
         return Ok(format!(
-            "one key signs everything in {} now; the other one goes once no cache needs it\n",
+            "zone {} is now signed with a single key; the zone-signing key will be removed once its \
+             signatures have expired from caches\n",
             zone.origin
         ));
     }
@@ -373,18 +396,21 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
     for ZoneKey { key, times } in &held {
         write_key(&state_dir, &zone.origin, key, times).map_err(write_error)?;
     }
-    let mut output =
-        format!("{} gets key {}; `steerdns key list` shows how far it is\n", zone.origin, new.key_tag());
+    let mut output = format!(
+        "started a key rollover for {} (new key {}); run `steerdns key list` to follow its progress\n",
+        zone.origin,
+        new.key_tag()
+    );
     if !roll_zsk {
         let ds = format_ds_record(&zone.origin, new.public_key(), DsDigest::Sha256);
         // With the double-DS method, the new key is published only after the parent has both DS records.
         let instruction = match times.is_published(now) {
-            true => "needs this DS record in place of the old one, once `steerdns key ds` prints it",
+            true => "replace the old DS record with this one once `steerdns key ds` prints it",
             false => {
-                "needs this DS record now, beside the old one, which must stay while `steerdns key ds` prints it"
+                "add this DS record now, and keep the old one for as long as `steerdns key ds` prints it"
             }
         };
-        let _ = writeln!(output, "A parent that does not read CDS records {instruction}:\n{ds}");
+        let _ = writeln!(output, "If the parent zone does not support CDS records, {instruction}:\n{ds}");
     }
     Ok(output)
 }

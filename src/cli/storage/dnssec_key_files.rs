@@ -22,12 +22,14 @@ pub(crate) fn read_key_pairs(files: &[PathBuf]) -> Result<KeysByZone, String> {
         let private = read_text_file(file)?;
         let public_path = file.with_extension("key");
         if is_pem(&private) {
-            let message = "is a PEM file, as Knot keeps keys, and tells neither its zone nor its role: save the zone's public keys with \
-                        `dig @OLD-SERVER ZONE DNSKEY >dnskey.txt`, and add `--dnskey dnskey.txt`";
+            let message = "is a PEM file (as used by Knot), which does not identify the key's zone or role: \
+                           save the zone's public keys with `dig @OLD-SERVER ZONE DNSKEY >dnskey.txt` and \
+                           add `--dnskey dnskey.txt`";
             return Err(file_error(file, message));
         }
-        let public = read_text_file(&public_path)
-            .map_err(|message| format!("{message}; `--dnskey FILE` names the DNSKEY records instead"))?;
+        let public = read_text_file(&public_path).map_err(|message| {
+            format!("{message}; use `--dnskey FILE` to supply the DNSKEY records instead")
+        })?;
         let (origin, public) =
             parse_public_key_file(&public).map_err(|message| file_error(&public_path, &message))?;
         let (key, times) =
@@ -74,14 +76,14 @@ pub(crate) fn match_private_keys(
     if let Some((origin, public)) = wanted.first() {
         // Caches may hold signatures by any published key, and the parent may have a DS record for it.
         return Err(format!(
-            "none of these files has the private half of key {} of {origin}: name all keys of the zone",
+            "none of the files contains the private key for key {} of {origin}: pass all of the zone's keys",
             public.key_tag()
         ));
     }
     if unused > 0 {
         let _ = writeln!(
             output,
-            "left out {unused} of {} files: `{}` has no DNSKEY record of them",
+            "skipped {unused} of {} key files: no matching DNSKEY record in `{}`",
             files.len(),
             records.display()
         );
@@ -111,7 +113,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
         });
         if rtype.is_some_and(|rtype| rtype.eq_ignore_ascii_case("DNSKEY")) {
             if !owner.ends_with('.') {
-                return Err("has a DNSKEY record without the whole name of its zone".into());
+                return Err("contains a DNSKEY record whose owner name is not fully qualified".into());
             }
             let key =
                 parse_public_key_file(&format!("{owner} DNSKEY {}", tokens.collect::<Vec<_>>().join(" ")))?;
@@ -122,8 +124,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
     }
     match keys.is_empty() {
         true => {
-            Err("has no DNSKEY record with its owner, as `dig ZONE DNSKEY` prints them without `+short`"
-                .into())
+            Err("contains no DNSKEY record with an owner name: use `dig ZONE DNSKEY` without `+short`".into())
         }
         false => Ok(keys),
     }
@@ -132,7 +133,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
 /// Reads a UTF-8 file. The error message names the file.
 fn read_text_file(path: &Path) -> Result<String, String> {
     let bytes = read_file(path).map_err(|error| file_error(path, &format!("cannot be read: {error}")))?;
-    String::from_utf8(bytes).map_err(|_| file_error(path, "is not UTF-8 text"))
+    String::from_utf8(bytes).map_err(|_| file_error(path, "is not valid UTF-8"))
 }
 
 /// Formats an error as the quoted path followed by `message`.

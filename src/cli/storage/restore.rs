@@ -14,27 +14,32 @@ use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::clock::unix_now;
 use steerdns_server::backup;
 
-/// Restores a backup of `steerdns backup`: steerdns.toml to the path of --config, and the other files to where that names them. Before it
-/// writes anything, it checks every octet, and whether a server could start with the files.
+/// Restore from a backup.
+///
+/// Writes steerdns.toml to the --config path, and the other files to the paths that it specifies. Before
+/// writing anything, verifies the integrity of the backup and that a server could start with the restored
+/// configuration.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// Archive created by `steerdns backup`
     #[arg(value_name = "FILE")]
     from: PathBuf,
-    /// Check the backup, and write nothing
+    /// Verify the backup without writing any files
     #[arg(long)]
     check: bool,
-    /// Rename existing files to `*.before-restore`; by default they make the restore fail
+    /// Replace existing files, and rename the old ones to `*.before-restore`; without this option, existing
+    /// files cause the restore to fail
     #[arg(long, conflicts_with = "check")]
     replace: bool,
-    /// Allow files in this directory, too, beside that of steerdns.toml and /var/lib/steerdns; may be repeated
+    /// Also allow restoring files to this directory, in addition to the directory of steerdns.toml and
+    /// /var/lib/steerdns; may be repeated
     #[arg(long, value_name = "DIR")]
     into: Vec<PathBuf>,
-    /// Your name, for the audit log; by default the logged-in user
-    #[arg(long, value_name = "NAME")]
+    /// User to record in the audit log [default: the logged-in user]
+    #[arg(long, value_name = "USER")]
     who: Option<String>,
-    /// Your reason, for the audit log
-    #[arg(long, value_name = "TEXT", default_value = "")]
+    /// Reason to record in the audit log
+    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
     why: String,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
@@ -66,7 +71,7 @@ impl RestoreArgs {
                 token_name: None,
             };
             let outcome = format!(
-                "{} are restored, saved at {}",
+                "restored {} from a backup created at {}",
                 format_count(files, "file"),
                 format_rfc3339(plan.created_at())
             );
@@ -87,11 +92,15 @@ impl RestoreArgs {
             (format_count(files, "file"), format_value(plan.created_by()), format_rfc3339(plan.created_at()));
         let mut output = match self.check {
             true => {
-                format!("{} is sound: {files}, saved by {created_by} at {created_at}\n", self.from.display())
+                format!(
+                    "backup {} is valid: {files}, created by {created_by} at {created_at}\n",
+                    self.from.display()
+                )
             }
             false => {
                 format!(
-                    "{files} are restored, saved by {created_by} at {created_at}; `{}` names them\n",
+                    "restored {files} from a backup created by {created_by} at {created_at}; the \
+                     configuration is in `{}`\n",
                     config.display()
                 )
             }
@@ -99,18 +108,20 @@ impl RestoreArgs {
         for path in &skipped {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             output += &format!(
-                "`{path}` is not restored: certificates that exist stay unless you add `--replace`, and those of other directories need `--into {directory}`\n"
+                "skipped `{path}`: use `--replace` to overwrite an existing certificate, or \
+                 `--into {directory}` to allow restoring to that directory\n"
             );
         }
         for path in plan.missing_databases() {
             output += &format!(
-                "the database `{}` is neither here nor in the backup: copy it here before the start\n",
+                "the database `{}` is neither on this machine nor in the backup; copy it to that path before \
+                 starting the server\n",
                 path.display()
             );
         }
         if let Some(user) = plan.unknown_user() {
             output += &format!(
-                "this machine has no user `{}`: that user's files now belong to you\n",
+                "user `{}` does not exist on this machine, so that user's files are now owned by you\n",
                 format_value(user)
             );
         }

@@ -15,15 +15,15 @@ use steerdns_io::admin::control::{self, CallError};
 use steerdns_io::admin::responses::ChangeOutcome;
 use steerdns_io::load;
 
-/// Which server to ask.
+/// Selects the running server that a command connects to.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ControlClient {
     /// The path of steerdns.toml.
     #[arg(
         long = "config",
         value_name = "FILE",
-        help = "The steerdns.toml of the server.\n\
-                By default the one in this directory, else the one in /etc/steerdns or that of the running demo"
+        help = "Path to the server's steerdns.toml [default: ./steerdns.toml, or else \
+                /etc/steerdns/steerdns.toml or the running demo's configuration]"
     )]
     explicit_path: Option<PathBuf>,
     /// The path that was given or found.
@@ -58,8 +58,9 @@ impl ControlClient {
         let config = self.config_path()?;
         if self.explicit_path.is_none() && !config.exists() {
             return Err(format!(
-                "no server runs here: neither this directory nor {PACKAGED_CONFIG_DIR} has a steerdns.toml, and no demo runs. \
-                 Start one with `steerdns demo`, or name the file of yours with --config"
+                "no server found: there is no steerdns.toml in the current directory or in \
+                 {PACKAGED_CONFIG_DIR}, and no demo is running. Use --config to specify your server's \
+                 configuration, or run `steerdns demo`"
             ));
         }
         let render = |diagnostics: &[Diagnostic]| {
@@ -69,7 +70,8 @@ impl ControlClient {
             load::read_server_config_lenient(config).map_err(|diagnostics| render(&diagnostics))?;
         if has_errors(&diagnostics) {
             eprintln!(
-                "{}steerdns: the running server still has the last good file, and is asked",
+                "{}steerdns: continuing despite these errors, because a running server keeps its last known \
+                 good configuration",
                 render(&diagnostics)
             );
         }
@@ -126,7 +128,8 @@ fn discover_config() -> Result<PathBuf, String> {
         [demo] => {
             if exists && !is_example {
                 eprintln!(
-                    "steerdns: no server of `{}` answers this user, so this is the running demo",
+                    "steerdns: the current user cannot reach a server for `{}`; using the running demo \
+                     instead",
                     default_path.display()
                 );
             }
@@ -135,7 +138,7 @@ fn discover_config() -> Result<PathBuf, String> {
         several => {
             let flags: Vec<String> =
                 several.iter().map(|demo| format!("\n  --config {}", demo.display())).collect();
-            Err(format!("{} demos run: choose one with{}", several.len(), flags.join("")))
+            Err(format!("{} demos are running; select one with:{}", several.len(), flags.join("")))
         }
     }
 }
@@ -202,7 +205,7 @@ pub(crate) async fn request_json<T: DeserializeOwned>(
 
 /// Parses a JSON reply from the server.
 pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String> {
-    serde_json::from_str(reply).map_err(|_| "the server's answer is no JSON".into())
+    serde_json::from_str(reply).map_err(|_| "the server's response is not in the expected JSON format".into())
 }
 
 /// Builds the error for a control socket that could not be reached. If a demo is running, the message says
@@ -213,15 +216,20 @@ pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
     let message = match (is_permission_denied, dirs::running_demo_configs().first()) {
         (true, _) => {
             format!(
-                "this user may not open `{display_path}`: use sudo, or be the user that the server runs as"
+                "permission denied for the control socket `{display_path}`: use sudo, or run this command as \
+                 the server's user"
             )
         }
         (false, None) => {
-            format!("no server answers on `{display_path}` ({error}): does one run with this --config?")
+            format!(
+                "cannot connect to `{display_path}`: {error}; check that the server is running with this \
+                 configuration"
+            )
         }
         (false, Some(demo)) => {
             format!(
-                "no server answers on `{display_path}` ({error}). For the running demo use --config {}",
+                "cannot connect to `{display_path}`: {error}; to connect to the running demo, use \
+                 --config {}",
                 demo.display()
             )
         }

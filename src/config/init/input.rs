@@ -46,8 +46,9 @@ pub fn parse_host_name(text: &str) -> Result<String, String> {
     let text = text.trim();
     let bare = text.strip_suffix('.').unwrap_or(text);
     let name = idn::to_ascii_name(bare).unwrap_or_else(|| bare.into()).to_ascii_lowercase();
-    let invalid_name =
-        |reason: String| format!("`{}` is not a name like `live.example.com`: {reason}", format_value(text));
+    let invalid_name = |reason: String| {
+        format!("`{}` is not a valid domain name (such as `live.example.com`): {reason}", format_value(text))
+    };
     if let Some(problem) = name.split('.').find_map(invalid_key_reason) {
         return Err(invalid_name(format!("a label {problem}")));
     }
@@ -73,16 +74,18 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), 
         None => Ok((name.to_ascii_lowercase(), cities::find_by_cluster_key(name).map(InitLocation::City))),
         Some(problem) => match resolve_city(name) {
             Ok(city) => Ok((city.airport_code().into(), Some(InitLocation::City(city)))),
-            Err((message, _)) => Err(format!("{message}, and as the name of a cluster it {problem}")),
+            Err((message, hint)) if cities::find_by_name(name).len() > 1 => Err(format!("{message}; {hint}")),
+            Err(_) => Err(format!("the cluster name {problem}, and is not a known city")),
         },
     }
 }
 
 /// Returns the error message for a cluster that has no `--place` and whose name does not identify a city.
 pub fn missing_location_message(key: &str) -> String {
-    let suggestion = suggest_city(key).map(|name| format!(" (there is `{name}`)")).unwrap_or_default();
+    let suggestion = suggest_city(key).map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
     format!(
-        "the name tells no place{suggestion}: add `--place {key}=CITY` or `--place {key}=LATITUDE,LONGITUDE`"
+        "cannot infer a location from the name{suggestion}; add `--place {key}=CITY` or \
+         `--place {key}=LATITUDE,LONGITUDE`"
     )
 }
 
@@ -105,7 +108,7 @@ pub fn parse_location(text: &str) -> Result<InitLocation, String> {
 pub fn parse_nodes(text: &str) -> Result<Vec<InitNode>, String> {
     let nodes = split_list(text).map(parse_node).collect::<Result<Vec<_>, _>>()?;
     if nodes.is_empty() {
-        return Err("a cluster needs the address of at least one node".into());
+        return Err("a cluster requires at least one node address".into());
     }
     Ok(nodes)
 }
@@ -117,13 +120,16 @@ fn parse_node(text: &str) -> Result<InitNode, String> {
     let addresses = parse_addresses(served)?;
     if let Some(local) = addresses.iter().find(|address| address.is_loopback()) {
         return Err(format!(
-            "no viewer reaches `{local}`: to try a node on this machine, write `192.0.2.11@127.0.0.1:8011`, the address for answers and \
-             the one for probes"
+            "clients cannot reach the loopback address `{local}`: to test a node on this machine, use \
+             `192.0.2.11@127.0.0.1:8011` (the address to return, then the address to probe)"
         ));
     }
     match probe {
         Some(probe) if probe.parse::<IpAddr>().is_err() && probe.parse::<SocketAddr>().is_err() => {
-            Err(format!("`{}` is neither an address nor an address and a port", format_value(probe)))
+            Err(format!(
+                "invalid probe address `{}`: expected an IP address with an optional port",
+                format_value(probe)
+            ))
         }
         _ => Ok(InitNode { addresses, probe: probe.map(Into::into) }),
     }
@@ -138,7 +144,7 @@ pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, 
     let parse_entry = |text: &str| match (parse_addresses(text), parse_host_name(text)) {
         (Ok(addresses), _) => Ok(InitNameserver::InZone(addresses)),
         (_, Ok(name)) if format!(".{name}").ends_with(&format!(".{zone}")) => {
-            Err(format!("`{name}` is in the zone: give the nameserver's address instead"))
+            Err(format!("`{name}` is inside the zone: specify the nameserver's IP address instead"))
         }
         (_, Ok(name)) => Ok(InitNameserver::External(name)),
         (Err(message), Err(_)) => Err(message),
@@ -159,7 +165,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
     let (name, check) = text.trim().split_once('=').unwrap_or((text.trim(), DEFAULT_CHECK));
     if let Some(problem) = invalid_key_reason(name).filter(|_| name != "@") {
         return Err(format!(
-            "the service `{}` {problem}: write the one label before the zone, such as `play`",
+            "the service name `{}` {problem}: use a single label without the zone, such as `play`",
             format_value(name)
         ));
     }
@@ -179,7 +185,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
     else {
         let kinds = format_list(&KINDS.map(|(kind, ..)| kind), "or");
         return Err(format!(
-            "a check begins with a port or with {kinds}, not with `{}`",
+            "unknown health check kind `{}`: expected a port or one of {kinds}",
             format_value(kind_name)
         ));
     };
@@ -187,12 +193,18 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
         Some(port) => port.parse().ok().filter(|port| *port != 0),
         None => default_port,
     };
-    let port =
-        port.ok_or_else(|| format!("`{}` needs a port from 1 to 65535: `{kind}:PORT`", format_value(check)))?;
+    let port = port.ok_or_else(|| {
+        format!("health check `{}` requires a port from 1 to 65535: use `{kind}:PORT`", format_value(check))
+    })?;
     let path = match (path_requirement, path) {
-        (PathRequirement::Never, Some(_)) => return Err(format!("a check of the kind `{kind}` has no path")),
+        (PathRequirement::Never, Some(_)) => {
+            return Err(format!("`{kind}` health checks do not support a path"));
+        }
         (PathRequirement::Required, None) => {
-            return Err(format!("`{kind}` needs the path of a stream that always runs: `{kind}/live/…`"));
+            return Err(format!(
+                "`{kind}` health checks require the path of a stream that is always live, such as \
+                 `{kind}/live/…`"
+            ));
         }
         (_, path) => path,
     };
@@ -211,10 +223,16 @@ fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
     let address = |text: &str| {
         text.parse().map_err(|_| match text.parse::<SocketAddr>() {
             Ok(socket) => {
-                format!("`{socket}` has a port, which answers cannot hold: write `{}`", socket.ip())
+                format!(
+                    "`{socket}` includes a port, which DNS address records cannot contain: use `{}`",
+                    socket.ip()
+                )
             }
             Err(_) => {
-                format!("`{}` is not an address like `192.0.2.11` or `2001:db8::11`", format_value(text))
+                format!(
+                    "invalid IP address `{}`: expected an address such as `192.0.2.11` or `2001:db8::11`",
+                    format_value(text)
+                )
             }
         })
     };
