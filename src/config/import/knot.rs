@@ -27,11 +27,11 @@ const DEFAULT_GEOIP_TTL_SECS: u32 = 60;
 
 /// The hint for a zone whose file is missing.
 const MISSING_ZONE_FILE_HINT: &str =
-    "a secondary keeps its zone in the journal: `knotc zone-flush` writes it";
+    "a secondary may store the zone only in its journal; run `knotc zone-flush` to write the zone file";
 
 /// The hint for a zone whose changes may exist only in Knot's journal.
 const JOURNAL_HINT: &str =
-    "the zone's file may lack changes that are in the journal: run `knotc -f zone-flush`, and import again";
+    "the zone file may be missing changes from the journal; run `knotc -f zone-flush`, then import again";
 /// Zone settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 3] = [
     ("master", unsupported_settings::SECONDARY_HINT),
@@ -62,8 +62,10 @@ pub(super) fn import_file(
     for zone_config in section("zone") {
         let Some(domain) = zone_config.get_str("domain") else { continue };
         let Ok(origin) = Name::parse(domain, Some(&Name::root())) else {
-            diagnostics
-                .push(zone_config.warning(format!("`{}` is not a name", format_value(domain)), "left out"));
+            diagnostics.push(zone_config.warning(
+                format!("invalid zone name `{}`", format_value(domain)),
+                "the zone is not imported",
+            ));
             continue;
         };
         let template = zone_config.get_str("template").unwrap_or("default");
@@ -76,7 +78,7 @@ pub(super) fn import_file(
             Ok(source) => source,
             Err(reason) => {
                 let warning = zone_config
-                    .warning(format!("the zone `{origin}` is left out: {reason}"), MISSING_ZONE_FILE_HINT);
+                    .warning(format!("zone `{origin}` is not imported: {reason}"), MISSING_ZONE_FILE_HINT);
                 diagnostics.push(warning);
                 continue;
             }
@@ -105,7 +107,7 @@ pub(super) fn import_file(
             else {
                 settings.record_setting(
                     name,
-                    "what the module answers or does is not here",
+                    "the imported zones do not include this module's records or behavior",
                     &origin,
                     &value.span,
                 );
@@ -121,11 +123,12 @@ pub(super) fn import_file(
             }
         }
         if let Some(signing) = lookup("dnssec-signing").filter(|signing| signing.as_str() == Some("on")) {
-            let message = format!("`{origin}` is signed there, and its keys are not imported");
+            let message =
+                format!("zone `{origin}` is signed by Knot DNS, but its DNSSEC keys are not imported");
             diagnostics.push(signing.warning(
                 message,
-                "import them with `steerdns key import`, and write `[dnssec]` with `sign = true`, before the delegation changes: see \"Moving a signed \
-                 zone to steerdns\" in docs/dnssec.md",
+                "before you change the delegation, import the keys with `steerdns key import` and set \
+                 `sign = true` in `[dnssec]`; see docs/dnssec.md",
             ));
         }
         model.zones.push(zone);
@@ -177,11 +180,14 @@ fn load_with_includes(
         let paths = loader.expand_glob(&path.to_string_lossy(), pattern);
         // Knot also starts if the files of a pattern are missing.
         let paths: Vec<PathBuf> = paths.unwrap_or_else(|reason| {
-            diagnostics.push(include.warning(reason, "if it has zones, copy it beside the configuration"));
+            diagnostics.push(include.warning(
+                reason,
+                "if the included files define zones, copy them next to the configuration file",
+            ));
             Vec::new()
         });
         if depth == super::value::MAX_NESTING_DEPTH {
-            return Err(Diagnostic::error(include.span, "files include one another"));
+            return Err(Diagnostic::error(include.span, "includes are recursive or nested too deeply"));
         }
         paths.iter().try_for_each(|path| load_with_includes(path, loader, files, depth + 1, diagnostics))?;
     }
@@ -210,17 +216,20 @@ fn add_geoip_services(
         module.get("geodb-key").map(SourceValue::string_elements).unwrap_or_else(|| vec!["country/iso_code"]);
     let ttl_secs =
         module.get_str("ttl").map_or(Ok(DEFAULT_GEOIP_TTL_SECS), parse_seconds).unwrap_or_else(|_| {
-            diagnostics.push(
-                module.warning("its `ttl` is no time", format!("{DEFAULT_GEOIP_TTL_SECS} seconds are taken")),
-            );
+            diagnostics.push(module.warning(
+                "the module's `ttl` is not a valid duration",
+                format!("using the default of {DEFAULT_GEOIP_TTL_SECS} seconds"),
+            ));
             DEFAULT_GEOIP_TTL_SECS
         });
     for entry in names.entries() {
         let absolute =
             Name::parse(&entry.key, Some(&Name::root())).ok().filter(|name| name.is_within(&zone.origin));
         let Some(owner) = absolute.or_else(|| Name::parse(&entry.key, Some(&zone.origin)).ok()) else {
-            let message = format!("`{}` is not a name", format_value(&entry.key));
-            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint("left out"));
+            let message = format!("invalid domain name `{}`", format_value(&entry.key));
+            diagnostics.push(
+                Diagnostic::warning(entry.key_span.clone(), message).with_hint("the entry is not imported"),
+            );
             continue;
         };
         let mut service = ImportedService {
@@ -323,8 +332,11 @@ fn parse_answer_nodes(
     {
         let record_type = entry.key.to_ascii_uppercase();
         if !["A", "AAAA", "CNAME"].contains(&&*record_type) {
-            let message = format!("the {} of `{owner}` depends on the client", format_value(&record_type));
-            let hint = "left out: write the record into the zone, the same for all";
+            let message = format!(
+                "cannot import the client-dependent {} record for `{owner}`",
+                format_value(&record_type)
+            );
+            let hint = "only A, AAAA and CNAME records can be steered; add a static record to the zone file";
             diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             continue;
         }
@@ -338,9 +350,10 @@ fn parse_answer_nodes(
             };
             match node {
                 Some(node) => add_node(&mut nodes, node),
-                None => diagnostics.push(
-                    value.warning(format!("{} is no {record_type} record", value.describe()), "left out"),
-                ),
+                None => diagnostics.push(value.warning(
+                    format!("expected valid {record_type} record data, found {}", value.describe()),
+                    "the record is not imported",
+                )),
             }
         }
     }
@@ -359,7 +372,10 @@ fn parse_client_match(
     if let Some(net) = answer.get("net").or_else(|| answer.get("subnet")) {
         let prefix = net.as_str().and_then(Prefix::parse);
         if prefix.is_none() {
-            diagnostics.push(net.warning(format!("{} is no network", net.describe()), "left out"));
+            diagnostics.push(net.warning(
+                format!("expected a network prefix, found {}", net.describe()),
+                "the entry is not imported",
+            ));
         }
         let prefix = prefix?;
         clients.prefixes.extend((prefix.prefix_len() > 0).then_some(prefix));
@@ -382,11 +398,15 @@ fn parse_client_match(
             _ => None,
         };
         if parsed.is_none() {
-            let message =
-                format!("`{}` of `{}` cannot be asked for by a rule", format_value(value), format_value(key));
+            let message = format!(
+                "cannot convert value `{}` of key `{}` to a rule",
+                format_value(value),
+                format_value(key)
+            );
             diagnostics.push(geo.warning(
                 message,
-                "rules know continents, countries, subdivisions, autonomous systems and prefixes",
+                "the entry is not imported; rules can match continents, countries, subdivisions, autonomous \
+                 systems and prefixes",
             ));
             return None;
         }

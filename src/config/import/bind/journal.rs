@@ -49,17 +49,19 @@ pub(in crate::import) fn apply_journal(
         |message, hint| diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
     let Some(changes) = changes else {
         let message = format!(
-            "the journal `{path}` cannot be read, or does not continue this file: its changes are left out"
+            "journal `{path}` is unreadable or does not match this zone file; its changes are not imported"
         );
-        return warn(message, "`rndc sync -clean` writes them into the file: run it, and import again");
+        return warn(message, "run `rndc sync -clean` to update the zone file, then import again");
     };
     if changes.is_empty() {
         return;
     }
-    let message = format!("the file lacks {} of the journal `{path}`", format_count(changes.len(), "change"));
+    let message =
+        format!("the zone file is missing {} from journal `{path}`", format_count(changes.len(), "change"));
     warn(
         message,
-        "they are imported, too, and the zone is written anew; import again if it changes before the switch",
+        "the journal is applied and the zone file is regenerated; import again if the zone changes before \
+         the cutover",
     );
     // The master file parser validates the new records and drops signatures.
     let text = bind_raw::format_records(&apply_transactions(std::mem::take(&mut zone.records), changes));

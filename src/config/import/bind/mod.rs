@@ -17,10 +17,11 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones that allow dynamic updates.
-const DYNAMIC_UPDATE_HINT: &str =
-    "steerdns takes an UPDATE for ACME challenges alone: change other records in the zone's file";
+const DYNAMIC_UPDATE_HINT: &str = "steerdns accepts updates to this zone only for ACME challenges; edit other \
+                                   records in the zone file, or use a dynamic zone (see docs/dynamic.md)";
 /// The hint for signed zones.
-const SIGNED_ZONE_HINT: &str = "the zone is unsigned here: see \"Moving a signed zone to steerdns\" in docs/dnssec.md before the delegation changes";
+const SIGNED_ZONE_HINT: &str = "the zone is imported unsigned; before you change the delegation, see \
+                                docs/dnssec.md for how to migrate a signed zone";
 /// Zone, view and `options` settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 9] = [
     ("primaries", unsupported_settings::SECONDARY_HINT),
@@ -90,7 +91,7 @@ pub(super) fn load_zones(
             }
             Err(reason) => {
                 let message =
-                    format!("the zone `{}` is left out: {reason}", format_value(declaration.arg(1)));
+                    format!("zone `{}` is not imported: {reason}", format_value(declaration.arg(1)));
                 diagnostics.push(Diagnostic::warning(declaration.span.clone(), message));
             }
         }
@@ -126,13 +127,13 @@ fn load_zone(
     if let Some(kind) =
         zone.find_child("type").map(|kind| kind.arg(1)).filter(|kind| RESOLVER_ZONE_TYPES.contains(kind))
     {
-        return Err(format!("its type `{kind}` is for resolvers"));
+        return Err(format!("type `{kind}` is only used by resolvers"));
     }
     if !["", "in"].contains(&&*zone.arg(2).to_ascii_lowercase()) {
-        return Err(format!("its class is `{}`", format_value(zone.arg(2))));
+        return Err(format!("unsupported class `{}`", format_value(zone.arg(2))));
     }
     let path = |key: &str| Some(directory.join(zone.find_child(key)?.arg(1)));
-    let text = loader.read_text(&path("file").ok_or("it has no `file`")?)?;
+    let text = loader.read_text(&path("file").ok_or("`file` is not set")?)?;
     let journal = path("journal").unwrap_or_else(|| format!("{}.jnl", text.path).into());
     Ok(BindZone { origin, zone_file: text, journal })
 }
@@ -165,8 +166,8 @@ fn select_view<'s>(
             if view.is_none() {
                 let available = format_truncated_list(views.iter().map(|view| view.arg(1)));
                 diagnostics.push(
-                    Diagnostic::global_error(format!("no view is called `{}`", format_value(requested)))
-                        .with_hint(format!("there are {available}")),
+                    Diagnostic::global_error(format!("unknown view `{}`", format_value(requested)))
+                        .with_hint(format!("available views: {available}")),
                 );
             }
             view?
@@ -174,12 +175,12 @@ fn select_view<'s>(
         (None, Some(public)) => public,
         (None, None) => {
             let message = format!(
-                "no view matches all clients: the last one, `{}`, is imported",
+                "no view matches all clients; importing the last view, `{}`",
                 format_value(last.arg(1))
             );
             diagnostics.push(
                 Diagnostic::warning(last.span.clone(), message)
-                    .with_hint("here it answers everybody; `--view` chooses another"),
+                    .with_hint("steerdns serves this view to all clients; use `--view` to select another"),
             );
             last
         }
@@ -194,11 +195,11 @@ fn select_view<'s>(
         if !zones.is_empty() {
             let (name, imported) = (format_value(other.arg(1)), format_value(view.arg(1)));
             let message = format!(
-                "the view `{name}` is left out, with its {}: all clients get the view `{imported}`",
+                "view `{name}`, which defines {}, is not imported; all clients get view `{imported}`",
                 format_truncated_list(zones)
             );
             let hint = format!(
-                "import it by `--view {name}` into another directory, or write rules for its clients"
+                "import it into another directory with `--view {name}`, or add steering rules for its clients"
             );
             diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint));
         }

@@ -75,7 +75,7 @@ impl NamedConfParser<'_> {
         let mut statements = self.parse_block(&mut tokens, depth);
         while let Some((_, span)) = tokens.next() {
             self.diagnostics
-                .push(Diagnostic::warning(span, "a `}` that closes nothing").with_hint("it is passed over"));
+                .push(Diagnostic::warning(span, "unmatched `}`").with_hint("the brace is ignored"));
             statements.extend(self.parse_block(&mut tokens, depth));
         }
         self.include_stack.pop();
@@ -100,16 +100,16 @@ impl NamedConfParser<'_> {
                         statement.block.extend(self.parse_block(tokens, depth + 1));
                         is_closed = tokens.next().is_some();
                         if !is_closed {
-                            let diagnostic = Diagnostic::warning(span, "a `{` that nothing closes");
+                            let diagnostic = Diagnostic::warning(span, "unclosed `{`");
                             self.diagnostics.push(
-                                diagnostic.with_hint("the file may have been cut off, and zones with it"),
+                                diagnostic.with_hint("the file may be truncated, so zones may be missing"),
                             );
                         }
                     }
                     BindToken::OpenBrace => {
                         self.diagnostics.push(Diagnostic::error(
                             span,
-                            format!("blocks nest more than {MAX_NESTING_DEPTH} deep"),
+                            format!("blocks are nested more than {MAX_NESTING_DEPTH} levels deep"),
                         ));
                         tokens.for_each(drop);
                     }
@@ -146,15 +146,17 @@ impl NamedConfParser<'_> {
         };
         let include_warning = |reason: String| {
             Diagnostic::warning(include.span.clone(), reason)
-                .with_hint("left out, with the zones that it may have")
+                .with_hint("the include is skipped, so any zones it defines are not imported")
         };
         let mut statements = Vec::new();
         for path in paths.map_err(|reason| self.diagnostics.push(include_warning(reason))).unwrap_or_default()
         {
             match self.loader.read_text(&path) {
                 Ok(source) if self.include_stack.contains(&source.path) || depth >= MAX_NESTING_DEPTH => {
-                    self.diagnostics
-                        .push(include_warning(format!("`{}` includes itself", format_value(pattern))));
+                    self.diagnostics.push(include_warning(format!(
+                        "include `{}` is recursive or nested too deeply",
+                        format_value(pattern)
+                    )));
                 }
                 Ok(source) => statements.extend(self.parse_file(&source, depth + 1)),
                 Err(reason) => self.diagnostics.push(include_warning(reason)),

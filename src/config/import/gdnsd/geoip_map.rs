@@ -122,10 +122,12 @@ pub(super) fn build_rules(
     if datacenters.skips_first
         && builder.rules.iter().any(|rule| rule.tiers.iter().any(|group| group.len() > 1))
     {
-        let message = "`skip_first` answers from the datacentre that is second nearest";
-        builder.diagnostics.push(
-            map.warning(message, "here the nearest answers: write rules for those who are to go elsewhere"),
-        );
+        let message = "`skip_first` is not imported for distance-based routing";
+        builder.diagnostics.push(map.warning(
+            message,
+            "gdnsd uses the second-nearest datacenter, but steerdns uses the nearest; add rules for \
+                 clients that should go elsewhere",
+        ));
     }
     builder.rules
 }
@@ -165,8 +167,8 @@ impl GeoMapRuleBuilder<'_> {
         match level {
             GeoMapLevel::World => {
                 let unknown = || MapKeyError::Unsupported {
-                    message: format!("`{}` is no continent", format_value(key)),
-                    hint: "left out: no client is there",
+                    message: format!("unknown continent code `{}`", format_value(key)),
+                    hint: "the entry is not imported because it matches no clients",
                 };
                 Continent::parse(key).map(GeoMapLevel::Continent).ok_or_else(unknown)
             }
@@ -176,8 +178,8 @@ impl GeoMapRuleBuilder<'_> {
             GeoMapLevel::Continent(continent) => {
                 let country = Country::parse(key).filter(countries::is_known_country);
                 let unknown = || MapKeyError::Unsupported {
-                    message: format!("no country has the code `{}`", format_value(key)),
-                    hint: "left out: no client is there",
+                    message: format!("unknown country code `{}`", format_value(key)),
+                    hint: "the entry is not imported because it matches no clients",
                 };
                 country.map(|country| GeoMapLevel::Country(continent, country)).ok_or_else(unknown)
             }
@@ -187,12 +189,13 @@ impl GeoMapRuleBuilder<'_> {
                     self.map.get("geoip_db").is_some() && !ISO_REGION_COUNTRIES.contains(&country.code());
                 if subdivision.is_some() && is_fips {
                     let message = format!(
-                        "`{}` of {country} is a region of FIPS 10-4, as the databases of gdnsd 2 have them",
+                        "region `{}` in {country} is a FIPS 10-4 code, as used by gdnsd 2 databases",
                         format_value(key)
                     );
                     return Err(MapKeyError::Unsupported {
                         message,
-                        hint: "left out, its clients get what the country gets: write the code of ISO 3166-2",
+                        hint: "the entry is not imported, so the country's default applies; use the region's \
+                               ISO 3166-2 code",
                     });
                 }
                 subdivision
@@ -245,9 +248,14 @@ impl GeoMapRuleBuilder<'_> {
             match Prefix::parse(&entry.key).map(unwrap_embedded_ipv4) {
                 Some(prefix) if !sites.is_empty() => networks.push((prefix, sites)),
                 _ => {
-                    let message = format!("`{}` is no network with datacentres", format_value(&entry.key));
-                    self.diagnostics
-                        .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint("left out"));
+                    let message = format!(
+                        "`{}` is not a valid network, or has no usable datacenters",
+                        format_value(&entry.key)
+                    );
+                    self.diagnostics.push(
+                        Diagnostic::warning(entry.key_span.clone(), message)
+                            .with_hint("the entry is not imported"),
+                    );
                 }
             }
         }
@@ -267,10 +275,11 @@ impl GeoMapRuleBuilder<'_> {
 
 /// Returns the message and hint for a map key that names a city or district, which rules cannot match.
 fn unsupported_city_error(key: &str) -> MapKeyError {
-    let message = format!("the map's `{}` is a city or a district", format_value(key));
+    let message = format!("map entry `{}` is a city or district, which is not supported", format_value(key));
     MapKeyError::Unsupported {
         message,
-        hint: "left out, its clients get what is around it: rules know continents, countries, subdivisions and prefixes",
+        hint: "the entry is not imported, so the enclosing region's default applies; rules can match \
+               continents, countries, subdivisions and prefixes",
     }
 }
 

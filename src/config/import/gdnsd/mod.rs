@@ -52,10 +52,10 @@ pub(super) fn import_file(
     let directory = parent_directory(&config).join("zones");
     let names = loader.file_names(&directory);
     if names.is_empty() {
-        let message = format!("no zone is in `{}`", format_value(&directory.to_string_lossy()));
+        let message = format!("no zones found in `{}`", format_value(&directory.to_string_lossy()));
         diagnostics.push(
             Diagnostic::global_error(message)
-                .with_hint("gdnsd has its zones in the directory `zones` beside its `config`"),
+                .with_hint("gdnsd zone files must be in the `zones` directory next to the `config` file"),
         );
     }
     let default_ttl_secs = root.get("options").and_then(|options| options.get_number("zones_default_ttl"));
@@ -70,7 +70,7 @@ pub(super) fn import_file(
         // File names cannot contain the slashes of RFC 2317 zones, so gdnsd uses `@`.
         let Ok(origin) = Name::parse(&name.replace('@', "/"), Some(&Name::root())) else {
             diagnostics.push(global_warning(format!(
-                "`{}` is not named after a zone: left out",
+                "file `{}` is not imported: its name is not a valid zone name",
                 format_value(&name)
             )));
             continue;
@@ -81,7 +81,7 @@ pub(super) fn import_file(
             // A subdirectory may hold files that the zones include.
             Err(_) if loader.is_directory(&path) => continue,
             Err(reason) => {
-                diagnostics.push(global_warning(format!("the zone `{origin}` is left out: {reason}")));
+                diagnostics.push(global_warning(format!("zone `{origin}` is not imported: {reason}")));
                 continue;
             }
         };

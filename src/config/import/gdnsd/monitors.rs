@@ -20,8 +20,8 @@ pub(super) fn convert_service_type(
     // `up` and `down` are built in.
     let service_type = types.and_then(|types| types.get(type_name))?;
     let unsupported = |problem: &str, hint: &str| {
-        let diagnostic =
-            service_type.warning(format!("service type `{}` {problem}", format_value(type_name)), hint);
+        let diagnostic = service_type
+            .warning(format!("service type `{}` is not imported: {problem}", format_value(type_name)), hint);
         Some(diagnostic)
     };
     let seconds = |key, default| service_type.get_number::<u64>(key).unwrap_or(default).clamp(1, 255);
@@ -35,7 +35,7 @@ pub(super) fn convert_service_type(
         }
         "tcp_connect" => (
             port.map(|_| CheckKind::Tcp),
-            port.is_none().then(|| unsupported("has no port", "write a check")).flatten(),
+            port.is_none().then(|| unsupported("`port` is not set", "add a health check manually")).flatten(),
         ),
         "extmon" => {
             port = Some(0);
@@ -51,8 +51,8 @@ pub(super) fn convert_service_type(
                 None => (
                     None,
                     unsupported(
-                        "runs a command that has no absolute path, or `${` in it",
-                        "write a check of kind `exec`",
+                        "`cmd` must start with an absolute path and must not contain `${`",
+                        "add an `exec` health check manually",
                     ),
                 ),
             }
@@ -61,11 +61,11 @@ pub(super) fn convert_service_type(
         "extfile" => (
             None,
             unsupported(
-                "reads its verdicts from a file",
-                "write a check of kind `exec` that looks there, or probe the nodes",
+                "the `extfile` plugin is not supported",
+                "add an `exec` health check that reads the status file, or probe the nodes directly",
             ),
         ),
-        _ => (None, unsupported("is of a plugin that is not known here", "write a check of kind `exec`")),
+        _ => (None, unsupported("unknown plugin", "add an `exec` health check manually")),
     };
     diagnostics.extend(warning);
     let fall = service_type.get_number("down_thresh").unwrap_or(10);

@@ -93,17 +93,18 @@ impl<'a> GdnsdResolver<'a> {
         }
         let Some(SiteRouting { sites, rules }) = routing else {
             let message = format!(
-                "`{}` is not in the configuration, or makes its addresses up",
+                "resource `{}` is not defined, or its plugin generates addresses dynamically",
                 format_value(reference)
             );
-            let hint = "left out: write the name's addresses into the zone";
+            let hint = "the record is not imported; add its addresses to the zone file";
             diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
             return None;
         };
         if sites.iter().all(|site| site.nodes.is_empty()) {
-            let message = format!("`{}` has no addresses that could be answered", format_value(reference));
+            let message = format!("resource `{}` has no usable addresses", format_value(reference));
             diagnostics.push(
-                Diagnostic::warning(span.clone(), message).with_hint("left out: write clusters of your own"),
+                Diagnostic::warning(span.clone(), message)
+                    .with_hint("the record is not imported; define its clusters manually"),
             );
             return None;
         }

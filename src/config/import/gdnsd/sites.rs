@@ -112,9 +112,15 @@ impl GdnsdSiteParser<'_, '_> {
                 self.parse_sites(plugin, resource_value, &[plugin_config], name, depth + 1)
             }
             _ => {
-                let message =
-                    format!("the datacentre `{name}` leads to {}, which chooses again", value.describe());
-                self.diagnostics.push(value.warning(message, "left out: write its clusters into the policy"));
+                let message = format!(
+                    "datacenter `{name}` refers to {}, which is undefined, nested too deeply, or another \
+                     `geoip` or `metafo` resource",
+                    value.describe()
+                );
+                self.diagnostics.push(value.warning(
+                    message,
+                    "the datacenter is not imported; add its clusters to the policy manually",
+                ));
                 Vec::new()
             }
         }
@@ -154,10 +160,10 @@ impl GdnsdSiteParser<'_, '_> {
         let answers = (sum.round() as usize).max(1);
         if site.nodes.iter().any(|node| node.weight != max_weight) {
             let message = format!(
-                "`multi` answers each address of `{}` as often as its weight says, one or several at once",
+                "with `multi`, gdnsd returns a varying number of addresses for `{}`, based on their weights",
                 site.name
             );
-            let hint = format!("here each answer has {answers} of them, by weight");
+            let hint = format!("steerdns returns a fixed number ({answers}), selected by weight");
             self.diagnostics.push(value.warning(message, hint));
         }
         answers
@@ -196,8 +202,8 @@ impl GdnsdSiteParser<'_, '_> {
                 ImportedNode { weight, ..ImportedNode::from_hostname(name, target, address.span.clone()) },
             );
         } else {
-            let message = format!("{} is neither an address nor a name", address.describe());
-            self.diagnostics.push(address.warning(message, "left out"));
+            let message = format!("expected an IP address or a hostname, found {}", address.describe());
+            self.diagnostics.push(address.warning(message, "the value is not imported"));
         }
     }
 }

@@ -106,9 +106,9 @@ fn convert_dynamic(
     service.rules = by_subnet.into_iter().chain(by_location).collect();
     if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
         add_default_site(&mut service, record, probe, diagnostics);
-        let message = format!("no rule of `{}` is for everybody else", service.owner);
-        let hint =
-            "here they get its `values`, as NS1 and Constellix answer them; Route 53 answers them nothing";
+        let message = format!("`{}` has no catch-all rule", service.owner);
+        let hint = "steerdns returns the record's `values` to unmatched clients, as NS1 and Constellix do; \
+                    Route 53 returns no answer";
         diagnostics.push(dynamic.warning(message, hint));
     }
     service
@@ -184,9 +184,10 @@ fn parse_node(number: usize, value: &SourceValue, diagnostics: &mut Vec<Diagnost
     }
     let target = Name::parse(text, None).ok();
     if target.is_none() {
-        diagnostics.push(
-            value.warning(format!("{} is neither an address nor a whole name", value.describe()), "left out"),
-        );
+        diagnostics.push(value.warning(
+            format!("expected an IP address or a fully qualified domain name, found {}", value.describe()),
+            "the value is not imported",
+        ));
     }
     target.map(|target| ImportedNode::from_hostname(name, target, value.span.clone()))
 }
@@ -210,9 +211,10 @@ fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Optio
         _ => None,
     };
     if parsed.is_none() {
-        diagnostics.push(
-            geo.warning(format!("`{}` is no place", format_value(code)), "left out: no client is there"),
-        );
+        diagnostics.push(geo.warning(
+            format!("unknown geo code `{}`", format_value(code)),
+            "the entry is not imported because it matches no clients",
+        ));
     }
     parsed.map(|()| clients)
 }
@@ -240,8 +242,8 @@ fn convert_health_check(
             None,
         ),
         _ => {
-            let message = format!("a health check over `{}`", format_value(&protocol));
-            diagnostics.push(record.warning(message, "write a check"));
+            let message = format!("cannot import a health check with protocol `{}`", format_value(&protocol));
+            diagnostics.push(record.warning(message, "add a health check manually"));
             return None;
         }
     };

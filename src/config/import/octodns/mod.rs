@@ -59,10 +59,10 @@ pub(super) fn import_file(
                     model.zones.extend(zone::build_zone(&name, &entry.key_span, &zone_files, diagnostics))
                 }
                 Err(reason) => {
-                    let message = format!("the zone `{}` is left out: {reason}", format_value(&name));
+                    let message = format!("zone `{}` is not imported: {reason}", format_value(&name));
                     diagnostics.push(
                         Diagnostic::warning(entry.key_span.clone(), message)
-                            .with_hint("import the zone's file itself"),
+                            .with_hint("import the zone's YAML file directly"),
                     );
                 }
             }
@@ -94,11 +94,11 @@ impl OctoDnsConfig<'_> {
             match providers.iter().find(|entry| entry.key == name).filter(|entry| is_yaml(&entry.value)) {
                 Some(entry) => found.push(&entry.value),
                 None => {
-                    let message = format!("the source `{}` has its records in no files", format_value(name));
-                    diagnostics.push(
-                        source
-                            .warning(message, "what it adds to the zone is not here: write it into the zone"),
+                    let message = format!(
+                        "source `{}` is not imported because it is not a YamlProvider",
+                        format_value(name)
                     );
+                    diagnostics.push(source.warning(message, "add its records to the zone file manually"));
                 }
             }
         }
@@ -130,8 +130,8 @@ impl OctoDnsConfig<'_> {
         }
         let pattern = entry.value.get_str("glob").unwrap_or("*");
         if entry.value.get("regex").is_some() {
-            let hint = "all zones of its directory are here: delete the files of those that are not meant";
-            diagnostics.push(entry.value.warning("`regex` is not read", hint));
+            let hint = "all zones in the directory are imported; delete any generated files you do not need";
+            diagnostics.push(entry.value.warning("`regex` is not supported", hint));
         }
         names.retain(|name| matches_glob(name, pattern) && zones.iter().all(|other| other.key != *name));
         names.sort();
@@ -154,8 +154,10 @@ impl OctoDnsConfig<'_> {
         if let Some(processors) =
             zone.get("processors").filter(|processors| !processors.elements().is_empty())
         {
-            let message = format!("processors change the records of `{}` on their way", format_value(name));
-            diagnostics.push(processors.warning(message, "here the records are as they stand in the files"));
+            let message = format!("the processors for zone `{}` are not applied", format_value(name));
+            diagnostics.push(
+                processors.warning(message, "the records are imported as they appear in the YAML files"),
+            );
         }
         let mut parts = Vec::new();
         for provider in self.yaml_providers(zone, diagnostics) {
@@ -190,7 +192,7 @@ impl OctoDnsConfig<'_> {
         if has_records {
             Ok(OctoDnsZoneFiles { files: parts, targets })
         } else {
-            Err("it is in no directory of a YamlProvider".into())
+            Err("no records found in any YamlProvider directory".into())
         }
     }
 }

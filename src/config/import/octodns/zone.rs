@@ -54,13 +54,13 @@ pub(super) fn build_zone(
         Ok(origin) => {
             diagnostics.push(Diagnostic::warning(
                 file_start,
-                format!("no records of `{origin}` are here: the zone is left out"),
+                format!("zone `{origin}` is not imported: no records found"),
             ));
             return None;
         }
         Err(reason) => {
-            let message = format!("`{}` is not named after a zone: {reason}", format_value(name));
-            diagnostics.push(Diagnostic::warning(file_start, message).with_hint("left out"));
+            let message = format!("invalid zone name `{}`: {reason}", format_value(name));
+            diagnostics.push(Diagnostic::warning(file_start, message).with_hint("the zone is not imported"));
             return None;
         }
     };
@@ -72,18 +72,21 @@ pub(super) fn build_zone(
             (record.record_type(), if record.name.is_empty() { "@" } else { record.name });
         if record.value.get("dynamic").or_else(|| record.value.get("geo")).is_some() {
             let Ok(owner) = Name::parse(owner, Some(&origin)) else {
-                diagnostics.push(
-                    record.value.warning(format!("`{}` is not a name", format_value(owner)), "left out"),
-                );
+                diagnostics.push(record.value.warning(
+                    format!("invalid domain name `{}`", format_value(owner)),
+                    "the record is not imported",
+                ));
                 continue;
             };
             if !matches!(record_type, "A" | "AAAA" | "CNAME") {
-                let message = format!("the {} of `{owner}` depends on the client", format_value(record_type));
-                diagnostics.push(
-                    record
-                        .value
-                        .warning(message, "left out: write the record into the zone, the same for all"),
+                let message = format!(
+                    "cannot import the client-dependent {} record for `{owner}`",
+                    format_value(record_type)
                 );
+                diagnostics.push(record.value.warning(
+                    message,
+                    "only A, AAAA and CNAME records can be steered; add a static record to the zone file",
+                ));
                 continue;
             }
             let service = ImportedService {
@@ -104,9 +107,12 @@ pub(super) fn build_zone(
         }
         let values = record.value.get("values").or_else(|| record.value.get("value"));
         if values.is_none_or(|values| values.elements().is_empty()) {
-            let message =
-                format!("the {} of `{}` has no `value`", format_value(record_type), format_value(owner));
-            diagnostics.push(record.value.warning(message, "left out"));
+            let message = format!(
+                "the {} record for `{}` has no `value`",
+                format_value(record_type),
+                format_value(owner)
+            );
+            diagnostics.push(record.value.warning(message, "the record is not imported"));
         }
         for value in values.map(SourceValue::elements).unwrap_or_default() {
             lines.push((
@@ -122,8 +128,10 @@ pub(super) fn build_zone(
         if records.iter().all(|record| record.name != "ns1") {
             lines.push(("ns1 3600 A 192.0.2.53".into(), file_start.clone()));
         }
-        let message = format!("the nameservers of `{origin}` are not here: its provider has them");
-        let hint = "`ns1` stands for yours in the zone: write their names and addresses";
+        let message =
+            format!("zone `{origin}` has no NS records because octoDNS leaves them to the provider");
+        let hint =
+            "replace the placeholder `ns1` in the zone file with your nameservers' names and addresses";
         diagnostics.push(Diagnostic::warning(file_start.clone(), message).with_hint(hint));
     }
     let records = zonefile::parse_record_lines(&origin, &lines, diagnostics)?;
@@ -141,18 +149,18 @@ fn published_records<'v>(
         file.root.warn_non_integers(&["ttl", "weight", "port"], diagnostics);
         for (index, entry) in file.root.entries().iter().enumerate() {
             if file.root.entries()[index + 1..].iter().any(|later| later.key == entry.key) {
-                let message = format!("`{}` is written twice", format_value(&entry.key));
+                let message = format!("duplicate name `{}`", format_value(&entry.key));
                 diagnostics.push(
                     Diagnostic::warning(entry.key_span.clone(), message)
-                        .with_hint("octoDNS takes the last: so it is here"),
+                        .with_hint("only the last definition is used, as in octoDNS"),
                 );
                 continue;
             }
             for value in entry.value.elements() {
                 if value.get_str("type").is_none() {
-                    let message =
-                        format!("{} of `{}` has no `type`", value.describe(), format_value(&entry.key));
-                    diagnostics.push(value.warning(message, "left out: octoDNS refuses it, too"));
+                    let message = format!("a record for `{}` has no `type`", format_value(&entry.key));
+                    diagnostics
+                        .push(value.warning(message, "the record is not imported; octoDNS also rejects it"));
                     continue;
                 }
                 let ttl_secs = value.get_number("ttl").unwrap_or(file.default_ttl_secs);
@@ -203,10 +211,12 @@ fn is_published(
             return false;
         }
         if recipient_count < targets.len() || targets.is_empty() {
-            let message = format!("`{}` goes to some providers alone", format_value(record.name));
-            diagnostics.push(
-                providers.warning(message, "here it is in the zone: delete it, if it was not meant for all"),
-            );
+            let message =
+                format!("record `{}` is published to only some providers", format_value(record.name));
+            diagnostics.push(providers.warning(
+                message,
+                "the record is imported; delete it from the zone if steerdns should not serve it",
+            ));
         }
     }
     true

@@ -3,6 +3,7 @@
 use super::lua::LuaExpr;
 use super::lua_record::collect_strings;
 use crate::import::merge::{MAX_RULES, intersect_clients};
+use crate::text::wording::format_value;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Prefix};
@@ -19,13 +20,19 @@ pub(super) fn convert_condition(expr: &LuaExpr) -> Result<Vec<ClientMatch>, Stri
         }
         LuaExpr::Equal(call, value) => match &**call {
             LuaExpr::Call(name, _) => (name.trim_end_matches("Code"), &**value),
-            _ => return Err("a comparison".into()),
+            _ => return Err("unsupported comparison".into()),
         },
-        LuaExpr::Call(name, arguments) => (name.as_str(), arguments.first().ok_or(format!("`{name}()`"))?),
-        _ => return Err("a condition".into()),
+        LuaExpr::Call(name, arguments) => (
+            name.as_str(),
+            arguments.first().ok_or(format!("unsupported condition `{}()`", format_value(name)))?,
+        ),
+        _ => return Err("unsupported condition".into()),
     };
     let texts = collect_strings(values);
-    let unknown = || format!("`{name}` of {}", texts.join(", "));
+    let unknown = || match texts.is_empty() {
+        true => format!("invalid argument for `{name}`"),
+        false => format!("invalid argument `{}` for `{name}`", format_value(&texts.join(", "))),
+    };
     let mut clients = ClientMatch::default();
     match name {
         "country" => {
@@ -38,7 +45,7 @@ pub(super) fn convert_condition(expr: &LuaExpr) -> Result<Vec<ClientMatch>, Stri
         }
         "netmask" => clients = parse_networks(&texts)?,
         "asnum" => clients.asns = collect_numbers(values),
-        _ => return Err(format!("`{name}`")),
+        _ => return Err(format!("unsupported function `{}`", format_value(name))),
     }
     let matches_none = texts.is_empty() && clients.asns.is_empty();
     if matches_none { Err(unknown()) } else { Ok(vec![clients]) }
@@ -63,7 +70,7 @@ pub(super) fn intersect_alternatives(left: &[ClientMatch], right: &[ClientMatch]
 
 /// Returns a match for the clients in `nets`. A prefix length of 0 matches all clients.
 pub(super) fn parse_networks(nets: &[&str]) -> Result<ClientMatch, String> {
-    let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("`{net}` is no network"));
+    let prefix = |net: &&str| Prefix::parse(net).ok_or(format!("invalid network `{}`", format_value(net)));
     let prefixes: Vec<Prefix> = nets.iter().map(prefix).collect::<Result<_, _>>()?;
     let matches_all = prefixes.iter().any(|prefix| prefix.prefix_len() == 0);
     Ok(if matches_all { ClientMatch::default() } else { ClientMatch { prefixes, ..ClientMatch::default() } })

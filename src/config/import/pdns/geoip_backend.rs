@@ -38,8 +38,10 @@ pub(super) fn import_zones(
         let raw = domain.get_str("domain").unwrap_or_default();
         match Name::parse(raw, Some(&Name::root())) {
             Ok(origin) => model.zones.extend(build_zone(domain, &root, origin, diagnostics)),
-            Err(reason) => diagnostics
-                .push(domain.warning(format!("`{}` is not a name: {reason}", format_value(raw)), "left out")),
+            Err(reason) => diagnostics.push(domain.warning(
+                format!("invalid zone name `{}`: {reason}", format_value(raw)),
+                "the zone is not imported",
+            )),
         }
     }
 }
@@ -55,29 +57,33 @@ fn load_zones_dir(
     let names = loader.file_names(&directory);
     if names.is_empty() {
         let message =
-            format!("no zone is in `{}`, the `zones_dir`", format_value(&directory.to_string_lossy()));
-        diagnostics.push(setting.warning(message, "if it has zones, copy it beside this file"));
+            format!("no zones found in `{}` (`zones_dir`)", format_value(&directory.to_string_lossy()));
+        diagnostics
+            .push(setting.warning(message, "if the directory contains zones, copy it next to this file"));
     }
     let load = |name: &str| {
         if !name.ends_with(".yaml") && !name.ends_with(".yml") {
             return Err(Diagnostic::warning(
                 setting.span.clone(),
-                "its name ends with neither `.yaml` nor `.yml`",
+                "the file name must end in `.yaml` or `.yml`",
             ));
         }
         let source = loader
             .read_text(&directory.join(name))
             .map_err(|reason| Diagnostic::warning(setting.span.clone(), reason))?;
         let root = yaml::parse_first_document(&source)?;
-        root.get("zone").cloned().ok_or_else(|| Diagnostic::warning(root.span, "it has no `zone`"))
+        root.get("zone").cloned().ok_or_else(|| Diagnostic::warning(root.span, "missing required key `zone`"))
     };
     let mut zones = Vec::new();
     for name in names {
         match load(&name) {
             Ok(zone) => zones.push(zone),
             Err(diagnostic) => {
-                let message =
-                    format!("`{}` of `zones_dir` is left out: {}", format_value(&name), diagnostic.message);
+                let message = format!(
+                    "file `{}` in `zones_dir` is not imported: {}",
+                    format_value(&name),
+                    diagnostic.message
+                );
                 diagnostics.push(Diagnostic { severity: Severity::Warning, message, ..diagnostic });
             }
         }
@@ -128,21 +134,21 @@ fn build_zone(
         let is_other = |record: &&RawGeoipRecord<'_>| record.address().is_none() && !record.is_cname();
         for record in name_records.iter().filter(is_other).filter(|record| record.weight.is_some()) {
             let message = format!(
-                "the `weight` of this {} is not carried over",
+                "the `weight` of this {} record is not imported",
                 format_value(&record.record_type.to_ascii_uppercase())
             );
             diagnostics.push(
                 Diagnostic::warning(record.span.clone(), message)
-                    .with_hint("all clients get all of these records"),
+                    .with_hint("steerdns returns all of these records to every client"),
             );
         }
         // The backend also expands placeholders in record data.
         let has_placeholder = |data: &str| PLACEHOLDERS.iter().any(|placeholder| data.contains(placeholder));
         for record in name_records.iter().filter(|record| has_placeholder(record.data)) {
-            let message = format!("the placeholders in `{}` are not filled in", format_value(record.data));
+            let message = format!("the placeholders in `{}` are not expanded", format_value(record.data));
             diagnostics.push(
                 Diagnostic::warning(record.span.clone(), message)
-                    .with_hint("write what all clients are to get"),
+                    .with_hint("replace them with a fixed value for all clients"),
             );
         }
         // A name can have only one CNAME. Several weighted CNAMEs become a service.
@@ -187,21 +193,28 @@ fn build_zone(
     let geoip_names = GeoipNames::new(geoip_names, CustomMapping::from_config(domain, root));
     for entry in services {
         let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else {
-            let message = format!("`{}` is not a name", format_value(&entry.key));
-            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint("left out"));
+            let message = format!("invalid domain name `{}`", format_value(&entry.key));
+            diagnostics.push(
+                Diagnostic::warning(entry.key_span.clone(), message).with_hint("the service is not imported"),
+            );
             continue;
         };
         let mut service = new_service(owner, &entry.key_span);
         for (clients, formats) in formats_by_network(&entry.value) {
             let formats = formats.string_elements();
             for placeholder in geoip_names.unsupported_placeholders(&formats) {
-                let message = format!("`%{placeholder}` of `{}` is not carried over", service.owner);
-                let hint = "its clients get what those get there of whom it is not known";
+                let message =
+                    format!("placeholder `%{placeholder}` in service `{}` is not supported", service.owner);
+                let hint = "imported as if its value were `unknown` for all clients";
                 diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             }
             if geoip_names.is_region_ambiguous(&formats) {
-                let message = format!("`%re` of `{}` may be a region of any country", service.owner);
-                let hint = "here those of AU, BR, CA, CN, IN, RU and US are meant: add others to `subdivision` of its rules";
+                let message = format!(
+                    "placeholder `%re` in service `{}` can match a region in any country",
+                    service.owner
+                );
+                let hint = "only regions in AU, BR, CA, CN, IN, RU and US are imported; add others to \
+                            `subdivision` in the generated rules";
                 diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             }
             let external_name = formats
@@ -221,11 +234,14 @@ fn build_zone(
             }
         }
         if service.sites.is_empty() {
-            let message = format!("`{}` leads to no addresses of this file", format_value(&entry.key));
-            diagnostics.push(
-                Diagnostic::warning(entry.key_span.clone(), message)
-                    .with_hint("left out: write a cluster for each of the names that it makes, and rules"),
+            let message = format!(
+                "service `{}` does not resolve to any address in this file",
+                format_value(&entry.key)
             );
+            diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(
+                "the service is not imported; add a cluster for each name it expands to, and rules to \
+                         select them",
+            ));
             continue;
         }
         service.ttl_secs = service.ttl_secs.max(1);

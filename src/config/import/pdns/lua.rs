@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use crate::import::merge::MAX_RULES;
 use crate::import::value::MAX_NESTING_DEPTH;
+use crate::text::wording::format_value;
 
 /// A Lua expression.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +45,7 @@ pub(super) fn parse_snippet(text: &str) -> Result<Vec<LuaStatement>, String> {
     };
     match parser.peek() {
         None => Ok(statements),
-        Some(token) => Err(format!("`{}`", token.to_source_text())),
+        Some(token) => Err(format!("unexpected {}", token.describe())),
     }
 }
 
@@ -57,14 +58,15 @@ enum LuaToken {
 }
 
 impl LuaToken {
-    /// Formats the token as Lua source, for error messages.
-    fn to_source_text(&self) -> String {
-        match self {
+    /// Formats the token for an error message: its Lua source, in backticks.
+    fn describe(&self) -> String {
+        let source = match self {
             LuaToken::Str(text) => format!("'{text}'"),
             LuaToken::Number(number) => number.to_string(),
             LuaToken::Identifier(name) => name.clone(),
             LuaToken::Symbol(symbol) => (*symbol).into(),
-        }
+        };
+        format!("`{}`", format_value(&source))
     }
 }
 
@@ -79,20 +81,24 @@ fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
         let len = if rest.starts_with("--") {
             rest.find('\n').unwrap_or(rest.len())
         } else if first == '\'' || first == '"' {
-            let end = rest[1..].find(first).ok_or("a text without its end")?;
+            let end = rest[1..].find(first).ok_or("unterminated string")?;
             tokens.push(LuaToken::Str(rest[1..=end].into()));
             end + 2
         } else if first.is_ascii_digit() {
             let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-            tokens.push(LuaToken::Number(rest[..end].parse().map_err(|_| format!("`{}`", &rest[..end]))?));
+            let digits = &rest[..end];
+            let number = digits.parse().map_err(|_| format!("invalid number `{}`", format_value(digits)))?;
+            tokens.push(LuaToken::Number(number));
             end
         } else if first.is_ascii_alphabetic() || first == '_' {
             let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
             tokens.push(LuaToken::Identifier(rest[..end].into()));
             end
         } else {
-            let symbol =
-                SYMBOLS.into_iter().find(|symbol| rest.starts_with(symbol)).ok_or(format!("`{first}`"))?;
+            let symbol = SYMBOLS
+                .into_iter()
+                .find(|symbol| rest.starts_with(symbol))
+                .ok_or_else(|| format!("unexpected character `{}`", format_value(&first.to_string())))?;
             tokens.push(LuaToken::Symbol(symbol));
             symbol.len()
         };
@@ -143,8 +149,8 @@ impl LuaParser {
         if self.consume_if(symbol) {
             return Ok(());
         }
-        let found = self.peek().map_or("the end".into(), |token| format!("`{}`", token.to_source_text()));
-        Err(format!("{found} where `{symbol}` ought to stand"))
+        let found = self.peek().map_or("end of input".into(), LuaToken::describe);
+        Err(format!("expected `{symbol}`, found {found}"))
     }
 
     /// Parses the leading variable definitions, such as `local ips = {…}`.
@@ -205,7 +211,7 @@ impl LuaParser {
     fn enter_nesting(&mut self) -> Result<(), String> {
         self.depth += 1;
         if self.depth > MAX_NESTING_DEPTH {
-            Err(format!("more than {MAX_NESTING_DEPTH} levels"))
+            Err(format!("more than {MAX_NESTING_DEPTH} levels of nesting"))
         } else {
             Ok(())
         }
@@ -247,7 +253,7 @@ impl LuaParser {
     fn parse_primary(&mut self) -> Result<LuaExpr, String> {
         self.enter_nesting()?;
         self.expr_count += 1;
-        let token = self.peek().cloned().ok_or("the end")?;
+        let token = self.peek().cloned().ok_or("unexpected end of input")?;
         self.pos += 1;
         let expr = match token {
             LuaToken::Str(text) => LuaExpr::Str(text),
@@ -277,13 +283,13 @@ impl LuaParser {
                 Some((value, size)) => {
                     self.expr_count += size;
                     if self.expr_count > MAX_EXPANDED_EXPRS {
-                        return Err(format!("more than {MAX_EXPANDED_EXPRS} values"));
+                        return Err(format!("variables expand to more than {MAX_EXPANDED_EXPRS} values"));
                     }
                     value.clone()
                 }
                 None => LuaExpr::Identifier(name),
             },
-            other => return Err(format!("`{}`", other.to_source_text())),
+            other => return Err(format!("unexpected {}", other.describe())),
         };
         self.depth -= 1;
         Ok(expr)
@@ -334,7 +340,7 @@ mod tests {
         ] {
             parse_snippet(text).unwrap();
         }
-        assert_eq!(parse_snippet("a(").unwrap_err(), "the end");
+        assert_eq!(parse_snippet("a(").unwrap_err(), "unexpected end of input");
         assert!(parse_snippet(";for x in y").is_err() && parse_snippet("a 'b'").is_err());
         let [LuaStatement::Return(LuaExpr::Call(_, arguments))] =
             &parse_snippet(";a = 'b' return f(a)").unwrap()[..]

@@ -46,19 +46,23 @@ pub(super) fn build_service(
     if entry.type_name == "ALIAS" {
         let Some(target) = entry.fields.first().and_then(|name| Name::parse(name, None).ok()) else {
             return skip(
-                format!("the ALIAS of `{owner}` is no whole name"),
-                "left out: write its service by hand",
+                format!("the target of the ALIAS record for `{owner}` is not a fully qualified domain name"),
+                "the record is not imported; define the service manually",
             );
         };
         let nodes = vec![ImportedNode::from_hostname("1", target, entry.span.clone())];
         return Some(service(vec![ImportedSite { nodes, ..ImportedSite::default() }], Vec::new()));
     }
     let [record_type, snippet @ ..] = &entry.fields[..] else {
-        return skip(format!("the LUA of `{owner}` ends early"), "left out");
+        return skip(format!("the LUA record for `{owner}` is incomplete"), "the record is not imported");
     };
     if !["A", "AAAA", "CNAME"].iter().any(|known| record_type.eq_ignore_ascii_case(known)) {
-        let message = format!("`{owner}` makes up a {} by a program", format_value(record_type));
-        return skip(message, "left out: write the record into the zone, the same for all");
+        let message =
+            format!("cannot import the LUA record of type {} for `{owner}`", format_value(record_type));
+        return skip(
+            message,
+            "only A, AAAA and CNAME records can be steered; add a static record to the zone file",
+        );
     }
     let mut converter = LuaConverter {
         entry,
@@ -75,12 +79,13 @@ pub(super) fn build_service(
             diagnostics.extend(new_diagnostics);
             Some(service(sites, rules))
         }
-        Ok(_) => {
-            skip(format!("the LUA of `{owner}` names no addresses"), "left out: write the service by hand")
-        }
+        Ok(_) => skip(
+            format!("the LUA record for `{owner}` returns no addresses"),
+            "the record is not imported; define the service manually",
+        ),
         Err(message) => skip(
-            format!("the LUA of `{owner}` is not understood: {}", format_value(&message)),
-            "left out: write the service by hand",
+            format!("cannot import the LUA record for `{owner}`: {message}"),
+            "define the service manually",
         ),
     }
 }
@@ -174,7 +179,7 @@ impl LuaConverter<'_> {
         {
             for (_, pair) in arguments.first().map(table_entries).unwrap_or_default() {
                 let [(_, nets), (_, values)] = table_entries(pair) else {
-                    return Err("a view of other than pairs".into());
+                    return Err("`view` expects pairs of networks and values".into());
                 };
                 self.convert_return(
                     values,
@@ -205,10 +210,10 @@ impl LuaConverter<'_> {
                 LuaExpr::Str(_) | LuaExpr::Table(_) => {
                     Ok(vec![vec![self.add_site(&collect_strings(expr), 0, &[])?]])
                 }
-                _ => Err("what is returned".into()),
+                _ => Err("unsupported return value".into()),
             };
         };
-        let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` without addresses"));
+        let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` is missing an argument"));
         let site = match name.as_str() {
             "pickclosest" => {
                 return Ok(vec![self.add_site_per_address(&collect_strings(argument(0)?), &[])?]);
@@ -227,7 +232,7 @@ impl LuaConverter<'_> {
             "pickwrandom" | "pickwhashed" | "pickwchashed" | "picknamehashed" => {
                 self.add_weighted_site(argument(0)?)?
             }
-            _ => return Err(format!("`{name}`")),
+            _ => return Err(format!("unsupported function `{}`", format_value(name))),
         };
         Ok(vec![vec![site]])
     }
@@ -240,10 +245,10 @@ impl LuaConverter<'_> {
             return text
                 .parse()
                 .map(|ip: IpAddr| ImportedNode::new(name, ip))
-                .map_err(|_| format!("`{text}` is no address"));
+                .map_err(|_| format!("invalid IP address `{}`", format_value(text)));
         }
-        let target =
-            Name::parse(text, Some(&Name::root())).map_err(|reason| format!("`{text}`: {reason}"))?;
+        let target = Name::parse(text, Some(&Name::root()))
+            .map_err(|reason| format!("invalid hostname `{}` ({reason})", format_value(text)))?;
         Ok(ImportedNode::from_hostname(name, target, self.entry.span.clone()))
     }
 
@@ -279,7 +284,7 @@ impl LuaConverter<'_> {
         let mut site = ImportedSite { max_answers: 1, ..ImportedSite::default() };
         for (number, (_, pair)) in (1..).zip(table_entries(values)) {
             let [(_, LuaExpr::Number(weight)), (_, LuaExpr::Str(address))] = table_entries(pair) else {
-                return Err("weights without addresses".into());
+                return Err("expected pairs of a weight and an address".into());
             };
             add_node(
                 &mut site.nodes,
@@ -304,8 +309,11 @@ impl LuaConverter<'_> {
     ) -> Result<Vec<Vec<usize>>, String> {
         let options = LuaCheckOptions::from_entries(options.map(table_entries).unwrap_or_default());
         for unknown in &options.unknown_keys {
-            let message = format!("`{name}` of `{}` has the option `{unknown}`", self.entry.owner);
-            let hint = "it is not carried over: look at its check in zones/clusters.toml";
+            let message = format!(
+                "unsupported option `{unknown}` for `{name}` in the LUA record for `{}`",
+                self.entry.owner
+            );
+            let hint = "the option is not imported; review the health check in zones/clusters.toml";
             self.diagnostics.push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
         }
         let (key, kind, port) = match port_or_url {
@@ -315,19 +323,19 @@ impl LuaConverter<'_> {
             LuaExpr::Str(url) => {
                 let (mut kind, port) =
                     http_checks::check_from_url(url, (options.status, options.status), options.body)
-                        .ok_or(format!("`{url}`"))?;
+                        .ok_or(format!("invalid HTTP URL `{}`", format_value(url)))?;
                 if let CheckKind::Http(http) | CheckKind::Https(http, _) = &mut kind {
                     http.headers = options.headers;
                 }
                 if http_checks::has_credentials(url) {
-                    let message = format!("the credentials in the URL of `{name}` are not imported");
-                    let hint = "add an `Authorization` header to its check in zones/clusters.toml";
+                    let message = format!("the credentials in the `{name}` URL are not imported");
+                    let hint = "add an `Authorization` header to the health check in zones/clusters.toml";
                     self.diagnostics
                         .push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
                 }
                 (http_checks::check_name_from_url(url), kind, port)
             }
-            _ => return Err(format!("what `{name}` asks")),
+            _ => return Err(format!("`{name}` has an invalid port or URL")),
         };
         let check = build_check(&key, kind, port, (options.interval, options.timeout, options.fall));
         let detection_time = options.interval * options.failures + options.timeout;

@@ -28,8 +28,8 @@ const DIALECT: ZoneDialect = ZoneDialect {
     syntax: ZoneSyntax::PowerDns,
 };
 /// The hint for zones that are not stored in files.
-const DATABASE_HINT: &str =
-    "zones of a database: `pdnsutil list-zone example.com >example.com.zone`, and import that file";
+const DATABASE_HINT: &str = "for zones stored in a database, run \
+                             `pdnsutil list-zone example.com >example.com.zone` and import that file";
 
 /// The settings used to import one server's files.
 struct PdnsImporter<'a> {
@@ -90,11 +90,13 @@ impl PdnsImporter<'_> {
         if let Some((directory, span)) = last_setting_value(&files, "include-dir") {
             let directory = resolve_relative_to(Path::new(&*source.path), &directory);
             let mut warn = |reason: String| {
-                diagnostics
-                    .push(Diagnostic::warning(span.clone(), reason).with_hint("its settings are left out"))
+                diagnostics.push(
+                    Diagnostic::warning(span.clone(), reason)
+                        .with_hint("the included settings are not imported"),
+                )
             };
             if !loader.is_directory(&directory) {
-                warn(format!("`{}` cannot be read", format_value(&directory.to_string_lossy())));
+                warn(format!("cannot read directory `{}`", format_value(&directory.to_string_lossy())));
             }
             let names = loader.file_names(&directory).into_iter().filter(|name| name.ends_with(".conf"));
             files.extend(
@@ -113,7 +115,7 @@ impl PdnsImporter<'_> {
             geoip_backend::import_zones(&zones, loader, model, diagnostics);
         }
         if ["bind-config", "geoip-zones-file"].iter().all(|key| last_setting_value(&files, key).is_none()) {
-            let message = "no zone was found: it names neither `bind-config` nor `geoip-zones-file`";
+            let message = "no zones found: neither `bind-config` nor `geoip-zones-file` is set";
             diagnostics.push(
                 Diagnostic::error(SourceSpan { source: source.clone(), range: 0..0 }, message)
                     .with_hint(DATABASE_HINT),
@@ -123,7 +125,7 @@ impl PdnsImporter<'_> {
             let unsupported =
                 backends.split([',', ' ']).filter(|backend| !["", "bind", "geoip"].contains(backend));
             for backend in unsupported {
-                let message = format!("the zones of the backend `{}` are left out", format_value(backend));
+                let message = format!("zones in the `{}` backend are not imported", format_value(backend));
                 diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(DATABASE_HINT));
             }
         }
