@@ -176,15 +176,18 @@ mod tests {
             if !is_down {
                 received.push(alerts.iter().map(|(_, ended_at)| *ended_at).collect::<Vec<_>>());
             }
-            ready(if is_down { Err(DeliveryError::Transient("away".into())) } else { Ok(()) })
+            ready(if is_down { Err(DeliveryError::Transient("unreachable".into())) } else { Ok(()) })
         };
         let counters = ReceiverCounters::default();
         let reporting = run_report_loop(&destination, firing, &counters, send);
-        assert!(timeout(Duration::from_secs(4200), reporting).await.is_err(), "it never ends");
+        assert!(
+            timeout(Duration::from_secs(4200), reporting).await.is_err(),
+            "the report loop must never return"
+        );
         let received = received.into_inner();
-        assert_eq!(received[0], [None], "it fires");
+        assert_eq!(received[0], [None], "the first report is a firing alert");
         assert!(received[1][0].is_some());
-        assert_eq!(received[1..6], vec![received[1].clone(); 5], "the same end, once a minute");
+        assert_eq!(received[1..6], vec![received[1].clone(); 5], "the same end time is resent every minute");
         assert!(received.len() > 7 && received[6..].iter().all(Vec::is_empty), "{received:?}");
     }
 }

@@ -88,8 +88,8 @@ mod tests {
     use steerdns_core::observability::alert::runbook::RunbookLink;
 
     const NOW: Duration = Duration::from_secs(1_795_000_000);
-    const TEXT: &str =
-        "steerdns ns1: info: a test by 'steerdns alert test': nothing is wrong\nwhat to do: docs/runbook.md";
+    const TEXT: &str = "steerdns ns1: info: test alert from 'steerdns alert test'; no action is required\n\
+         Runbook: docs/runbook.md";
 
     fn build_test_request(
         platform: ChatPlatform,

@@ -73,7 +73,7 @@ pub(super) async fn deliver_via_program(
             detail,
         ))),
         None => {
-            let description = format!("killed, since it did not end within {:?}", config.timeout);
+            let description = format!("timed out after {:?} and was killed", config.timeout);
             Err(DeliveryError::Transient(format_error(description, detail)))
         }
     }
@@ -88,13 +88,15 @@ async fn run_program(
 ) -> Result<Option<ExitStatus>, DeliveryError> {
     let program = config.command.first().map_or("", |arg| &arg.0);
     let to_error = |description: &str, error: io::Error| {
-        DeliveryError::Transient(format!("`{program}` {description}: {error}"))
+        DeliveryError::Transient(format!("{description} `{program}`: {error}"))
     };
     let mut child =
-        build_command(program, config).spawn().map_err(|error| to_error("does not start", error))?;
+        build_command(program, config).spawn().map_err(|error| to_error("cannot start", error))?;
     let group = ProcessGroupGuard::from_leader(child.id());
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-    let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else { unreachable!("all three are piped") };
+    let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
+        unreachable!("stdin, stdout and stderr are piped")
+    };
     // The program does not have to read its input: only the exit status matters.
     let write_input = async move { _ = stdin.write_all(format!("{input}\n").as_bytes()).await };
     let pipe_io = async {
@@ -117,7 +119,7 @@ async fn run_program(
     if is_open {
         let _ = timeout(OUTPUT_DRAIN_TIMEOUT, pipe_io).await;
     }
-    status.ok().transpose().map_err(|error| to_error("cannot be waited for", error))
+    status.ok().transpose().map_err(|error| to_error("failed to wait for", error))
 }
 
 /// Builds the command that runs an alert receiver's `program`, with a minimal environment, piped standard

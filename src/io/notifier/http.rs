@@ -89,31 +89,28 @@ fn build_request(
         request = request.header(CONTENT_TYPE, "application/json");
     }
     let body = Full::new(Bytes::from(body));
-    request
-        .body(body)
-        .map_err(|error| DeliveryError::Transient(format!("the request cannot be made: {error}")))
+    request.body(body).map_err(|error| DeliveryError::Transient(format!("cannot build the request: {error}")))
 }
 
 /// Resolves `host` and connects to the first address that accepts the connection.
 pub(super) async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, DeliveryError> {
     let addresses = lookup_host((host, port)).await;
     let addresses = addresses.map_err(|error| {
-        DeliveryError::Transient(format!(
-            "no address found for `{host}`: {}",
-            io_error::describe_error(&error)
-        ))
+        DeliveryError::Transient(format!("cannot resolve `{host}`: {}", io_error::describe_error(&error)))
     })?;
-    let mut last_error = DeliveryError::Transient(format!("`{host}` has no address"));
+    let mut last_error = DeliveryError::Transient(format!("cannot resolve `{host}`: no addresses found"));
     for address in addresses.take(MAX_ADDRESSES) {
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => {
-                last_error =
-                    DeliveryError::Transient(format!("{address}: {}", io_error::describe_error(&error)))
+                last_error = DeliveryError::Transient(format!(
+                    "cannot connect to {address}: {}",
+                    io_error::describe_error(&error)
+                ))
             }
             Err(_) => {
                 last_error = DeliveryError::Transient(format!(
-                    "{address}: no answer within {} s",
+                    "cannot connect to {address}: timed out after {}s",
                     CONNECT_TIMEOUT.as_secs()
                 ))
             }
@@ -179,9 +176,9 @@ fn convert_hyper_error(error: &hyper::Error) -> DeliveryError {
     let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     DeliveryError::Transient(match io {
         Some(io) => sanitize_line(&io_error::describe_error(io)),
-        None if error.is_parse() => format!("not HTTP/1.1: {error}"),
+        None if error.is_parse() => format!("invalid HTTP/1.1 response: {error}"),
         None if error.is_incomplete_message() || error.is_closed() => {
-            "closed before the end of the answer".into()
+            "connection closed before the response was complete".into()
         }
         None => sanitize_line(&error.to_string()),
     })

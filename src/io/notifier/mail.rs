@@ -94,7 +94,9 @@ impl OutgoingEmail {
     ) -> Result<OutgoingEmail, DeliveryError> {
         let parse_mailbox = |address: &str| {
             let parsed = address.parse::<Mailbox>();
-            parsed.map_err(|error| DeliveryError::Transient(format!("`{address}` is no address: {error}")))
+            parsed.map_err(|error| {
+                DeliveryError::Transient(format!("invalid email address `{address}`: {error}"))
+            })
         };
         let (subject, text) = message::format_email(notification, context);
         let (from, to) = (parse_mailbox(&config.from)?, parse_mailbox(to)?);
@@ -105,8 +107,8 @@ impl OutgoingEmail {
             builder = builder.to(parse_mailbox(recipient)?);
         }
         let built = builder.body(text);
-        let built = built
-            .map_err(|error| DeliveryError::Permanent(format!("the mail cannot be written: {error}")))?;
+        let built =
+            built.map_err(|error| DeliveryError::Permanent(format!("cannot build the email: {error}")))?;
         Ok(OutgoingEmail { from: from.email, to: to.email, bytes: built.formatted() })
     }
 
@@ -310,7 +312,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unresponsive_server_times_out() {
         let script: ServerScript = &[("EHLO", 0, "250 test"), ("MAIL", 0, "250 ok"), ("QUIT", 0, "221 bye")];
-        let timeout_error = DeliveryError::Transient("no answer within 300 s".into());
+        let timeout_error = DeliveryError::Transient("timed out after 300s".into());
         assert_eq!(send_to_mock_server(script).await, (Err(timeout_error), 300));
     }
 
@@ -323,7 +325,7 @@ mod tests {
                 | DeliveryError::RetryAfter(text, _)
                 | DeliveryError::Ambiguous(text),
             ) => (false, text),
-            Ok(()) => panic!("it was taken"),
+            Ok(()) => panic!("expected the email to be rejected"),
         };
         let (result, _) =
             send_to_mock_server(&[("EHLO", 0, "250 x"), ("MAIL", 0, "550 not you"), ("QUIT", 0, "221 bye")])

@@ -74,7 +74,7 @@ impl fmt::Display for DeliveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DeliveryError::RetryAfter(reason, delay) => {
-                write!(f, "{reason} (it asks for a pause of {} s)", delay.as_secs_f64().ceil())
+                write!(f, "{reason} (retry requested after {}s)", delay.as_secs_f64().ceil())
             }
             DeliveryError::Transient(reason)
             | DeliveryError::Permanent(reason)
@@ -211,7 +211,8 @@ pub async fn run_delivery_loop(
                 counters[NotificationCount::Refused].increment_shared();
                 tracing::error!(
                     target: "steerdns::courier",
-                    receiver = %name, summary = %notification.summary, "{name} rejects a notification, which is dropped: {reason}"
+                    receiver = %name, summary = %notification.summary,
+                    "dropped a notification that receiver {name} rejected: {reason}"
                 );
                 true
             }
@@ -271,7 +272,7 @@ impl RetryBackoff {
         if self.failure_count == 0 {
             tracing::warn!(
                 target: "steerdns::courier",
-                receiver = %name, "notifications to {name} fail and are retried: {error}"
+                receiver = %name, "failed to deliver a notification to receiver {name}, will retry: {error}"
             );
         }
         let backoff = RETRY_DELAYS[self.failure_count.min(RETRY_DELAYS.len() - 1)];
@@ -290,7 +291,7 @@ impl RetryBackoff {
         if std::mem::take(&mut self.failure_count) > 0 {
             tracing::info!(
                 target: "steerdns::courier",
-                receiver = %name, "notifications to {name} are delivered again"
+                receiver = %name, "notification delivery to receiver {name} has recovered"
             );
         }
     }
@@ -329,7 +330,8 @@ pub async fn deliver_notification(
             let name = destination.name();
             tracing::warn!(
                 target: "steerdns::courier",
-                receiver = %name, summary = %notification.summary, "{name} took the summary alone, and refused more: {reason}"
+                receiver = %name, summary = %notification.summary,
+                "sent only the summary to receiver {name}, which rejected the full notification: {reason}"
             );
         }
     }
@@ -360,7 +362,7 @@ async fn send_once(
         }
         DeliveryMethod::Email(mail) => match &destination.recipient {
             Some(to) => mail::send_email(mail, to, notification, context).await,
-            None => Err(DeliveryError::Permanent("no mailbox is named".into())),
+            None => Err(DeliveryError::Permanent("no recipient specified".into())),
         },
     }
 }
@@ -389,7 +391,7 @@ async fn with_timeout<T>(
     limit: Duration,
     attempt: impl Future<Output = Result<T, DeliveryError>>,
 ) -> Result<T, DeliveryError> {
-    let on_timeout = |_| Err(DeliveryError::Transient(format!("no answer within {} s", limit.as_secs())));
+    let on_timeout = |_| Err(DeliveryError::Transient(format!("timed out after {}s", limit.as_secs())));
     timeout(limit, attempt).await.unwrap_or_else(on_timeout)
 }
 
@@ -408,13 +410,16 @@ mod tests {
             )
         };
         queue.push(Arc::clone(&first));
-        assert!((0..100).all(|_| !is_dropped(&first)), "alone, it waits for better settings");
+        assert!(
+            (0..100).all(|_| !is_dropped(&first)),
+            "the only queued notification is retried indefinitely"
+        );
         queue.push(Arc::clone(&second));
         assert!(is_dropped(&first));
         assert_eq!(
             (0..100).position(|_| is_dropped(&second)),
             Some(RETRY_DELAYS.len()),
-            "each has its own attempts"
+            "attempts are counted per notification"
         );
     }
 
@@ -425,6 +430,6 @@ mod tests {
             backoff.record_failure(&DeliveryError::RetryAfter("too many".into(), response::MAX_RETRY_AFTER)),
             response::MAX_RETRY_AFTER
         );
-        assert_eq!(backoff.record_failure(&DeliveryError::Transient("away".into())), RETRY_DELAYS[1]);
+        assert_eq!(backoff.record_failure(&DeliveryError::Transient("unreachable".into())), RETRY_DELAYS[1]);
     }
 }

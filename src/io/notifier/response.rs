@@ -56,13 +56,13 @@ pub(super) fn classify_response(
     let objection = match (is_status_ok, platform, expect) {
         (false, ..) => String::new(),
         (_, Some(platform), _) if !is_bot_confirmation(platform, &json) => {
-            ", but the robot refused it".into()
+            ", but the bot did not accept the message".into()
         }
         (.., Some(expect)) => match find_unmet_expectation(expect, body, &json) {
             Some(unmet) => format!(", but {unmet}"),
             None => return Ok(()),
         },
-        (_, None, None) if is_error_body(&json) => ", but the body is a refusal".into(),
+        (_, None, None) if is_error_body(&json) => ", but the response body reports an error".into(),
         _ => return Ok(()),
     };
     let body_text = redactor.redact(body);
@@ -87,12 +87,12 @@ pub(super) fn classify_response(
 /// `body` does not meet, if any. `json` is the parsed body, or null if it is not JSON.
 pub(super) fn find_unmet_expectation(expect: &DeliveryCriteria, body: &str, json: &Value) -> Option<String> {
     if let Some(text) = expect.body.as_ref().filter(|text| !body.contains(*text)) {
-        return Some(format!("`{text}` is missing"));
+        return Some(format!("the response does not contain `{text}`"));
     }
     let mut requirements = expect.json.iter();
     let unmet = requirements
         .find(|(pointer, expected)| !json.pointer(pointer).is_some_and(|value| expected.matches(value)));
-    unmet.map(|(pointer, expected)| format!("`{pointer}` is not {expected}"))
+    unmet.map(|(pointer, expected)| format!("`{pointer}` in the response is not {expected}"))
 }
 
 /// Returns whether the body is the chat platform's success response, as opposed to an error or a page from a

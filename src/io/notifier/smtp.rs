@@ -56,7 +56,7 @@ async fn negotiate_starttls(stream: TcpStream, ehlo_name: &ClientId) -> Result<T
     let duplicate = socket.try_clone().and_then(TcpStream::from_std).map_err(to_error)?;
     let mut plaintext = start_session(duplicate, ehlo_name).await?;
     if !plaintext.can_starttls() {
-        return Err(DeliveryError::Transient("STARTTLS is not supported on this server".into()));
+        return Err(DeliveryError::Transient("the mail server does not support STARTTLS".into()));
     }
     plaintext.command(Starttls).await.map_err(to_transient_error)?;
     TcpStream::from_std(socket).map_err(to_error)

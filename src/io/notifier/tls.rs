@@ -22,8 +22,9 @@ pub(super) async fn handshake(
     let mut config = client_config(ServerTrust::from_roots(roots), None).map_err(DeliveryError::Transient)?;
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
     let name = ServerName::try_from(host.to_owned());
-    let name =
-        name.map_err(|_| DeliveryError::Transient(format!("`{host}` is not a valid server name for TLS")))?;
+    let name = name.map_err(|_| DeliveryError::Transient(format!("invalid TLS server name `{host}`")))?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    connected.map_err(|error| DeliveryError::Transient(format!("tls: {}", io_error::describe_error(&error))))
+    connected.map_err(|error| {
+        DeliveryError::Transient(format!("TLS handshake failed: {}", io_error::describe_error(&error)))
+    })
 }

@@ -162,7 +162,10 @@ where
     Task: Future<Output = ()> + Send + 'static,
 {
     while tokio::spawn(make_task()).await.is_err() {
-        tracing::error!(target: "steerdns::server::alerting", "alerting ended, and begins anew: this is a bug");
+        tracing::error!(
+            target: "steerdns::server::alerting",
+            "the alerting task crashed and will be restarted; this is a bug"
+        );
         tokio::select! {
             () = tokio::time::sleep(RESTART_DELAY) => {}
             _ = shutdown.wait_for(|shutdown| *shutdown) => return,
@@ -312,10 +315,10 @@ fn log_notification(notification: &Notification, stats: &ServerStats) {
     stats.events().publish(unix_now(), EventKind::Alert, summary, details);
     match notification.event {
         AlertEvent::Fired => {
-            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert: {summary}")
+            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert firing: {summary}")
         }
         AlertEvent::Repeated => {
-            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert, still: {summary}")
+            tracing::warn!(target: "steerdns::server::alerting", alert = kind, %group, "alert still firing: {summary}")
         }
         AlertEvent::Resolved => {
             tracing::info!(target: "steerdns::server::alerting", alert = kind, %group, "alert {summary}")
@@ -384,7 +387,7 @@ mod tests {
         let task = || {
             count += 1;
             let is_last = count == 3;
-            async move { assert!(is_last, "this test has such a bug") }
+            async move { assert!(is_last, "simulated panic") }
         };
         restart_on_panic(task, shutdown).await;
         assert_eq!(count, 3);

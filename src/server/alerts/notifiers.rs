@@ -143,7 +143,11 @@ impl NotifierSet {
             self.active_alerts.receiver_counters(&notifier.receiver.name)[NotificationCount::Dropped]
                 .increment_shared();
             deliveries::record_dropped(&self.history_writer, &name, &dropped);
-            tracing::error!(target: "steerdns::server::post", receiver = %name, summary = %dropped.summary, "the mailbox of {name} is full: a notification is lost");
+            tracing::error!(
+                target: "steerdns::server::post",
+                receiver = %name, summary = %dropped.summary,
+                "dropped a notification because the queue for receiver {name} is full"
+            );
         }
     }
 

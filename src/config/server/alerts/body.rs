@@ -14,7 +14,7 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Parses a built-in template for the body of an alert webhook request, such as Slack's. Panics if it is
 /// invalid.
 pub(super) fn builtin_template(text: &str) -> MessageTemplate {
-    MessageTemplate::parse(text, &PLACEHOLDERS).expect("a test parses every preset")
+    MessageTemplate::parse(text, &PLACEHOLDERS).expect("built-in templates are valid")
 }
 
 /// Parses an alert webhook's `body` setting as a JSON template with placeholders. Returns the default body if
@@ -49,9 +49,11 @@ pub(super) fn parse_form_body(
     let form =
         form.map_err(|error| diagnostics.push(template_diagnostic(value, &error, &PLACEHOLDERS))).ok()?;
     if text.split("=+").skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
-        let diagnostic =
-            Diagnostic::warning(value.span.clone(), "`body`: in a form, the `+` before a number is a blank");
-        diagnostics.push(diagnostic.with_hint("write it `%2B`"));
+        let diagnostic = Diagnostic::warning(
+            value.span.clone(),
+            "`body` contains a `+` before a number, which form encoding decodes as a space",
+        );
+        diagnostics.push(diagnostic.with_hint("encode the plus sign as `%2B`"));
     }
     Some((form, BodyEscaping::Form))
 }
@@ -64,7 +66,7 @@ fn parse_body_text<'d>(value: &ConfigValue<'d>, diagnostics: &mut Vec<Diagnostic
         return None;
     };
     if text.len() > BODY_BYTES_MAX {
-        let message = format!("`body` is longer than {} KiB", BODY_BYTES_MAX / 1024);
+        let message = format!("`body` exceeds the maximum size of {} KiB", BODY_BYTES_MAX / 1024);
         diagnostics.push(Diagnostic::error(value.span.clone(), message));
         return None;
     }
@@ -77,19 +79,20 @@ pub(super) fn template_diagnostic(
     error: &TemplateError,
     names: &[&str],
 ) -> Diagnostic {
-    let diagnostic = Diagnostic::error(value.span.clone(), format!("`{}`: {error}", format_value(value.key)));
+    let diagnostic =
+        Diagnostic::error(value.span.clone(), format!("invalid `{}`: {error}", format_value(value.key)));
     match error {
         TemplateError::UnknownPlaceholder(name) => match closest_match(name, names.iter().copied()) {
-            Some(suggestion) => diagnostic.with_hint(format!("there is `{suggestion}`")),
-            None => diagnostic.with_hint(format!("there is {}", format_list(names, "and"))),
+            Some(suggestion) => diagnostic.with_hint(format!("did you mean `{suggestion}`?")),
+            None => diagnostic.with_hint(format!("valid placeholders: {}", format_list(names, "and"))),
         },
         TemplateError::InvalidJson(_) if value.as_str().is_some_and(|text| text.contains("={{") && !text.contains('"')) => {
-            diagnostic.with_hint("a form needs `headers = { Content-Type = \"application/x-www-form-urlencoded\" }`")
+            diagnostic.with_hint("to send a form, set `headers = { Content-Type = \"application/x-www-form-urlencoded\" }`")
         }
         TemplateError::InvalidJson(_) => diagnostic.with_hint(
-            "texts stand between quotes, `\"{{summary}}\"`; `{{alerts}}`, `{{count}}` and `{{firing}}` do not",
+            "quote text placeholders, as in `\"{{summary}}\"`, but not `{{alerts}}`, `{{count}}` or `{{firing}}`",
         ),
-        TemplateError::InvalidForm => diagnostic.with_hint("e.g. `\"To=%2B15550100&Body={{summary}}\"`"),
+        TemplateError::InvalidForm => diagnostic.with_hint("for example, `\"To=%2B15550100&Body={{summary}}\"`"),
         TemplateError::Unclosed => diagnostic,
     }
 }

@@ -19,16 +19,18 @@ pub(super) fn parse_chat_bot(
 ) -> (ChatBotConfig, Option<SpannedValue<PathBuf>>) {
     let (mut secret, mut raw_mentions) = (table.take("secret_file"), table.take("mobiles"));
     if let Some(value) = secret.take_if(|_| platform == ChatPlatform::WeCom) {
-        let diagnostic =
-            Diagnostic::warning(value.key_span, "`secret_file` does nothing: WeCom has no signatures");
+        let diagnostic = Diagnostic::warning(
+            value.key_span,
+            "`secret_file` is ignored: WeCom does not support signatures",
+        );
         diagnostics
-            .push(diagnostic.with_hint("its key stands in `token_file`, with `key={{token}}` in `url`"));
+            .push(diagnostic.with_hint("put the key in `token_file`, and use `key={{token}}` in `url`"));
     }
     if platform == ChatPlatform::Feishu {
         if let Some(value) = raw_mentions {
-            let message = "`mobiles` do nothing: a robot of Feishu cannot mention a phone number";
+            let message = "`mobiles` is ignored: Feishu bots cannot mention users by phone number";
             diagnostics
-                .push(Diagnostic::warning(value.key_span, message).with_hint("name people in `open_ids`"));
+                .push(Diagnostic::warning(value.key_span, message).with_hint("list the users in `open_ids`"));
         }
         raw_mentions = table.take("open_ids");
     }
@@ -47,7 +49,7 @@ fn parse_mentions(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<String> {
     let elements = value.parse_list(diagnostics);
-    enforce_max_count(elements.len(), RECEIVERS_MAX, "people", &value.span, diagnostics);
+    enforce_max_count(elements.len(), RECEIVERS_MAX, "mentions", &value.span, diagnostics);
     let elements = elements
         .iter()
         .filter_map(|element| Some(element.with_span(parse_mention(element, platform, diagnostics)?)))
@@ -69,7 +71,7 @@ fn parse_mention(
         ),
         ChatPlatform::DingTalk | ChatPlatform::WeCom => (
             text == "@all" || text.bytes().all(|byte| byte.is_ascii_digit() || b"+-".contains(&byte)),
-            "a phone number without blanks, or `@all`",
+            "a phone number without spaces, or `@all`",
         ),
     };
     if !is_valid || text.len() > MENTION_BYTES_MAX {

@@ -31,9 +31,11 @@ pub(super) fn parse_exec_receiver(
             .is_ok_and(|template| PLACEHOLDERS.iter().any(|name| template.has_placeholder(name)))
         {
             let diagnostic =
-                Diagnostic::error(arg.span.clone(), "placeholders are not replaced in `command`");
+                Diagnostic::error(arg.span.clone(), "placeholders are not supported in `command`");
             diagnostics.push(
-                diagnostic.with_hint("write them in `body`, which the program reads from its standard input"),
+                diagnostic.with_hint(
+                    "use placeholders in `body`, which is passed to the program on standard input",
+                ),
             );
         }
         command.push(SecretString(text.to_owned()));
@@ -43,8 +45,8 @@ pub(super) fn parse_exec_receiver(
     let expect = table.take_table("expect", "`expect`", diagnostics).map(|mut table| {
         if let Some(status) = table.take("status") {
             diagnostics.push(
-                Diagnostic::error(status.key_span, "a program must exit with status 0")
-                    .with_hint("leave `status` out"),
+                Diagnostic::error(status.key_span, "`status` is not supported for `exec` receivers")
+                    .with_hint("remove `status`; the program must exit with status 0"),
             );
         }
         parse_expected_response(table, Vec::new(), diagnostics)
@@ -52,8 +54,8 @@ pub(super) fn parse_exec_receiver(
     let value = table.take("body");
     let body = parse_json_body(value.as_ref(), diagnostics)?;
     if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
-        let diagnostic = Diagnostic::error(value.span, "a program has no `{{token}}`");
-        diagnostics.push(diagnostic.with_hint("its secrets stand in `env_file`"));
+        let diagnostic = Diagnostic::error(value.span, "`{{token}}` is not available for `exec` receivers");
+        diagnostics.push(diagnostic.with_hint("put secrets in `env_file`"));
     }
     let notifier = ExecReceiverConfig { command, environment: Vec::new(), body, timeout, expect };
     Some(RawDeliveryMethod::Exec { notifier, env_file })
@@ -63,15 +65,15 @@ pub(super) fn parse_exec_receiver(
 /// comments. Nothing is expanded. Errors never quote the file.
 pub(super) fn parse_env_file(text: &str) -> Result<Vec<(String, SecretString)>, String> {
     if text.len() > ENV_FILE_BYTES_MAX {
-        return Err(format!("is longer than {} KiB", ENV_FILE_BYTES_MAX / 1024));
+        return Err(format!("exceeds the maximum size of {} KiB", ENV_FILE_BYTES_MAX / 1024));
     }
     let lines = text.lines().map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with(['#', ';']));
     let variables = lines.map(|(line, line_number)| {
-        parse_env_line(line).map_err(|message| format!("has {message} in line {line_number}"))
+        parse_env_line(line).map_err(|message| format!("is invalid at line {line_number}: {message}"))
     });
     variables.collect::<Result<Vec<_>, _>>().and_then(|variables| match variables.is_empty() {
-        true => Err("is empty".into()),
+        true => Err("defines no variables".into()),
         false => Ok(variables),
     })
 }
@@ -84,15 +86,15 @@ fn parse_env_line(line: &str) -> Result<(String, SecretString), &'static str> {
     };
     let parts = line.strip_prefix("export ").unwrap_or(line).split_once('=');
     let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
-    let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("no `NAME=value`")?;
+    let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("expected `NAME=value`")?;
     let value = match value.chars().next() {
         Some(quote @ ('"' | '\'')) => {
-            value[1..].strip_suffix(quote).ok_or("a value that does not end with its quote")?
+            value[1..].strip_suffix(quote).ok_or("a quoted value must end with a matching quote")?
         }
         _ => value,
     };
     if value.contains(|character: char| character.is_control() && character != '\t') {
-        return Err("a control character");
+        return Err("control characters are not allowed");
     }
     Ok((name.to_owned(), SecretString(value.to_owned())))
 }
@@ -109,11 +111,11 @@ mod tests {
         let variables: Vec<_> = variables.iter().map(|(name, value)| (&**name, &*value.0)).collect();
         assert_eq!(variables, [("ID", "a=b"), ("KEY", "x $y"), ("NONE", ""), ("SIGN", "直播")]);
         for (text, message) in [
-            ("A=1\ns3cret", "has no `NAME=value` in line 2"),
-            ("=s3cret", "has no `NAME=value` in line 1"),
-            ("A=\"", "has a value that does not end with its quote in line 1"),
-            ("A=s3\0cret", "has a control character in line 1"),
-            ("# nothing\n", "is empty"),
+            ("A=1\ns3cret", "is invalid at line 2: expected `NAME=value`"),
+            ("=s3cret", "is invalid at line 1: expected `NAME=value`"),
+            ("A=\"", "is invalid at line 1: a quoted value must end with a matching quote"),
+            ("A=s3\0cret", "is invalid at line 1: control characters are not allowed"),
+            ("# nothing\n", "defines no variables"),
         ] {
             assert_eq!(parse_env_file(text).unwrap_err(), message);
         }

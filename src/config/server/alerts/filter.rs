@@ -33,21 +33,22 @@ fn parse_alert_kind(
     let name = value.parse_non_empty_string(diagnostics)?;
     let Some(kind) = AlertKind::ALL.into_iter().find(|kind| kind.name() == name) else {
         let hint = match closest_match(name, AlertKind::ALL.map(AlertKind::name)) {
-            Some(suggestion) => format!("there is `{suggestion}`"),
-            None => "docs/alerts.md lists them".into(),
+            Some(suggestion) => format!("did you mean `{suggestion}`?"),
+            None => "see docs/alerts.md for the list of alerts".into(),
         };
         diagnostics.push(
-            Diagnostic::error(
-                value.span.clone(),
-                format!("no alert is called `{}`", value.format_redacted()),
-            )
-            .with_hint(hint),
+            Diagnostic::error(value.span.clone(), format!("unknown alert `{}`", value.format_redacted()))
+                .with_hint(hint),
         );
         return None;
     };
     if kind.severity() < min_severity {
-        let message = format!("`{name}` is never sent here: its severity is `{}`", kind.severity().name());
-        diagnostics.push(Diagnostic::warning(value.span.clone(), message).with_hint("leave `severity` out"));
+        let message = format!(
+            "`{name}` is never sent to this receiver because its severity is only `{}`",
+            kind.severity().name()
+        );
+        diagnostics
+            .push(Diagnostic::warning(value.span.clone(), message).with_hint("lower or remove `severity`"));
     }
     Some(kind)
 }

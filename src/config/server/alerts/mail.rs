@@ -18,7 +18,7 @@ pub(super) fn parse_email_receiver(
         let text = value.parse_non_empty_string(diagnostics)?;
         split_host_port(text)
             .map_err(|reason| {
-                diagnostics.push(value.invalid_value_error("a host, or a host and a port").with_hint(reason))
+                diagnostics.push(value.invalid_value_error("a host with an optional port").with_hint(reason))
             })
             .ok()
     });
@@ -32,10 +32,9 @@ pub(super) fn parse_email_receiver(
         Some(user)
             if tls == MailTls::None && !server.as_ref().is_some_and(|(host, _)| is_loopback_host(host)) =>
         {
-            let diagnostic = Diagnostic::error(user.key_span.clone(), "a password is not sent without TLS");
-            diagnostics.push(
-                diagnostic.with_hint("write `tls = \"starttls\"`, or leave `user` and `password_file` out"),
-            );
+            let diagnostic = Diagnostic::error(user.key_span.clone(), "cannot send a password without TLS");
+            diagnostics
+                .push(diagnostic.with_hint("set `tls = \"starttls\"`, or remove `user` and `password_file`"));
         }
         _ => {}
     }
@@ -44,7 +43,7 @@ pub(super) fn parse_email_receiver(
     let to = table.take_required("to", diagnostics);
     let to = to.map(|value| {
         let elements = value.parse_list(diagnostics);
-        enforce_max_count(elements.len(), RECEIVERS_MAX, "mailboxes", &value.span, diagnostics);
+        enforce_max_count(elements.len(), RECEIVERS_MAX, "recipients", &value.span, diagnostics);
         reject_duplicates(
             elements
                 .iter()
@@ -71,11 +70,9 @@ fn parse_email_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic
         .rsplit_once('@')
         .is_some_and(|(local, domain)| is_dot_string(local) && domain.split('.').all(label));
     if !is_valid {
-        diagnostics.push(
-            value
-                .invalid_value_error("a mail address")
-                .with_hint("without a name and brackets: `oncall@example.com`"),
-        );
+        diagnostics.push(value.invalid_value_error("an email address").with_hint(
+            "use a plain address without a display name or angle brackets, such as `oncall@example.com`",
+        ));
         return None;
     }
     Some(text.to_owned())

@@ -55,7 +55,7 @@ pub(crate) fn parse_alerts(mut table: TableReader<'_>, diagnostics: &mut Vec<Dia
     if let Some(to) = table.peek("to") {
         let count = to.parse_entries(&mut Vec::new()).len();
         if count > RECEIVERS_MAX {
-            let message = format!("{count} receivers are more than {RECEIVERS_MAX}");
+            let message = format!("too many receivers: {count} (the maximum is {RECEIVERS_MAX})");
             diagnostics.push(Diagnostic::error(to.key_span, message));
         }
     }
@@ -71,7 +71,7 @@ fn parse_runbook(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     if text.len() > RUNBOOK_BYTES_MAX {
         diagnostics.push(Diagnostic::error(
             value.span.clone(),
-            format!("`runbook` is longer than {RUNBOOK_BYTES_MAX} octets"),
+            format!("`runbook` exceeds the maximum length of {RUNBOOK_BYTES_MAX} bytes"),
         ));
         return None;
     }
@@ -102,8 +102,8 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
         Some(kind) => {
             table.reject_key(
                 "password_file",
-                "`password_file` is not a key of this kind of receiver",
-                "its secret stands in `token_file`",
+                "`password_file` is only valid for `email` receivers",
+                "use `token_file` instead",
                 diagnostics,
             );
             let file = table.take("token_file");
@@ -118,12 +118,13 @@ fn parse_receiver(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
         .all(|diagnostic| diagnostic.severity != diagnostic::Severity::Error);
     let delivery = delivery.filter(|_| is_valid)?;
     let plaintext_reason = match &delivery {
-        RawDeliveryMethod::Http { url, .. } if !url.is_tls => Some("where `url` is `http://`"),
-        RawDeliveryMethod::Email { mail, .. } if mail.tls == MailTls::None => Some("with `tls = \"none\"`"),
+        RawDeliveryMethod::Http { url, .. } if !url.is_tls => Some("`url` uses `http://`"),
+        RawDeliveryMethod::Email { mail, .. } if mail.tls == MailTls::None => Some("`tls = \"none\"` is set"),
         _ => None,
     };
     if let (Some(value), Some(plaintext_reason)) = (roots_value, plaintext_reason) {
-        let message = format!("`roots` do nothing {plaintext_reason}: nothing is encrypted");
+        let message =
+            format!("`roots` is ignored because {plaintext_reason}; the connection is not encrypted");
         diagnostics.push(Diagnostic::warning(value.key_span, message));
     }
     Some(RawReceiver { name, filter, regions, send_resolved, token_file: token, roots_file: roots, delivery })

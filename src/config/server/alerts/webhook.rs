@@ -55,13 +55,13 @@ pub(super) fn parse_http_receiver(
     let (url, payload) = (url?, payload?);
     if !url.is_tls && !is_loopback_host(&url.host) {
         if let Some(file) = token_file {
-            let diagnostic = Diagnostic::error(file.key_span.clone(), "a token is not sent without TLS");
-            diagnostics.push(diagnostic.with_hint("write `https://` in `url`, or leave `token_file` out"));
+            let diagnostic = Diagnostic::error(file.key_span.clone(), "cannot send a token without TLS");
+            diagnostics.push(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
         } else if let RawPayload::ChatBot(_, Some(file)) = &payload {
             // A chat bot's signature covers only a timestamp, so an eavesdropper could reuse it to post any
             // text for an hour.
-            let diagnostic = Diagnostic::error(file.span.clone(), "a signature is not sent without TLS");
-            diagnostics.push(diagnostic.with_hint("write `https://` in `url`"));
+            let diagnostic = Diagnostic::error(file.span.clone(), "cannot send a signature without TLS");
+            diagnostics.push(diagnostic.with_hint("use `https://` in `url`"));
         }
     }
     let body = if let RawPayload::Body(body, _) = &payload { Some(body) } else { None };
@@ -71,13 +71,14 @@ pub(super) fn parse_http_receiver(
     match token_file {
         None if is_used => table.report_missing("token_file", diagnostics),
         Some(file) if !is_used && matches!(payload, RawPayload::ChatBot(..)) => {
-            let diagnostic = Diagnostic::error(file.key_span.clone(), "the token is used nowhere");
-            diagnostics.push(diagnostic.with_hint("write `{{token}}` in its place in `url`"));
+            let diagnostic =
+                Diagnostic::error(file.key_span.clone(), "`token_file` is set, but the token is never used");
+            diagnostics.push(diagnostic.with_hint("put `{{token}}` in `url` where the token belongs"));
         }
         Some(file) if !is_used && has_authorization => {
-            let diagnostic = Diagnostic::error(file.key_span.clone(), "the token is used nowhere");
-            diagnostics
-                .push(diagnostic.with_hint("write `{{token}}` in a header, in the body or in the URL"));
+            let diagnostic =
+                Diagnostic::error(file.key_span.clone(), "`token_file` is set, but the token is never used");
+            diagnostics.push(diagnostic.with_hint("use `{{token}}` in a header, the body or the URL"));
         }
         Some(_) if !is_used => {
             headers.push(("authorization".into(), token_template("Bearer {{token}}")));
@@ -132,15 +133,15 @@ fn parse_basic_auth_user(
     if user.contains(':') {
         // Do not echo the value: a password may follow the colon.
         diagnostics.push(
-            Diagnostic::error(value.span.clone(), "`user` has a colon")
-                .with_hint("the password stands in `token_file`"),
+            Diagnostic::error(value.span.clone(), "`user` must not contain a colon")
+                .with_hint("put the password in `token_file`"),
         );
     } else if has_authorization {
         let diagnostic = Diagnostic::error(
             value.key_span.clone(),
-            "`user` makes the header `Authorization`, which `headers` has, too",
+            "`user` conflicts with the `Authorization` header in `headers`",
         );
-        diagnostics.push(diagnostic.with_hint("leave one of them out"));
+        diagnostics.push(diagnostic.with_hint("remove either `user` or the header"));
     }
     Some(user.to_owned())
 }
@@ -162,9 +163,8 @@ fn parse_url_value(
         Ok(url) => Some(url),
         Err(reason) => {
             // The error does not quote the URL, which may contain a secret.
-            let diagnostic =
-                Diagnostic::error(value.span.clone(), format!("`url` is no URL of http or https: {reason}"));
-            diagnostics.push(diagnostic.with_hint("e.g. `\"https://hooks.example.com/services\"`"));
+            let diagnostic = Diagnostic::error(value.span.clone(), format!("invalid `url`: {reason}"));
+            diagnostics.push(diagnostic.with_hint("for example, `\"https://hooks.example.com/services\"`"));
             None
         }
     }
@@ -175,17 +175,17 @@ fn parse_url(text: &str) -> Result<ReceiverUrl, String> {
     let (is_tls, rest) = match text.split_once("://") {
         Some(("http", rest)) => (false, rest),
         Some(("https", rest)) => (true, rest),
-        _ => return Err("it begins with `http://` or `https://`".into()),
+        _ => return Err("the URL must start with `http://` or `https://`".into()),
     };
     // The path is a template, since it may contain the secret as `{{token}}`.
     let end = rest.find(['/', '?']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at(end);
     if authority.contains('@') {
-        return Err("secrets do not stand in it: use `token_file`".into());
+        return Err("credentials are not allowed in the URL; use `token_file`".into());
     }
     let (host, port) = split_host_port(authority)?;
     if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
-        return Err("its path has spaces, `#` or letters beyond ASCII".into());
+        return Err("the path must not contain spaces, `#` or non-ASCII characters".into());
     }
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let path = MessageTemplate::parse(&path, &[TOKEN_PLACEHOLDER]).map_err(|error| error.to_string())?;
@@ -210,10 +210,10 @@ pub(super) fn split_host_port(text: &str) -> Result<(String, Option<u16>), Strin
         false => !host.is_empty() && host.bytes().all(is_name_byte),
     };
     if !is_host {
-        return Err("it names no host".into());
+        return Err("the host is missing or invalid".into());
     }
     let port = port.map(|port| {
-        port.parse::<u16>().ok().filter(|port| *port > 0).ok_or("its port is not a number from 1 to 65535")
+        port.parse::<u16>().ok().filter(|port| *port > 0).ok_or("the port must be a number from 1 to 65535")
     });
     Ok((host.to_owned(), port.transpose()?))
 }
@@ -230,17 +230,19 @@ fn parse_header_templates(
         // RFC 9110 §5.1.
         if name.is_empty() || !name.bytes().all(is_token_byte) {
             // Do not echo the key: it may be a whole header line that includes a secret.
-            let message = "a key of `headers` is not the name of a header";
+            let message = "invalid header name in `headers`";
             diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
         } else if ["host", "content-length", "connection", "transfer-encoding"].contains(&&*name) {
-            let message = format!("`{}` is written by steerdns itself", format_value(entry.key));
-            diagnostics.push(Diagnostic::error(entry.key_span.clone(), message).with_hint("leave it out"));
+            let message =
+                format!("header `{}` is set automatically and cannot be overridden", format_value(entry.key));
+            diagnostics
+                .push(Diagnostic::error(entry.key_span.clone(), message).with_hint("remove this header"));
         } else if headers.iter().any(|(other, _)| *other == name) {
-            let message = format!("the header `{}` stands here twice", format_value(entry.key));
+            let message = format!("duplicate header `{}`", format_value(entry.key));
             diagnostics.push(Diagnostic::error(entry.key_span.clone(), message));
         } else if let Some(text) = entry.parse_string(diagnostics) {
             if !text.is_ascii() {
-                diagnostics.push(entry.invalid_value_error("of ASCII alone"));
+                diagnostics.push(entry.invalid_value_error("an ASCII string"));
                 continue;
             }
             match MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER]) {

@@ -31,10 +31,10 @@ counters! {
         // Failed attempts are retried; refused notifications are not.
         Delivered {outcome = "delivered"}, Failed {outcome = "failed"}, Refused {outcome = "refused"}:
             "steerdns_alert_notifications_total",
-            "Notifications to receivers (to an Alertmanager: requests), by outcome.";
+            "Notifications sent to receivers (for Alertmanager, requests), by outcome.";
         Dropped:
             "steerdns_alert_notifications_dropped_total",
-            "Notifications that were dropped because too many waited for their receiver.";
+            "Notifications dropped because the receiver's queue was full.";
     }
 }
 
@@ -85,7 +85,7 @@ impl ActiveAlerts {
             *counts.entry(alert.identity.kind).or_insert(0u64) +=
                 u64::from(matches!(stage, AlertStage::Firing | AlertStage::Ending));
         }
-        let help = "Alerts that were reported and have not ended.";
+        let help = "Alerts that have fired and are not yet resolved.";
         let mut firing = exposition.family("steerdns_alerts_firing", metrics::MetricKind::Gauge, help);
         for kind in AlertKind::ALL {
             let labels = [("alert", kind.name()), ("severity", kind.severity().name())];

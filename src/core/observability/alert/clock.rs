@@ -23,7 +23,7 @@ pub fn clock_skew_condition(
     let Some(nodes_ahead_secs) = nodes_ahead_secs else {
         // The server may have run for minutes after it wrote the newest file.
         let skew = format_coarse_duration(behind_state_dir + Duration::from_secs(1800));
-        let summary = format!("this machine's clock is {skew} behind the newest file in the state directory");
+        let summary = format!("the system clock is {skew} behind the newest file in the state directory");
         return (!behind_state_dir.is_zero())
             .then(|| AlertCondition::server_wide(AlertKind::ClockOff, summary, now));
     };
@@ -33,8 +33,12 @@ pub fn clock_skew_condition(
     );
     let is_harmless =
         (-MAX_AHEAD_SECS..MAX_BEHIND_SECS).contains(&nodes_ahead_secs) || !behind_state_dir.is_zero();
-    let warning = if is_harmless { "" } else { ", and validators may refuse its signatures" };
-    let summary = format!("this machine's clock is {skew} {direction} those of most nodes{warning}");
+    let warning = if is_harmless {
+        ""
+    } else {
+        "; validating resolvers may reject this nameserver's DNSSEC signatures"
+    };
+    let summary = format!("the system clock is {skew} {direction} the clocks of most nodes{warning}");
     Some(AlertCondition::server_wide(AlertKind::ClockOff, summary, now))
 }
 
@@ -47,16 +51,17 @@ mod tests {
         let summary = |ahead_secs| {
             clock_skew_condition(Some(ahead_secs), Duration::ZERO, Duration::ZERO).unwrap().summary
         };
-        assert_eq!(summary(3600), "this machine's clock is 60 min behind those of most nodes");
-        assert_eq!(summary(2 * 86_400), "this machine's clock is 2 days behind those of most nodes");
-        let expected = "this machine's clock is 3 days ahead of those of most nodes, and validators may refuse its signatures";
+        assert_eq!(summary(3600), "the system clock is 60 min behind the clocks of most nodes");
+        assert_eq!(summary(2 * 86_400), "the system clock is 2 days behind the clocks of most nodes");
+        let expected = "the system clock is 3 days ahead of the clocks of most nodes; validating resolvers \
+                        may reject this nameserver's DNSSEC signatures";
         assert_eq!(summary(-3 * 86_400 - 5), expected);
     }
     #[test]
     fn a_clock_behind_the_state_directory_is_reported_without_any_node() {
         let summary = |behind| Some(clock_skew_condition(None, behind, Duration::ZERO)?.summary);
         assert_eq!(summary(Duration::ZERO), None);
-        let expected = "this machine's clock is 15 days behind the newest file in the state directory";
+        let expected = "the system clock is 15 days behind the newest file in the state directory";
         assert_eq!(summary(Duration::from_secs(15 * 86_400 + 7)).as_deref(), Some(expected));
     }
 }

@@ -44,15 +44,15 @@ pub enum DisplayState {
 impl DisplayState {
     const ALL: [(DisplayState, &str); 11] = [
         (DisplayState::Up, "up"),
-        (DisplayState::HeldUp, "held up"),
+        (DisplayState::HeldUp, "forced up"),
         (DisplayState::Suspect, "suspect"),
-        (DisplayState::PartlyDown, "partly down"),
+        (DisplayState::PartlyDown, "partially down"),
         (DisplayState::Down, "down"),
         (DisplayState::Draining, "draining"),
         (DisplayState::Drained, "drained"),
-        (DisplayState::TakenOut, "taken out"),
-        (DisplayState::PartlyOut, "partly out"),
-        (DisplayState::Unused, "not used"),
+        (DisplayState::TakenOut, "forced down"),
+        (DisplayState::PartlyOut, "partially out of rotation"),
+        (DisplayState::Unused, "unused"),
         (DisplayState::Unknown, "unknown"),
     ];
 

@@ -26,11 +26,11 @@ pub(super) fn names_down_conditions(
         let labels = vec![(AlertLabel::Zone, origin.into()), (AlertLabel::Family, family.label().into())];
         let (names, verb) = format_names_subject(down.iter().map(|(group, _)| group));
         let is_by_rule = down.iter().any(|(_, impact)| impact.is_caused_by_rule());
-        let allowed = if is_by_rule { " that a rule allows for some viewers" } else { "" };
+        let allowed = if is_by_rule { " that the policy allows for some clients" } else { "" };
         AlertCondition {
             identity: AlertKey { kind: AlertKind::NamesDown, labels },
             summary: sanitize_line(&format!(
-                "{names} {verb} no {} address up in any cluster{allowed}",
+                "{names} {verb} no healthy {} address in any cluster{allowed}",
                 family.name()
             )),
             since: unix_time,
@@ -73,8 +73,8 @@ pub(super) fn incomplete_ipv6_conditions(
                 labels: vec![(AlertLabel::Zone, origin.into())],
             },
             summary: sanitize_line(&format!(
-                "{names} {verb} IPv6 in only some clusters, which attract the dual-stack viewers of the others; \
-                 set `ipv6` to \"off\" or \"far\" in `[dynamic.service]`"
+                "{names} {verb} IPv6 addresses in only some clusters, so dual-stack clients may be routed to \
+                 a distant cluster; set `ipv6` to \"off\" or \"far\" in `[dynamic.service]`"
             )),
             since: unix_time,
             place: None,
@@ -85,7 +85,7 @@ pub(super) fn incomplete_ipv6_conditions(
 }
 
 /// Formats the domain names in `groups` as the subject of an alert's sentence, such as "app.example.com and 2
-/// more names". Also returns the matching verb, "has" or "have".
+/// other names". Also returns the matching verb, "has" or "have".
 pub(super) fn format_names_subject<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> (String, &'static str) {
@@ -94,7 +94,7 @@ pub(super) fn format_names_subject<'g>(
     let first = first.trim_end_matches('.');
     match others {
         0 => (first.into(), "has"),
-        1 => (format!("{first} and 1 more name"), "have"),
-        others => (format!("{first} and {others} more names"), "have"),
+        1 => (format!("{first} and 1 other name"), "have"),
+        others => (format!("{first} and {others} other names"), "have"),
     }
 }

@@ -1,6 +1,6 @@
 //! Derives the active alert conditions from the current state, never from past events.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
 use super::overloaded::overload_conditions;
 use super::overridden::all_overridden_conditions;
 use super::unprobeable::unprobeable_check_conditions;
-use super::viewer_impact::ViewerImpactAnalyzer;
+use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
@@ -60,15 +60,18 @@ pub fn health_conditions(
     let all_clusters = describe_clusters(&snapshot.plan.inventory);
     let pools: Vec<_> =
         PoolEvaluation::evaluate_all(snapshot).into_iter().filter(|pool| pool.is_used).collect();
-    let outages: BTreeMap<_, _> =
-        pools.iter().filter_map(|pool| Some((pool.key(), detect_cluster_outage(pool)?))).collect();
     let (analyzer, mut conditions) = (ViewerImpactAnalyzer::new(snapshot), Vec::new());
+    let outages: BTreeMap<_, _> = pools
+        .iter()
+        .filter_map(|pool| Some((pool.key(), detect_cluster_outage(snapshot, pool, &analyzer)?)))
+        .collect();
     conditions.extend(capacity_shortage_condition(snapshot, unix_time));
     conditions.extend(isolation_condition(snapshot, now, unix_time));
-    let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down);
-    for (group, _) in groups.filter(|(_, down)| **down) {
+    let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down).enumerate();
+    for (index, (group, _)) in groups.filter(|(_, (_, down))| **down) {
         let last = candidate_keys(snapshot, group).filter_map(|key| outages.get(&key)?.since).max();
-        conditions.push(all_down_condition(snapshot, group, last.map_or(unix_time, to_unix_time)));
+        let since = last.map_or(unix_time, to_unix_time);
+        conditions.push(all_down_condition(snapshot, group, &pools, analyzer.group_impact(index), since));
     }
     for pool in &pools {
         let affected = &all_clusters[usize::from(pool.id.0)];
@@ -125,7 +128,7 @@ pub fn stale_database_conditions(
             labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
         },
         summary: sanitize_line(&format!(
-            "{} was built on {}, more than {} days ago",
+            "GeoIP database {} is out of date: built on {}, more than {} days ago",
             database.name,
             format_date(database.built_at),
             max_age.as_secs() / 86_400
@@ -153,7 +156,7 @@ pub fn stale_measurement_conditions(
             labels: vec![(AlertLabel::File, Arc::clone(file))],
         },
         summary: sanitize_line(&format!(
-            "the newest measurement in {file} is {} old",
+            "RTT table {file} is out of date: the newest measurement is {} old",
             table.format_age(unix_time)
         )),
         since: table.measured_until.saturating_add(max_age),
@@ -167,7 +170,7 @@ pub fn stale_measurement_conditions(
 /// delay is small enough that a failed node is still removed within one TTL.
 pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCondition> {
     let summary = format!(
-        "probes and verdicts are {:.1} s late: dead nodes may stay in the answers for longer than one TTL",
+        "health checks are running {:.1}s late; failed nodes may stay in rotation for longer than one TTL",
         lag.as_secs_f64()
     );
     let since = unix_time.saturating_sub(lag);
@@ -179,7 +182,7 @@ pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCo
 pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition {
     config_error_condition(
         AlertKind::ReloadRefused,
-        "the reload is refused, the last good files serve",
+        "reload failed; still running the previous configuration",
         errors,
     )
 }
@@ -187,7 +190,11 @@ pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition 
 /// Builds the alert condition for expectations (the operator's assertions about answers) that the active
 /// configuration violates.
 pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertCondition {
-    config_error_condition(AlertKind::ExpectationBroken, "what serves breaks an expectation", errors)
+    config_error_condition(
+        AlertKind::ExpectationBroken,
+        "the active configuration fails an expectation",
+        errors,
+    )
 }
 
 /// Builds a server-wide condition whose summary is `prefix`, the first error, and the number of other errors.
@@ -219,13 +226,17 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     // address family.
     let up = reranking.cluster_balances.iter().filter(|share| share.role != BalanceRole::Down).count();
     let full = match full.len() {
-        count if count == up => "all clusters that are up".into(),
-        count if count > MAX_NAMED_CLUSTERS => format!("the {count} clusters that these clients may use"),
-        _ => format!("{}, the only ones that these clients may use,", full.join(", ")),
+        count if count == up => "all available clusters".into(),
+        count if count > MAX_NAMED_CLUSTERS => {
+            format!("the {count} clusters that the affected clients may use")
+        }
+        _ => format!("{} (the affected clients may use no other cluster)", full.join(", ")),
     };
     let shortfall = reranking.shortage;
-    let summary =
-        format!("demand exceeds the capacity of {full} by {shortfall:.0}, according to reported load");
+    let summary = format!(
+        "insufficient capacity: demand exceeds the capacity of {full} by {shortfall:.0}, based on \
+         reported load"
+    );
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
 }
 
@@ -239,9 +250,17 @@ struct ClusterOutage {
 
 /// Describes the outage of a pool (a cluster's nodes in one address family under one check) that is down or
 /// has fewer than `min_nodes` up. Returns `None` if there is nothing to alert on.
-fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
+fn detect_cluster_outage(
+    snapshot: &Snapshot,
+    pool: &PoolEvaluation<'_>,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> Option<ClusterOutage> {
     let (cluster, check) = (&pool.cluster.key, pool.check_key());
     let family = pool.family.name();
+    let details = || {
+        let cause = most_common_cause([pool]).map(|cause| format!(", {cause}")).unwrap_or_default();
+        format!("(health check \"{check}\"{cause}){}", failover_note(snapshot, pool, analyzer))
+    };
     match pool.status {
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
         // An operator drained the whole cluster on purpose.
@@ -249,8 +268,12 @@ fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
         PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {
             kind: AlertKind::ClusterDown,
             summary: format!(
-                "{cluster} has no {family} address up{} (check {check}){}",
-                if pool.status == PoolStatus::Drained { " but drained ones" } else { "" },
+                "cluster {cluster} is down over {family}: {} {}{}",
+                match pool.status {
+                    PoolStatus::Drained => "only drained nodes are healthy".to_owned(),
+                    _ => format!("0/{} nodes healthy", pool.node_count()),
+                },
+                details(),
                 drill_suffix(pool.targets(), pool.family)
             ),
             since: pool.unavailable_nodes().last().and_then(|(since, _)| *since),
@@ -263,8 +286,9 @@ fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
             Some(ClusterOutage {
                 kind: AlertKind::ClusterShort,
                 summary: format!(
-                    "{cluster} is short of nodes: {up} of {needed} needed have an {family} address up (check \
-                     {check}); missing: {}{}",
+                    "cluster {cluster} has too few healthy nodes over {family}: {up} available, {needed} \
+                     required {}; unavailable: {}{}",
+                    details(),
                     names.join(", "),
                     drill_suffix(pool.targets(), pool.family)
                 ),
@@ -272,6 +296,46 @@ fn detect_cluster_outage(pool: &PoolEvaluation<'_>) -> Option<ClusterOutage> {
                 since: unavailable.get(total.saturating_sub(needed)).and_then(|(since, _)| *since),
             })
         }
+    }
+}
+
+/// Returns the most common failure cause among the addresses that are down in `pools`, and notes if there
+/// are others. Drills are skipped, because [`drill_suffix`] reports them.
+fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluation<'s>>) -> Option<String> {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for pool in pools {
+        for member in pool.members() {
+            if member.is_withdrawn() || pool.down_since(&member).is_none() {
+                continue;
+            }
+            let cause = pool.failing_layers(&member).find_map(|state| state.local_verdict.current_cause());
+            if let Some(cause) = cause.filter(|cause| cause.layer != DRILL_LAYER) {
+                *counts.entry(cause.to_string()).or_default() += 1;
+            }
+        }
+    }
+    let others = if counts.len() > 1 { ", and other errors" } else { "" };
+    let (cause, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    Some(format!("{cause}{others}"))
+}
+
+/// Returns a suffix for summaries that says what happens to the traffic of a pool with an outage.
+fn failover_note(
+    snapshot: &Snapshot,
+    pool: &PoolEvaluation<'_>,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> &'static str {
+    let uses_pool = |group: &ServiceGroup| candidate_keys(snapshot, group).any(|key| key == pool.key());
+    if !snapshot.plan.groups.iter().any(uses_pool) {
+        // The cluster is only a fallback, so it has no traffic of its own.
+        ""
+    } else if pool.status != PoolStatus::Down {
+        // The remaining nodes keep serving the clients that have no better cluster.
+        "; traffic fails over where possible"
+    } else if analyzer.cluster_down_impact(&pool.cluster.key) <= ViewerImpact::MaybeDownNodes {
+        "; traffic has failed over to other clusters"
+    } else {
+        "; some clients have no healthy cluster to fail over to"
     }
 }
 
@@ -297,17 +361,36 @@ fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> b
 }
 
 /// Builds the `AllDown` alert condition for a group of services that has no healthy node in any cluster.
-fn all_down_condition(snapshot: &Snapshot, group: &ServiceGroup, since: Duration) -> AlertCondition {
+/// `pools` are all pools in use, and `impact` is the effect on the group's viewers.
+fn all_down_condition(
+    snapshot: &Snapshot,
+    group: &ServiceGroup,
+    pools: &[PoolEvaluation<'_>],
+    impact: ViewerImpact,
+    since: Duration,
+) -> AlertCondition {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();
-    let others = match group.services.len() - 1 {
-        0 => String::new(),
-        1 => ", nor has 1 more service".into(),
-        others => format!(", nor have {others} more services"),
+    let name = service.trim_end_matches('.');
+    let subject = match group.services.len() - 1 {
+        0 => format!("service {name} is"),
+        1 => format!("{name} and 1 other service are"),
+        others => format!("{name} and {others} other services are"),
+    };
+    let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
+    let cause = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));
+    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+    let effect = match impact {
+        ViewerImpact::Rerouted => "; traffic has failed over to the fallback cluster",
+        ViewerImpact::DownNodes => "; failing open (serving unhealthy nodes)",
+        ViewerImpact::Unanswered => "; no addresses are served",
+        ViewerImpact::Ipv4Only => "; clients must fall back to IPv4",
+        ViewerImpact::Ipv6Only => "; clients must fall back to IPv6",
+        _ => "",
     };
     AlertCondition {
         summary: sanitize_line(&format!(
-            "{service} has no {} node up in any cluster{others}{}",
+            "{subject} down over {}: no healthy nodes in any cluster{cause}{effect}{}",
             family.name(),
             group
                 .candidates
@@ -354,23 +437,23 @@ fn node_condition(
     let probe = pool.failing_layers(member).next().filter(|_| !pool.is_layered());
     let probe = probe.map(|state| format!(", {}", describe_probe(&state.target.spec))).unwrap_or_default();
     let status = match kind {
-        AlertKind::NodePartlyFailing => "fails partly",
+        AlertKind::NodePartlyFailing => "is failing intermittently",
         _ if pool.failing_layers(member).all(|state| state.local_verdict.is_partially_failing()) => {
-            "fails partly, and is out of the answers"
+            match member.is_forced_up() {
+                true => "is failing intermittently",
+                false => "is failing intermittently and was removed from rotation",
+            }
         }
         _ => "is down",
     };
     let rotation_note = match kind {
-        _ if member.is_forced_up() => ", but still answered (override up)",
-        AlertKind::NodePartlyFailing => ", but is still answered, since too few others are up",
+        _ if member.is_forced_up() => ", but remains in rotation because it is forced up",
+        AlertKind::NodePartlyFailing => ", but remains in rotation because too few other nodes are healthy",
         _ => "",
     };
     let names_note = match &analyzer.names_losing_cluster(pool.id, member.node)[..] {
         [] => String::new(),
-        groups => {
-            let (names, verb) = format_names_subject(groups);
-            format!(", so {names} {verb} lost this cluster")
-        }
+        groups => format!(", so {} can no longer use this cluster", format_names_subject(groups).0),
     };
     let target = pool.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
     let (node, address) =
@@ -384,7 +467,8 @@ fn node_condition(
     AlertCondition {
         identity: AlertKey { kind, labels },
         summary: sanitize_line(&format!(
-            "{node} ({address}) in {cluster} {status}{rotation_note}{names_note} (check {check}{probe}){causes}"
+            "node {node} ({address}) in cluster {cluster} {status}{rotation_note}{names_note} \
+             (health check \"{check}\"{probe}){causes}"
         )),
         since: Duration::ZERO,
         place: None,
@@ -435,5 +519,5 @@ fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
         state.target.family() == family
             && state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
     };
-    if targets.iter().any(in_drill) { ": this is a drill" } else { "" }
+    if targets.iter().any(in_drill) { "; this is a drill" } else { "" }
 }

@@ -44,7 +44,7 @@ pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration)
         override_condition(
             live,
             AlertKind::OverrideExpiring,
-            &format!("ends in {}", format_coarse_duration(remaining)),
+            &format!("expires in {}", format_coarse_duration(remaining)),
             since,
         )
     }));
@@ -52,7 +52,7 @@ pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration)
         let Some(elapsed) = live.until.map(|until| now.saturating_duration_since(until)) else { continue };
         if elapsed < EXPIRED_RETENTION {
             let since = unix_time.saturating_sub(elapsed);
-            conditions.push(override_condition(live, AlertKind::OverrideExpired, "has ended", since));
+            conditions.push(override_condition(live, AlertKind::OverrideExpired, "has expired", since));
         }
     }
     conditions
@@ -76,7 +76,7 @@ fn certificate_conditions(
         format!("expires in {}", format_coarse_duration(remaining))
     };
     let summary = sanitize_line(&format!(
-        "the certificate of {} ({}) in {} {status} (check {})",
+        "the TLS certificate of node {} ({}) in cluster {} {status} (health check \"{}\")",
         key.node,
         spec.format_address(),
         key.cluster,
@@ -101,7 +101,7 @@ fn certificate_conditions(
     critical.into_iter().chain([condition(AlertKind::CertificateExpiring, within, is_critical)])
 }
 
-/// Builds the condition for an expiring or expired override. `status` is a phrase such as "has ended".
+/// Builds the condition for an expiring or expired override. `status` is a phrase such as "has expired".
 fn override_condition(
     live: &RuntimeOverride,
     kind: AlertKind,
@@ -111,7 +111,7 @@ fn override_condition(
     let (target, verdict) = (live.target.to_string(), live.kind.keyword());
     AlertCondition {
         summary: sanitize_line(&format!(
-            "the override `{verdict}` of {target} {status} (given by {}: {})",
+            "the `{verdict}` override for {target} {status} (set by {}: {})",
             live.operator, live.reason
         )),
         identity: AlertKey {

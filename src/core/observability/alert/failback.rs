@@ -28,7 +28,8 @@ pub(super) fn pending_failback_conditions(
                 labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
             },
             summary: sanitize_line(&format!(
-                "{key} is up again, but {qualifier} clients stay elsewhere until an operator runs `steerdns clear {key}`"
+                "cluster {key} has recovered and is awaiting manual failback; {qualifier} traffic stays on \
+                 other clusters until you run `steerdns clear {key}`"
             )),
             since: to_unix_time(since),
             place: Some(affected.clone()),

@@ -22,7 +22,7 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
     let first = faults.iter().min_by_key(|fault| fault.since)?;
     let names: Vec<&str> = faults.iter().map(|fault| &*fault.file).collect();
     let summary = sanitize_line(&format!(
-        "a restart would lose recent changes: {} cannot be written to the state directory: {}",
+        "a restart would lose recent changes; cannot write {} to the state directory: {}",
         names.join(", "),
         first.reason
     ));
@@ -64,11 +64,11 @@ pub fn listener_certificate_condition(
     let overdue = threshold.checked_sub(remaining).filter(|overdue| !overdue.is_zero())?;
     let summary = match remaining.as_secs() / 86_400 {
         _ if remaining.is_zero() => {
-            "the certificate of `[https]` has expired or cannot be used: apps and players cannot connect"
-                .into()
+            "the `[https]` certificate has expired or is unusable; apps and players cannot connect".into()
         }
-        0 => "the certificate of `[https]` expires today".into(),
-        days => format!("the certificate of `[https]` expires in {days} days"),
+        0 => "the `[https]` certificate expires within 24 hours".into(),
+        1 => "the `[https]` certificate expires in 1 day".into(),
+        days => format!("the `[https]` certificate expires in {days} days"),
     };
     Some(AlertCondition::server_wide(AlertKind::ListenerCertificate, summary, now.saturating_sub(overdue)))
 }
@@ -77,7 +77,7 @@ pub fn listener_certificate_condition(
 /// per failed address.
 pub fn closed_listener_condition(errors: &[Arc<str>], since: Duration) -> Option<AlertCondition> {
     let summary =
-        || sanitize_line(&format!("`[https]` does not answer at every address: {}", errors.join("; ")));
+        || sanitize_line(&format!("one or more `[https]` listeners failed to start: {}", errors.join("; ")));
     (!errors.is_empty()).then(|| AlertCondition::server_wide(AlertKind::ListenerClosed, summary(), since))
 }
 
@@ -90,7 +90,7 @@ pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = 
             labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
         },
         summary: sanitize_line(&format!(
-            "{} is unusable, its last good contents stay in force: {}",
+            "{} is unusable; still using the last known good version: {}",
             fault.file, fault.reason
         )),
         since: fault.since,
@@ -114,10 +114,7 @@ mod tests {
             |remaining| listener_certificate_condition(remaining, day * 6, day * 100).is_some();
         assert_eq!([day * 6, day * 2, day].map(short_lived_alerts), [false, false, true]);
         assert_eq!(evaluate(day * 7), None);
-        assert_eq!(
-            evaluate(day * 5),
-            Some(("the certificate of `[https]` expires in 5 days".into(), day * 98))
-        );
+        assert_eq!(evaluate(day * 5), Some(("the `[https]` certificate expires in 5 days".into(), day * 98)));
         assert!(evaluate(Duration::ZERO).unwrap().0.contains("has expired"));
     }
 }

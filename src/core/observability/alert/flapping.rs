@@ -125,7 +125,8 @@ fn flapping_condition(
             labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
         },
         summary: format!(
-            "{cluster} keeps failing: it went down {failure_count} times within half an hour, and its viewers change over each time"
+            "cluster {cluster} is flapping: it went down {failure_count} times within 30 minutes, and its \
+             traffic fails over each time"
         ),
         since: unix_time,
         place: last_outage.place.clone(),

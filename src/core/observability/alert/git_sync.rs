@@ -84,19 +84,22 @@ pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
         let RejectedCommit { id, since, first_error, other_error_count, .. } = rejected;
         let more =
             if *other_error_count > 0 { format!(" (and {other_error_count} more)") } else { String::new() };
-        let summary =
-            format!("commit {} is refused, {active_id} serves: {first_error}{more}", short_commit_id(id));
+        let summary = format!(
+            "commit {} was rejected; still running {active_id}: {first_error}{more}",
+            short_commit_id(id)
+        );
         condition(AlertKind::CommitRefused, *since, summary)
     });
     let fetch_failure =
         state.fetch_failure.as_ref().filter(|fetch_failure| fetch_failure.count >= FETCH_FAILURE_THRESHOLD);
     let fetch_failure = fetch_failure.map(|FetchFailure { since, message, .. }| {
-        let summary = format!("the repository cannot be fetched, {active_id} serves: {message}");
+        let summary = format!("cannot fetch the Git repository; still running commit {active_id}: {message}");
         condition(AlertKind::RepositoryUnreached, *since, summary)
     });
     let pinned = state.pin.as_ref().map(|CommitPin { operator, reason, since, .. }| {
         let summary = format!(
-            "commit {active_id} is pinned, branch {branch} is not followed (by {operator}: {reason})"
+            "commit {active_id} is pinned; new commits on branch {branch} are not applied (pinned by \
+             {operator}: {reason})"
         );
         condition(AlertKind::CommitPinned, *since, summary)
     });
@@ -146,8 +149,10 @@ mod tests {
         assert_eq!(
             summaries,
             [
-                "commit fedc is refused, 0123456789ab serves: zones/x.test.zone:3:1: error (and 2 more)",
-                "commit 0123456789ab is pinned, branch main is not followed (by ana: b is slow)"
+                "commit fedc was rejected; still running 0123456789ab: zones/x.test.zone:3:1: error \
+                 (and 2 more)",
+                "commit 0123456789ab is pinned; new commits on branch main are not applied (pinned by ana: \
+                 b is slow)"
             ]
         );
     }

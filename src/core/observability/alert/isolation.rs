@@ -28,7 +28,7 @@ pub(super) fn isolation_condition(
 /// Describes for an alert why this server considers itself cut off from the network, and that DNS responses
 /// keep using the health verdicts from before.
 fn describe_isolation(snapshot: &Snapshot) -> String {
-    let effect = "answers keep using the verdicts from before";
+    let effect = "DNS responses use the last known health status";
     if let Some(reason) = &snapshot.connectivity_loss {
         return format!("{reason}; {effect}");
     }
@@ -39,7 +39,8 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
         total += usize::from(state.local_verdict.verdict != Verdict::Unknown);
     }
     format!(
-        "this server doubts its own network: {failing} of {total} targets fail from here, and so do most canaries; {effect}"
+        "this nameserver may be isolated from the network: {failing} of {total} targets and most canaries \
+         are failing; {effect}"
     )
 }
 
@@ -77,8 +78,8 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let first = failed.iter().map(|state| state.local_verdict.since).min()?;
     let within_secs = last.saturating_duration_since(first).as_secs() + 1;
     let summary = format!(
-        "this nameserver cannot reach anything, or something such as a release broke all nodes: those of {clusters} clusters \
-         failed within {within_secs} s, and there are no canaries to tell which"
+        "all nodes are failing ({clusters} clusters within {within_secs}s): either a network fault at this \
+         nameserver or a global outage, such as a bad release (no canaries configured)"
     );
     Some((summary, last))
 }
@@ -93,12 +94,12 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let has_canaries =
         snapshot.plan.isolation.canaries.iter().any(|canary| IpFamily::from_address(canary.ip()) == family);
     let evidence = if has_canaries {
-        "the canaries fail too".into()
+        "the canaries are also failing".into()
     } else {
-        format!("add an {name} canary to find out")
+        format!("add an {name} canary to confirm")
     };
     let summary = format!(
-        "no node responds over {name}: this nameserver may have lost its own {name} connectivity ({evidence})"
+        "no node is reachable over {name}: this nameserver may have lost {name} connectivity ({evidence})"
     );
     Some((summary, since))
 }

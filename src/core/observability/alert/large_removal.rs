@@ -20,7 +20,7 @@ impl LargeRemoval {
     /// Returns the command that restores the previous configuration.
     pub(crate) fn rollback_command(&self) -> &'static str {
         match self.is_from_repository {
-            true => "steerdns rollback --why \"answers are gone\"",
+            true => "steerdns rollback --why \"unintended removals\"",
             false => "steerdns reload --last-good",
         }
     }
@@ -30,14 +30,12 @@ impl LargeRemoval {
     pub fn format_warning(&self) -> String {
         let rollback = self.rollback_command();
         format!(
-            "much is gone: {}; `{rollback}` {ROLLBACK_HINT}, and `{CONFIRM_COMMAND}` says that it is meant",
+            "destructive configuration change: {}; roll back with `{rollback}`, or confirm with \
+             `{CONFIRM_COMMAND}`",
             self.description
         )
     }
 }
-
-/// Describes what the command from [`LargeRemoval::rollback_command`] does.
-const ROLLBACK_HINT: &str = "brings back what served before";
 
 /// The command that confirms that removals are intended.
 pub const CONFIRM_COMMAND: &str = "steerdns reload --accept-losses";
@@ -59,12 +57,16 @@ pub fn removal_conditions(
     let applied = applied.map(|removal| {
         let rollback = removal.rollback_command();
         let prefix = format!(
-            "new files took answers away (`{rollback}` {ROLLBACK_HINT}, `{CONFIRM_COMMAND}` if it is meant)"
+            "a destructive configuration change was applied (roll back with `{rollback}`, or confirm with \
+             `{CONFIRM_COMMAND}`)"
         );
         condition(AlertKind::AnswersRemoved, removal, prefix)
     });
     let pending = pending.map(|removal| {
-        let prefix = format!("files wait for `{CONFIRM_COMMAND}`, those of before serve");
+        let prefix = format!(
+            "a configuration change is awaiting confirmation (apply it with `{CONFIRM_COMMAND}`); still \
+             running the previous configuration"
+        );
         condition(AlertKind::ReloadHeld, removal, prefix)
     });
     applied.into_iter().chain(pending)

@@ -64,7 +64,7 @@ fn scan_zone(
     masked.sort_by_key(|(name, _)| earlier(name).is_none());
     let more = match masked.len() {
         0..=MAX_ALERTS_PER_ZONE => String::new(),
-        count => format!(" (one of {count} such names)"),
+        count => format!(" (one of {count} affected names)"),
     };
     let condition = |(name, wildcard): (&Name, Name)| {
         let labels = vec![
@@ -74,7 +74,8 @@ fn scan_zone(
         let condition = AlertCondition {
             identity: AlertKey { kind: AlertKind::WildcardMasked, labels },
             summary: sanitize_line(&format!(
-                "{name} has no records{more}: a record below it, such as an ACME challenge, stops {wildcard} from matching it"
+                "{name} gets empty answers{more}: a record below it, such as an ACME challenge, prevents the \
+                 wildcard {wildcard} from matching"
             )),
             since: earlier(name).map_or(unix_time, |earlier| earlier.since),
             place: None,

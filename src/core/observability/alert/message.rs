@@ -40,7 +40,7 @@ pub const RAW_JSON_PLACEHOLDERS: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("co
 pub const WEBHOOK_BODY: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
 /// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a failed node
 /// cannot mention a whole channel.
-pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}, {"type": "mrkdwn", "text": "what to do: {{runbook}}"}]}]}"#;
+pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{summary}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "{{details}}"}, {"type": "mrkdwn", "text": "Runbook: {{runbook}}"}]}]}"#;
 /// The body for PagerDuty (Events API v2). Each group is one incident, which resolves with its last alert.
 pub const PAGERDUTY_BODY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}", "runbook": "{{runbook}}"}}}"#;
 
@@ -135,20 +135,20 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
 /// Formats one line per listed alert, up to the length limit, and counts the omitted alerts.
 fn format_details(notification: &Notification) -> String {
     if notification.alerts.is_empty() {
-        return "the details are too long for this receiver: see steerdns status".into();
+        return "details omitted because they are too long for this receiver; run steerdns status".into();
     }
     let mut text = String::new();
     for (alert, index) in notification.alerts.iter().zip(0..) {
         let line = format!("{}, since {}\n", alert.summary, format_rfc3339(alert.since));
         if text.chars().count() + line.chars().count() > MAX_DETAILS_CHARS {
-            write!(text, "and {} more", notification.count - index).expect("a String takes all");
+            write!(text, "and {} more", notification.count - index).expect("writing to a String cannot fail");
             return text;
         }
         text += &line;
     }
     if notification.count > notification.alerts.len() {
         write!(text, "and {} more", notification.count - notification.alerts.len())
-            .expect("a String takes all");
+            .expect("writing to a String cannot fail");
     }
     text.trim_end().to_owned()
 }
@@ -182,7 +182,7 @@ pub fn format_bot_message(
     let mut listed = notification.clone();
     loop {
         let mut text =
-            format!("steerdns {server}: {severity}: {}\nwhat to do: {page}", format_chat_text(&listed));
+            format!("steerdns {server}: {severity}: {}\nRunbook: {page}", format_chat_text(&listed));
         if text.len() <= max_bytes || listed.alerts.pop().is_none() {
             let end = (0..=max_bytes.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or_default());
@@ -210,10 +210,10 @@ pub fn format_email(
     let severity = notification.kind.severity();
     let subject = format!("[steerdns {server}] {}: {}", severity.name(), notification.summary);
     let reminder =
-        if notification.event == AlertEvent::Repeated { "It has been firing for long.\n\n" } else { "" };
+        if notification.event == AlertEvent::Repeated { "Reminder: still firing.\n\n" } else { "" };
     let name = notification.kind.name();
     let text = format!(
-        "{}\n\n{reminder}{}\n\nalert {name}, {} of this group still firing, reported by {server}\nwhat to do: {}\n",
+        "{}\n\n{reminder}{}\n\nAlert: {name}\nFiring in this group: {}\nReported by: {server}\nRunbook: {}\n",
         notification.summary,
         format_details(notification),
         notification.firing,
@@ -262,7 +262,7 @@ pub fn to_alertmanager_json(
 pub fn test_notifications(now: Duration) -> [Notification; 2] {
     use super::condition::{AlertKey, AlertKind};
     use super::notification::AlertGroup;
-    let summary = "a test by `steerdns alert test`: nothing is wrong";
+    let summary = "test alert from `steerdns alert test`; no action is required";
     let identity = AlertKey { kind: AlertKind::Test, labels: Vec::new() };
     let alert = Alert { identity, summary: summary.into(), since: now, region: None, is_shared: false };
     let fired = Notification {
@@ -432,7 +432,7 @@ mod tests {
     fn bot_message_drops_whole_alerts_to_keep_runbook_link() {
         let text = format_bot_message(&sample_notification(&"节".repeat(100), 40, 40), ns1_context(), 2048);
         assert!(
-            text.len() <= 2048 && text.ends_with("and 35 more\nwhat to do: docs/runbook.md#nodedown"),
+            text.len() <= 2048 && text.ends_with("and 35 more\nRunbook: docs/runbook.md#nodedown"),
             "{text}"
         );
     }

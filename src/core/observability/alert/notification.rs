@@ -185,18 +185,18 @@ struct CountPhrases {
 
 impl CountPhrases {
     /// Returns the words for a summary that counts alerts of `kind`, such as "nodes", "down" and, once
-    /// resolved, "back". The default wording is for clusters that are down.
+    /// resolved, "recovered". The default wording is for clusters that are down.
     fn for_kind(kind: AlertKind) -> CountPhrases {
         let [plural_noun, firing_state, resolved_state] = match kind {
-            AlertKind::CertificateLastDays => {
-                ["nodes", "with a certificate that expires within 2 days", "renewed"]
-            }
-            AlertKind::CertificateExpiring => ["nodes", "with a certificate that expires soon", "renewed"],
-            AlertKind::ClusterShort => ["clusters", "short of nodes", "whole again"],
-            AlertKind::NodeDown => ["nodes", "down", "back"],
-            AlertKind::NodePartlyFailing => ["nodes", "failing partly", "well again"],
-            AlertKind::ClusterHeldBack => ["clusters", "up but without their clients", "let back"],
-            _ => ["clusters", "down", "back"],
+            AlertKind::CertificateLastDays => ["nodes", "within 2 days of certificate expiry", "renewed"],
+            AlertKind::CertificateExpiring => ["nodes", "close to certificate expiry", "renewed"],
+            AlertKind::ClusterShort => ["clusters", "below the minimum number of healthy nodes", "recovered"],
+            AlertKind::NodeDown => ["nodes", "down", "recovered"],
+            AlertKind::NodePartlyFailing => ["nodes", "failing intermittently", "recovered"],
+            AlertKind::ClusterHeldBack => ["clusters", "awaiting manual failback", "failed back"],
+            AlertKind::ClusterFlapping => ["clusters", "flapping", "stabilized"],
+            AlertKind::ClusterOverloaded => ["clusters", "overloaded", "recovered"],
+            _ => ["clusters", "down", "recovered"],
         };
         CountPhrases { plural_noun, firing_state, resolved_state }
     }

@@ -78,15 +78,18 @@ fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<Servi
     let (target, verdict) = (label(AlertLabel::Target), label(AlertLabel::Verdict));
     let first = services.first().map(|id| snapshot.plan.services[id.0 as usize].owner.to_string());
     let first = first.unwrap_or_default();
-    let more =
-        if services.len() > 1 { format!(" and of {} more", services.len() - 1) } else { String::new() };
+    let more = match services.len() {
+        0 | 1 => String::new(),
+        2 => " and 1 other service".into(),
+        count => format!(" and {} other services", count - 1),
+    };
     let effect = match verdict {
-        "down" => "checks decide nothing",
-        "drain" => "they only answer because no others are left",
-        _ => "those that die stay in the answers",
+        "down" => "health checks are ignored",
+        "drain" => "drained nodes keep serving because no others are available",
+        _ => "failed nodes stay in rotation",
     };
     let service = first.trim_end_matches('.');
     sanitize_line(&format!(
-        "the override `{verdict}` of {target} holds for every node of {service}{more}: {effect}"
+        "the `{verdict}` override for {target} covers all nodes of {service}{more}; {effect}"
     ))
 }

@@ -202,7 +202,7 @@ pub struct SecretString(pub String);
 
 impl fmt::Debug for SecretString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a secret")
+        f.write_str("<redacted>")
     }
 }
 

@@ -114,7 +114,7 @@ fn rejection_condition(
     AlertCondition {
         identity: AlertKey { kind: AlertKind::UpdatesRejected, labels },
         summary: sanitize_line(&format!(
-            "UPDATEs from {sender} are rejected in zone {zone}: {}",
+            "dynamic updates from {sender} to zone {zone} are being rejected: {}",
             streak.reason
         )),
         since: streak.since,

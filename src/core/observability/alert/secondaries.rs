@@ -48,7 +48,7 @@ pub fn old_tls_conditions(
     }
     let to_condition = move |(address, zones): (IpAddr, Vec<(&Name, Instant)>)| {
         let description =
-            format!("transfers {} over TLS, but not by TLS 1.3 with the ALPN `dot`", zones[0].0);
+            format!("transfers {} over TLS without the required TLS 1.3 or ALPN `dot`", zones[0].0);
         let since = zones.iter().map(|(_, since)| *since).min().unwrap_or(now);
         let since = unix_time.saturating_sub(now.saturating_duration_since(since));
         secondary_condition(AlertKind::SecondaryOldTls, &address, &description, zones.len() - 1, since)
@@ -69,12 +69,12 @@ fn secondary_condition(
         address.to_string(),
         match other_zones {
             0 => String::new(),
-            1 => " (and 1 more zone)".into(),
-            other_zones => format!(" (and {other_zones} more zones)"),
+            1 => " (and 1 other zone)".into(),
+            other_zones => format!(" (and {other_zones} other zones)"),
         },
     );
     AlertCondition {
-        summary: sanitize_line(&format!("the secondary {address} {description}{more}")),
+        summary: sanitize_line(&format!("secondary {address} {description}{more}")),
         identity: AlertKey { kind, labels: vec![(AlertLabel::Secondary, address.into())] },
         since,
         place: None,

@@ -27,8 +27,8 @@ impl SlowPathMonitor {
         }
         self.overload =
             self.overload.filter(|(_, last)| now.saturating_duration_since(*last) < RECOVERY_PERIOD);
-        let summary = "more questions need a new signature, or an explanation, than this server can answer: some get no answer, and signatures \
-                       are not renewed in time";
+        let summary = "this nameserver is overloaded with queries that need a new DNSSEC signature or a \
+                       `_why` explanation; some are not answered, and signatures are not renewed in time";
         self.overload
             .map(|(since, _)| AlertCondition::server_wide(AlertKind::QuestionsRefused, summary.into(), since))
     }

@@ -104,7 +104,7 @@ pub struct ProblemSummary {
 }
 
 /// The message shown until the first probes have finished.
-const WARM_UP_MESSAGE: &str = "This server has just started: its probes do not know yet which nodes are up";
+const WARM_UP_MESSAGE: &str = "Starting up; waiting for the first health check results";
 
 impl ProblemSummary {
     /// Summarizes `conditions`, which must be all active conditions. `stages` holds the stage and start time
@@ -196,7 +196,7 @@ impl SummaryContext<'_> {
         }
         let unserved = || self.problems.iter().filter(|problem| !problem.viewers.are_viewers_served());
         let Some(worst) = unserved().map(|problem| problem.viewers).max() else {
-            return "Viewers are served".into();
+            return "Clients are being served".into();
         };
         let mut names: BTreeSet<AffectedName> = BTreeSet::new();
         for problem in unserved().filter(|problem| problem.viewers == worst) {
@@ -238,7 +238,7 @@ impl SummaryContext<'_> {
             count if worst == ViewerImpact::DnssecBogus => format!(" of {count} zones"),
             count => format!(" of {count} services"),
         };
-        format!("Viewers{qualifier} {}", worst.description())
+        format!("Clients{qualifier} {}", worst.description())
     }
 
     /// Returns the names of the services with no healthy node, each with its address family if only one is
@@ -272,7 +272,7 @@ impl SummaryContext<'_> {
             return match self.problems {
                 [] if self.snapshot.is_warming_up => String::new(),
                 [] => self.format_all_healthy(),
-                [note, ..] => format!("Nothing is wrong, but note: {}", note.summary),
+                [note, ..] => format!("No problems (note: {})", note.summary),
             };
         };
         let total = warnings_and_above(self.problems).count();
@@ -289,17 +289,19 @@ impl SummaryContext<'_> {
             1 if first_is(AlertKind::ClusterDown) => self.format_cluster_down(first),
             1 if first_is(AlertKind::NodeDown) => Some(self.format_node_down(first)),
             count if first_is(AlertKind::ClusterDown) => {
-                Some(format!("{count} clusters are down or partly down"))
+                Some(format!("{count} clusters are down or partially down"))
             }
-            count if first_is(AlertKind::NodeDown) => Some(format!("{count} nodes are down or partly down")),
+            count if first_is(AlertKind::NodeDown) => {
+                Some(format!("{count} nodes are down or partially down"))
+            }
             _ => None,
         };
         match (headline, total - similar) {
             (Some(headline), 0) => headline,
-            (Some(headline), 1) => format!("{headline}, and 1 more thing is wrong"),
-            (Some(headline), others) => format!("{headline}, and {others} more things are wrong"),
-            (None, _) if total == 1 => format!("1 thing is wrong: {}", first.summary),
-            (None, _) => format!("{total} things are wrong, first of all: {}", first.summary),
+            (Some(headline), 1) => format!("{headline} (+1 other problem)"),
+            (Some(headline), others) => format!("{headline} (+{others} other problems)"),
+            (None, _) if total == 1 => format!("1 problem: {}", first.summary),
+            (None, _) => format!("{total} problems; most severe: {}", first.summary),
         }
     }
 
@@ -314,13 +316,13 @@ impl SummaryContext<'_> {
         match self.problems.iter().find(|name| is_all_forced_down(name)) {
             Some(forced) => {
                 format!(
-                    "The override `down` of {} takes out every node of {services}",
+                    "The `down` override for {} removes all nodes of {services} from rotation",
                     forced.label(AlertLabel::Target)
                 )
             }
             None => match self.problems.iter().find(|name| name.alert == AlertKind::VantageInDoubt.name()) {
                 Some(isolation) => capitalize(&isolation.summary),
-                None => format!("No node of {services} is up"),
+                None => format!("No healthy nodes for {services}"),
             },
         }
     }
@@ -331,13 +333,13 @@ impl SummaryContext<'_> {
         let nodes = || self.node_states.iter().filter(|nodes| nodes.is_used).flat_map(|nodes| &nodes.states);
         let out =
             nodes().filter(|state| matches!(state, DisplayState::Drained | DisplayState::TakenOut)).count();
-        let out = if out > 0 { format!(", {out} out by override") } else { String::new() };
+        let out = if out > 0 { format!(", {out} drained or forced down") } else { String::new() };
         match nodes().count() {
             // The operator may intend to serve only zone files, or may have removed the nodes by mistake.
             // `0 nodes` would not show which.
-            0 => "All is well, but no service uses a node: answers are the zone files' records alone".into(),
-            1 => format!("All is well: 1 node, none of them down{out}"),
-            count => format!("All is well: {count} nodes, none of them down{out}"),
+            0 => "No problems, but no service uses any nodes; only zone file records are served".into(),
+            1 => format!("No problems: 1 node, 0 down{out}"),
+            count => format!("No problems: {count} nodes, 0 down{out}"),
         }
     }
 
@@ -354,10 +356,9 @@ impl SummaryContext<'_> {
         let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
         let causes: BTreeSet<String> =
             targets.filter_map(|state| Some(state.local_verdict.current_cause()?.to_string())).collect();
-        let others = if causes.len() > 1 { " and others" } else { "" };
-        let cause = causes.first().map_or_else(String::new, |first| format!(", {first}{others}"));
-        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-        Some(format!("{key} is down: 0 of {} {noun}{cause}", nodes.len()))
+        let others = if causes.len() > 1 { ", and other errors" } else { "" };
+        let cause = causes.first().map_or_else(String::new, |first| format!(" ({first}{others})"));
+        Some(format!("Cluster {key} is down: 0/{} nodes healthy{cause}", nodes.len()))
     }
 
     /// Returns the headline for a single failing node.
@@ -371,14 +372,14 @@ impl SummaryContext<'_> {
         if down.clone().next().is_some()
             && down.all(|target_state| target_state.local_verdict.is_partially_failing())
         {
-            return format!("{cluster}/{node} fails partly, and is out of the answers");
+            return format!("Node {cluster}/{node} is failing intermittently and was removed from rotation");
         }
         let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
         let state =
             clusters.find(|(candidate, _)| *candidate.key == *cluster).and_then(|(candidate, nodes)| {
                 Some(nodes.states[candidate.nodes.iter().position(|candidate| *candidate.key == *node)?])
             });
-        format!("{cluster}/{node} is {}", state.unwrap_or(DisplayState::Down).display_name())
+        format!("Node {cluster}/{node} is {}", state.unwrap_or(DisplayState::Down).display_name())
     }
 }
 

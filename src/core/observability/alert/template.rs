@@ -42,16 +42,14 @@ pub enum TemplateError {
 impl fmt::Display for TemplateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            TemplateError::Unclosed => f.write_str("a `{{` has no closing `}}`"),
+            TemplateError::Unclosed => f.write_str("`{{` has no closing `}}`"),
             // The unknown name is not shown, because someone may have put the secret itself between the
             // braces.
-            TemplateError::UnknownPlaceholder(_) => f.write_str("there is no such placeholder"),
+            TemplateError::UnknownPlaceholder(_) => f.write_str("unknown placeholder"),
             TemplateError::InvalidJson(reason) => {
-                write!(f, "with its placeholders filled in it is not JSON: {reason}")
+                write!(f, "the rendered template is not valid JSON ({reason})")
             }
-            TemplateError::InvalidForm => {
-                f.write_str("it is not a form: `name=value`, with `&` between the fields")
-            }
+            TemplateError::InvalidForm => f.write_str("expected form fields (`name=value`) separated by `&`"),
         }
     }
 }
@@ -128,7 +126,7 @@ impl MessageTemplate {
 
 /// Escapes text for use inside a JSON string (RFC 8259 §7).
 fn escape_json(text: &str) -> String {
-    let quoted = serde_json::to_string(text).expect("a string is always JSON");
+    let quoted = serde_json::to_string(text).expect("serializing a string cannot fail");
     quoted[1..quoted.len() - 1].to_owned()
 }
 

@@ -45,7 +45,8 @@ pub(super) fn unprobeable_check_conditions(
         let key = &first.target.spec.key;
         let (unknown, total) = (counts.unknown, counts.total);
         let summary = format!(
-            "check {check}: this server cannot probe {unknown} of {total} targets; the first is {}/{} at {}{}",
+            "this nameserver cannot probe {unknown} of {total} targets (health check \"{check}\"), including \
+             {}/{} at {}{}",
             key.cluster,
             key.node,
             first.target.spec.format_address(),

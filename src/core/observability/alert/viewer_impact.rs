@@ -64,6 +64,8 @@ pub enum ViewerImpact {
 }
 
 impl ViewerImpact {
+    /// All impacts, with their values in JSON. The CLI parses these values, also from servers of other
+    /// releases, so they must not change. People are shown [`ViewerImpact::description`] instead.
     const ALL: [(ViewerImpact, &str); 19] = [
         (ViewerImpact::Unaffected, "notice nothing"),
         (ViewerImpact::CertificateExpiring, "cannot connect once it has expired"),
@@ -86,9 +88,29 @@ impl ViewerImpact {
         (ViewerImpact::Unanswered, "get no answer"),
     ];
 
-    /// Returns a phrase that describes the impact, to follow the word "viewers".
+    /// Returns a phrase that describes the impact, to follow the word "clients".
     pub fn description(self) -> &'static str {
-        ViewerImpact::ALL[self as usize].1
+        match self {
+            ViewerImpact::Unaffected => "are not affected",
+            ViewerImpact::CertificateExpiring => "cannot connect once the certificate has expired",
+            ViewerImpact::InconsistentAnswers => "get different answers from different nameservers",
+            ViewerImpact::SlowFailover => "would fail over more slowly",
+            ViewerImpact::MaybeRerouted => "may be routed to a more distant cluster",
+            ViewerImpact::Rerouted => "are rerouted",
+            ViewerImpact::Flapping => "are flapping between clusters",
+            ViewerImpact::MaybeWithdrawnNodes => "may be routed to nodes that were removed from rotation",
+            ViewerImpact::OverloadedNodes => "may experience stalled streams",
+            ViewerImpact::MaybeDownNodes => "may be routed to unhealthy nodes",
+            ViewerImpact::MaybeErrors => "may get errors",
+            ViewerImpact::MaybeUnanswered => "may get no answer",
+            ViewerImpact::Ipv4Only => "can connect only over IPv4",
+            ViewerImpact::SomeDownNodes => "in some networks are routed to unhealthy nodes",
+            ViewerImpact::SomeUnanswered => "in some networks get no answer",
+            ViewerImpact::Ipv6Only => "can connect only over IPv6",
+            ViewerImpact::DnssecBogus => "get no answer from DNSSEC-validating resolvers",
+            ViewerImpact::DownNodes => "are routed to unhealthy nodes",
+            ViewerImpact::Unanswered => "get no answer",
+        }
     }
 
     /// Returns the impact when `family` is down and the other address family works.
@@ -113,7 +135,7 @@ impl ViewerImpact {
 
 impl From<ViewerImpact> for &'static str {
     fn from(impact: ViewerImpact) -> &'static str {
-        impact.description()
+        ViewerImpact::ALL[impact as usize].1
     }
 }
 
@@ -218,7 +240,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
 
     /// Returns the impact of a cluster being down. Viewers are rerouted, unless a service that uses the
     /// cluster has no healthy node for some of them; then the worst such impact applies.
-    fn cluster_down_impact(&self, cluster_key: &str) -> ViewerImpact {
+    pub(super) fn cluster_down_impact(&self, cluster_key: &str) -> ViewerImpact {
         let inventory = &self.snapshot.plan.inventory;
         let groups = self.snapshot.plan.groups.iter().zip(self.group_impacts());
         let unserved = groups.filter(|(group, impact)| {
