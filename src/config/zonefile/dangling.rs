@@ -7,7 +7,7 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
 use crate::zonefile::file::ZoneFile;
 use crate::zonefile::lint_targets::{guess_intended_fqdn, lint_non_hostname_target, relative_part_as_fqdn};
-use crate::zonefile::rdata::{embedded_names, mnemonic_with_article};
+use crate::zonefile::rdata::{embedded_names, type_mnemonic};
 use crate::zonefile::reverse::is_reverse_name;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::{Record, rtype};
@@ -128,22 +128,23 @@ impl<'a> TargetLinter<'a> {
         }
         Some(match (record.rtype, result) {
             (rtype::CNAME, TargetLookup::NotFound) => {
-                warning(format!("`{owner}` is an alias of `{target}`, which does not exist"))
-                    .with_hint("write the target with a dot at its end if it lies outside the zone")
+                warning(format!("CNAME `{owner}` points to `{target}`, which does not exist"))
+                    .with_hint("if the target is outside this zone, add a trailing dot")
             }
             (rtype::CNAME, _) => return None,
             (_, TargetLookup::Alias(alias)) => {
-                warning(format!("the {role} `{target}` is an alias (RFC 2181 §10.3)"))
-                    .with_hint("name the host itself")
-                    .with_related(self.zone.spans[alias].clone(), "the alias")
+                warning(format!("{role} `{target}` is an alias, which is not allowed (RFC 2181 §10.3)"))
+                    .with_hint("use the canonical hostname instead")
+                    .with_related(self.zone.spans[alias].clone(), "alias defined here")
             }
             (_, TargetLookup::NotFound | TargetLookup::Exists { has_address: false }) => {
-                warning(format!("the {role} `{target}` has no address"))
-                    .with_hint("give it an A or AAAA, or write a dot at its end if it lies outside the zone")
+                warning(format!("{role} `{target}` has no address records"))
+                    .with_hint("add an A or AAAA record, or a trailing dot if the name is outside this zone")
             }
             (rtype::NS, TargetLookup::Delegated { has_glue: false }) if target.is_within(owner) => {
-                warning(format!("the {role} `{target}` lies below the delegation and has no glue"))
-                    .with_hint("give it an A or AAAA here: without one nobody can ask it (RFC 1034 §4.2.1)")
+                warning(format!("{role} `{target}` is inside the delegated zone but has no glue records"))
+                    .with_hint("add an A or AAAA record to this zone so that resolvers can reach the \
+                         nameserver (RFC 1034 §4.2.1)")
             }
             _ => return None,
         })
@@ -160,13 +161,14 @@ impl<'a> TargetLinter<'a> {
         if non_hostname.is_some() || !name.is_within(zone) {
             return non_hostname;
         }
-        let subject = format!("the {role} of {} is `{name}`", mnemonic_with_article(record.rtype));
+        let subject = format!("{} {role} `{name}`", type_mnemonic(record.rtype));
         // Aliases in reverse zones point into classless delegations (RFC 2317).
         let is_classless = is_reverse_name(zone) && matches!(record.rtype, rtype::CNAME | rtype::DNAME);
         if let Some(fqdn) =
             guess_intended_fqdn(name, zone).filter(|fqdn| !is_classless || fqdn.ends_with(".arpa."))
         {
-            return Some((subject, format!("write a dot at its end: `{fqdn}`")));
+            let message = format!("{subject} looks like a fully qualified name with the origin appended");
+            return Some((message, format!("add a trailing dot: `{fqdn}`")));
         }
         // Mailboxes, hidden primaries and the apex of a DNAME target need not exist.
         let may_be_absent =
@@ -175,10 +177,10 @@ impl<'a> TargetLinter<'a> {
             return None;
         }
         let hint = match relative_part_as_fqdn(name, zone) {
-            Some(fqdn) => format!("write a dot at its end if it lies outside the zone: `{fqdn}`"),
-            None => "add it, or write the whole name with a dot at its end".into(),
+            Some(fqdn) => format!("if the name is outside this zone, add a trailing dot: `{fqdn}`"),
+            None => "add a record for the name, or use a fully qualified name with a trailing dot".into(),
         };
-        Some((format!("{subject}, which does not exist"), hint))
+        Some((format!("{subject} does not exist"), hint))
     }
 
     /// Returns what an address query for `name` would find.
@@ -234,10 +236,10 @@ impl<'a> TargetLinter<'a> {
                 if visited_from[index] != UNSEEN {
                     if visited_from[index] == start {
                         let owner = &self.zone.records[index].owner;
-                        let message = format!("the alias `{owner}` leads back to itself");
+                        let message = format!("CNAME loop detected at `{owner}`");
                         collector.report(
                             Diagnostic::warning(self.zone.spans[index].clone(), message)
-                                .with_hint("one alias of the ring must go"),
+                                .with_hint("remove one of the CNAME records in the loop"),
                         );
                     }
                     break;

@@ -75,8 +75,8 @@ impl<'a> DiagnosticCollector<'a> {
     pub(super) fn finish(self) {
         for (_, index, repeats) in self.causes.into_iter().filter(|(.., repeats)| *repeats > 0) {
             if let Some(diagnostic) = index.and_then(|index| self.diagnostics.get_mut(index)) {
-                let lines = if repeats == 1 { "line is" } else { "lines are" };
-                diagnostic.message += &format!(" ({repeats} more {lines} like it)");
+                let lines = if repeats == 1 { "line" } else { "lines" };
+                diagnostic.message += &format!(" (and {repeats} more {lines} like this)");
             }
         }
         for (count, (severity, noun)) in self.counts.into_iter().zip(SEVERITIES).rev() {
@@ -86,7 +86,7 @@ impl<'a> DiagnosticCollector<'a> {
                 continue;
             };
             let more = count - REPORTED_MAX;
-            let message = format!("these were {REPORTED_MAX} {noun}; there are {more} more");
+            let message = format!("showing only the first {REPORTED_MAX} {noun} ({more} more omitted)");
             self.diagnostics.push(Diagnostic { severity, span, ..Diagnostic::global_error(message) });
         }
     }
@@ -107,7 +107,7 @@ mod tests {
         collector.report(Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error("a warning") });
         collector.finish();
         assert!(
-            diagnostics.iter().all(|diagnostic| !diagnostic.message.contains("like it")),
+            diagnostics.iter().all(|diagnostic| !diagnostic.message.contains("like this")),
             "{diagnostics:?}"
         );
     }

@@ -21,13 +21,13 @@ impl ZoneParser<'_> {
         let keyword = tokens[0].raw_text(source_text.text);
         let max_tokens = match keyword.to_ascii_uppercase().as_str() {
             "$ORIGIN" => {
-                let name = require_argument(source_text, tokens, "the name that completes relative names")?;
+                let name = require_argument(source_text, tokens, "a domain name")?;
                 context.origin = self.parse_and_lint_origin(source_text, name, &context.origin)?;
                 context.follows_origin = true;
                 2
             }
             "$TTL" => {
-                let time = require_argument(source_text, tokens, "a time in seconds, or `1h30m`")?;
+                let time = require_argument(source_text, tokens, "a TTL, such as `3600` or `1h30m`")?;
                 let ttl_secs = record_header::parse_ttl(source_text.text, time);
                 // Report an invalid TTL here, not at each record without a TTL.
                 self.default_ttl_secs = Some(ttl_secs.as_ref().map_or(0, |ttl_secs| *ttl_secs));
@@ -35,7 +35,7 @@ impl ZoneParser<'_> {
                 2
             }
             "$INCLUDE" => {
-                let path = require_argument(source_text, tokens, "a path")?;
+                let path = require_argument(source_text, tokens, "a file path")?;
                 let origin = match tokens.get(2) {
                     Some(&name) => self.parse_and_lint_origin(source_text, name, &context.origin)?,
                     None => context.origin.clone(),
@@ -48,9 +48,9 @@ impl ZoneParser<'_> {
             _ => {
                 return Err(ZoneSyntaxError::new(
                     tokens[0].range(),
-                    format!("no directive is called `{}`", truncate_token(keyword)),
+                    format!("unknown directive `{}`", truncate_token(keyword)),
                 )
-                .with_hint("there are `$ORIGIN`, `$TTL`, `$INCLUDE` and `$GENERATE`"));
+                .with_hint("valid directives: `$ORIGIN`, `$TTL`, `$INCLUDE`, `$GENERATE`"));
             }
         };
         reject_extra_tokens(source_text, tokens, max_tokens)
@@ -75,9 +75,9 @@ impl ZoneParser<'_> {
         let missing_dot = lacks_dot.then(|| {
             let error = ZoneSyntaxError::new(
                 token.range(),
-                format!("`{}` is `{}` here", truncate_token(raw), origin.name),
+                format!("relative name `{}` expands to `{}`", truncate_token(raw), origin.name),
             );
-            error.with_hint(format!("write a dot at its end: `{raw}.`"))
+            error.with_hint(format!("add a trailing dot: `{raw}.`"))
         });
         self.report_note(source_text, lint_typos::find_owner_typo(source_text.text, token).or(missing_dot));
         Ok(origin)
@@ -94,21 +94,21 @@ impl ZoneParser<'_> {
     ) -> Result<(), ZoneSyntaxError> {
         let path_error = |message: String| ZoneSyntaxError::new(path.range(), message);
         let raw = String::from_utf8(path.unescaped_bytes(source_text.text))
-            .map_err(|_| path_error("a path that is not UTF-8".to_string()))?;
+            .map_err(|_| path_error("`$INCLUDE` path is not valid UTF-8".to_string()))?;
         if raw.contains(char::is_control) {
-            return Err(path_error("a path with control characters".to_string()));
+            return Err(path_error("`$INCLUDE` path contains control characters".to_string()));
         }
         self.included_count += 1;
         if self.included_count > INCLUDE_FILES_MAX {
-            return Err(path_error(format!("more than {INCLUDE_FILES_MAX} files are included")));
+            return Err(path_error(format!("too many included files (maximum {INCLUDE_FILES_MAX})")));
         }
         if self.include_stack.len() > INCLUDE_DEPTH_MAX {
-            return Err(path_error(format!("`$INCLUDE` nests more than {INCLUDE_DEPTH_MAX} deep")));
+            return Err(path_error(format!("`$INCLUDE` is nested more than {INCLUDE_DEPTH_MAX} levels deep")));
         }
         let included = (self.include)(&raw, &source_text.source.path)
-            .map_err(|reason| path_error(format!("`{raw}` cannot be included: {reason}")))?;
+            .map_err(|reason| path_error(format!("cannot include `{raw}`: {reason}")))?;
         if self.include_stack.contains(&included.path) {
-            return Err(path_error(format!("`{raw}` includes itself, directly or through others")));
+            return Err(path_error(format!("`{raw}` includes itself, directly or indirectly")));
         }
         self.parse_file(&included, origin, owner);
         Ok(())
@@ -130,7 +130,7 @@ impl ZoneParser<'_> {
             if self.generated_count > GENERATED_RECORDS_MAX {
                 return Err(ZoneSyntaxError::new(
                     tokens[1].range(),
-                    format!("`$GENERATE` makes more than {GENERATED_RECORDS_MAX} records in this zone"),
+                    format!("`$GENERATE` exceeds the limit of {GENERATED_RECORDS_MAX} records per zone"),
                 ));
             }
             let text =
@@ -161,7 +161,7 @@ fn parse_origin(
 ) -> Result<CurrentOrigin, ZoneSyntaxError> {
     if token.is_quoted() {
         let message = format!(
-            "`{}` is no name: names are not quoted",
+            "invalid name `{}`: names must not be quoted",
             truncate_token(&source_text.text[token.range()])
         );
         return Err(ZoneSyntaxError::new(token.range(), message));
@@ -169,7 +169,7 @@ fn parse_origin(
     let name = record_header::parse_name(source_text.text, token, &previous.name)?;
     let mut wire = Vec::with_capacity(name.as_wire().len());
     encode_name(token.raw_text(source_text.text).as_bytes(), Some(&previous.wire), &mut wire)
-        .expect("the same text was a name the line before");
+        .expect("the name was already parsed successfully");
     Ok(CurrentOrigin { name, wire: wire.into() })
 }
 
@@ -183,7 +183,7 @@ fn require_argument(
         let directive = tokens[0].raw_text(source_text.text);
         ZoneSyntaxError::new(
             tokens[0].range(),
-            format!("`{directive}` ends where {description} ought to stand"),
+            format!("`{directive}` requires {description}"),
         )
     })
 }
@@ -199,7 +199,7 @@ fn reject_extra_tokens(
         Some(token) => {
             let (extra, directive) =
                 (truncate_token(&source_text.text[token.range()]), tokens[0].raw_text(source_text.text));
-            Err(ZoneSyntaxError::new(token.range(), format!("`{extra}` is more than `{directive}` takes")))
+            Err(ZoneSyntaxError::new(token.range(), format!("unexpected argument `{extra}` for `{directive}`")))
         }
     }
 }

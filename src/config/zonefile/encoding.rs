@@ -16,13 +16,14 @@ const UTF_16_BOMS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
 /// Such a byte becomes an escape such as `\252`, or the Latin-1 character if it is in a comment.
 ///
 /// # Errors
-/// Fails for UTF-16 text and archives, with a message that follows the file's path: `is UTF-16 text: …`.
+/// Fails for UTF-16 text and archives, with a message that follows the file's path, such as
+/// `is encoded as UTF-16; …`.
 pub fn decode_zone_file(
     path: &str,
     bytes: Vec<u8>,
 ) -> Result<(Arc<SourceFile>, Option<Diagnostic>), &'static str> {
     if bytes.first_chunk().is_some_and(|first| UTF_16_BOMS.contains(first)) {
-        return Err("is UTF-16 text: save it as UTF-8");
+        return Err("is encoded as UTF-16; save it as UTF-8");
     }
     if let Some(archive) = ArchiveFormat::detect(&bytes) {
         return Err(archive.error_message());
@@ -34,9 +35,9 @@ pub fn decode_zone_file(
     let source = Arc::new(SourceFile { path: path.into(), text });
     let warning = first_escape.map(|offset| {
         let escape = offset..offset + ESCAPE_LEN;
-        let hint = format!("save the file as UTF-8, or write `{}`", &source.text[escape.clone()]);
+        let hint = format!("save the file as UTF-8, or escape the byte as `{}`", &source.text[escape.clone()]);
         let span = SourceSpan { source: source.clone(), range: escape };
-        Diagnostic::warning(span, "an octet that is no UTF-8, taken as it stands").with_hint(hint)
+        Diagnostic::warning(span, "invalid UTF-8; the raw byte is used unchanged").with_hint(hint)
     });
     Ok((source, warning))
 }
@@ -60,7 +61,7 @@ fn escape_invalid_utf8(bytes: &[u8]) -> (String, Option<usize>) {
             }
             if state != LexicalState::Comment {
                 first.get_or_insert(text.len());
-                write!(text, "\\{byte:03}").expect("a String takes all");
+                write!(text, "\\{byte:03}").expect("writing to a String cannot fail");
                 state = state.advance(*byte);
             }
         }
@@ -114,7 +115,7 @@ mod tests {
         assert_eq!(read("a TXT é\\\"".as_bytes()), ("a TXT é\\\"".into(), None));
         assert_eq!(
             decode_zone_file("a.zone", b"\xff\xfea\0".to_vec()).unwrap_err(),
-            "is UTF-16 text: save it as UTF-8"
+            "is encoded as UTF-16; save it as UTF-8"
         );
     }
 }

@@ -44,17 +44,17 @@ impl GenerateDirective {
     pub(super) fn parse(text: &str, tokens: &[ZoneToken]) -> Result<GenerateDirective, ZoneSyntaxError> {
         let [directive, range, owner, header @ .., data] = tokens else {
             let range = tokens.last().map_or(0..0, ZoneToken::range);
-            return Err(usage_error(range, "`$GENERATE` ends too early"));
+            return Err(usage_error(range, "too few arguments for `$GENERATE`"));
         };
         if header.is_empty() {
-            return Err(usage_error(directive.range(), "`$GENERATE` ends too early"));
+            return Err(usage_error(directive.range(), "too few arguments for `$GENERATE`"));
         }
         if header.len() > 3 {
-            return Err(usage_error(header[3].range(), "`$GENERATE` takes the data as one word")
-                .with_hint("put data of several words in quotes: `MX \"10 mx$\"`"));
+            return Err(usage_error(header[3].range(), "too many arguments for `$GENERATE`")
+                .with_hint("quote record data that contains spaces, for example `MX \"10 mx$\"`"));
         }
         let (first, last, step) = parse_range(range.raw_text(text)).ok_or_else(|| {
-            usage_error(range.range(), &format!("`{}` is no range", truncate_token(range.raw_text(text))))
+            usage_error(range.range(), &format!("invalid range `{}`", truncate_token(range.raw_text(text))))
         })?;
         let parse_token = |token: &ZoneToken| {
             let raw = token.raw_text(text);
@@ -92,7 +92,7 @@ impl GenerateDirective {
 /// Creates an error whose hint shows the syntax of `$GENERATE`.
 fn usage_error(range: Range<usize>, message: &str) -> ZoneSyntaxError {
     ZoneSyntaxError::new(range, message)
-        .with_hint("it is written `$GENERATE 1-100[/step] owner [ttl] [class] type data`")
+        .with_hint("the syntax is `$GENERATE 1-100[/step] owner [ttl] [class] type data`")
 }
 
 /// Parses a `$GENERATE` range, `first-last` or `first-last/step`, into `(first, last, step)`.
@@ -126,10 +126,11 @@ fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
                     parts.push(TemplatePart::Number { offset: 0, width: 0, base: NumberBase::Decimal });
                     continue;
                 };
-                let (modifiers, remainder) = modifiers.split_once('}').ok_or("a `${` that no `}` closes")?;
+                let (modifiers, remainder) = modifiers.split_once('}').ok_or("unclosed `${`: expected `}`")?;
                 parts.push(parse_modifiers(modifiers).ok_or_else(|| {
                     format!(
-                        "`${{{}}}` is not `${{offset,width,base}}` with a base of `d o x X n N`",
+                        "invalid modifier `${{{}}}`: expected `${{offset,width,base}}`, where the base is \
+                         `d`, `o`, `x`, `X`, `n` or `N`",
                         truncate_token(modifiers)
                     )
                 })?);
@@ -180,7 +181,7 @@ fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result
         };
         let value =
             index.checked_add_signed(offset).filter(|&value| value <= INDEX_MAX).ok_or_else(|| {
-                format!("the offset {offset} takes {index} out of the range from 0 to {INDEX_MAX}")
+                format!("index {index} with offset {offset} is out of range (0 to {INDEX_MAX})")
             })?;
         let result = match base {
             NumberBase::Decimal => write!(text, "{value:0width$}"),
@@ -192,7 +193,7 @@ fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result
                 Ok(())
             }
         };
-        result.expect("a String takes what is written");
+        result.expect("writing to a String cannot fail");
     }
     Ok(())
 }
@@ -202,7 +203,7 @@ fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result
 fn format_nibbles(mut value: u64, mut width: usize, upper: bool) -> String {
     let mut text = String::new();
     loop {
-        let digit = char::from_digit((value & 15) as u32, 16).expect("below 16");
+        let digit = char::from_digit((value & 15) as u32, 16).expect("a nibble is less than 16");
         text.push(if upper { digit.to_ascii_uppercase() } else { digit });
         value >>= 4;
         width = width.saturating_sub(1);

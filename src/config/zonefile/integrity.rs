@@ -10,7 +10,7 @@ use hashbrown::{HashMap, HashSet};
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::zonefile::diagnostics::{DiagnosticCollector, SharedCause};
 use crate::zonefile::file::ZoneFile;
-use crate::zonefile::rdata::{mnemonic_with_article, type_mnemonic};
+use crate::zonefile::rdata::type_mnemonic;
 use steerdns_core::dns::wire::name::{Name, wire_len};
 use steerdns_core::dns::zone::precompiled::BODY_LEN_MAX;
 use steerdns_core::dns::zone::record::{Record, rtype};
@@ -101,13 +101,13 @@ fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_
     for &(index, original) in &duplicates {
         let record = &zone.records[index];
         let message = format!(
-            "this {} of `{}` stands here for the second time",
+            "duplicate {} record for `{}`",
             type_mnemonic(record.rtype),
             record.owner
         );
         let diagnostic =
-            Diagnostic::warning(zone.spans[index].clone(), message).with_hint("delete it: it counts once");
-        collector.report(diagnostic.with_related(zone.spans[original].clone(), "first written here"));
+            Diagnostic::warning(zone.spans[index].clone(), message).with_hint("remove the duplicate; the record is served only once");
+        collector.report(diagnostic.with_related(zone.spans[original].clone(), "first defined here"));
     }
     if duplicates.is_empty() {
         return;
@@ -148,11 +148,12 @@ fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
         if before <= BODY_LEN_MAX && *size > BODY_LEN_MAX {
             let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
             let message = format!(
-                "the {type_name} records of `{owner}` are more than a message of 65,535 octets can hold"
+                "{type_name} records for `{owner}` are too large for a DNS message (65,535 bytes, \
+                 including overhead)"
             );
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
-                .with_hint("spread them over several names");
-            collector.report(diagnostic.with_related(zone.spans[*first].clone(), "the first of them"));
+                .with_hint("split the records across several names");
+            collector.report(diagnostic.with_related(zone.spans[*first].clone(), "first record defined here"));
         }
     }
 }
@@ -181,12 +182,13 @@ fn unify_rrset_ttls(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>
         }
         let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
         let message = format!(
-            "the {type_name} records of `{owner}` have TTLs of {} and {}; the lowest, {ttl_secs}, is used for all",
+            "{type_name} records for `{owner}` have different TTLs ({} and {}); using the lowest \
+             ({ttl_secs}) for all",
             zone.records[first].ttl_secs, record.ttl_secs
         );
         let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
-            .with_hint("give all records of a set the same TTL");
-        collector.report(diagnostic.with_related(zone.spans[first].clone(), "the first of them"));
+            .with_hint("use the same TTL for all records in an RRset");
+        collector.report(diagnostic.with_related(zone.spans[first].clone(), "first record defined here"));
     }
     for (record, ttl_secs) in zone.records.iter_mut().zip(ttls) {
         record.ttl_secs = ttl_secs;
@@ -203,10 +205,10 @@ fn lint_cloudflare_ttls(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>
     }
     for span in short {
         let diagnostic =
-            Diagnostic::warning(span.clone(), "a TTL of 1 second, by which Cloudflare means \"automatic\"");
+            Diagnostic::warning(span.clone(), "TTL is 1 second, which means \"automatic\" in Cloudflare exports");
         collector.report_once(
             SharedCause::AutomaticTtl,
-            diagnostic.with_hint("write how long it may be kept: `300`"),
+            diagnostic.with_hint("set an explicit TTL, such as `300`"),
         );
     }
 }
@@ -228,14 +230,14 @@ fn check_apex(
                 has_misplaced_soa = true;
                 let diagnostic = Diagnostic::error(
                     zone.spans[index].clone(),
-                    format!("the SOA of `{}` in the zone `{origin}`", record.owner),
+                    format!("SOA record for `{}` is not at the apex of zone `{origin}`", record.owner),
                 );
                 let twice = format!("{origin}{origin}");
                 invalid.reject(
                     index,
                     match record.owner.to_string() == twice {
-                        true => diagnostic.with_hint(format!("write a dot at its end: `{origin}`")),
-                        false => diagnostic.with_hint("the SOA stands at the apex: `@`"),
+                        true => diagnostic.with_hint(format!("add a trailing dot: `{origin}`")),
+                        false => diagnostic.with_hint("use `@` as the owner of the SOA record"),
                     },
                 );
             }
@@ -243,8 +245,8 @@ fn check_apex(
                 None => soa = Some(index),
                 Some(first) => {
                     let diagnostic =
-                        Diagnostic::error(zone.spans[index].clone(), "the zone has a second SOA");
-                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "the first"));
+                        Diagnostic::error(zone.spans[index].clone(), "zone has more than one SOA record");
+                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "first defined here"));
                 }
             },
             rtype::NS if record.owner == *origin => has_ns = true,
@@ -258,15 +260,15 @@ fn check_apex(
     let start = || SourceSpan { source: source.clone(), range: 0..0 };
     if soa.is_none() {
         invalid.collector.report(
-            Diagnostic::error(start(), format!("the zone `{origin}` has no SOA"))
-                .with_hint("write `@ SOA ns1 hostmaster 1 1h 15m 2w 5m` as its first record"),
+            Diagnostic::error(start(), format!("zone `{origin}` has no SOA record"))
+                .with_hint("add `@ SOA ns1 hostmaster 1 1h 15m 2w 5m` as the first record"),
         );
     }
     if !has_ns {
         let span = soa.map_or_else(start, |soa| zone.spans[soa].clone());
         invalid.collector.report(
-            Diagnostic::error(span, format!("the zone `{origin}` has no NS at its apex"))
-                .with_hint("write `@ NS` with the name of each of its nameservers"),
+            Diagnostic::error(span, format!("zone `{origin}` has no NS records at its apex"))
+                .with_hint("add an `@ NS` record for each of the zone's nameservers"),
         );
     }
 }
@@ -286,23 +288,23 @@ fn index_and_check_owners<'a>(
             invalid.reject(index, diagnostic.with_related(zone.spans[other].clone(), label));
         };
         let cname_hint =
-            "a CNAME stands for all data of its name (RFC 2181 §10.1): keep the one or the other";
+            "remove one of the records; a CNAME cannot coexist with other data (RFC 2181 §10.1)";
         match (record.rtype, owner.cname, owner.other) {
             (rtype::CNAME, Some(first), _) => {
-                reject(format!("`{name}` has a second CNAME"), first, "the first", "an alias has one target");
+                reject(format!("`{name}` has more than one CNAME record"), first, "first defined here", "remove one of the records; an alias can have only one target");
             }
             (rtype::CNAME, None, Some(other)) => {
                 let message =
-                    format!("`{name}` has a CNAME beside its {}", type_mnemonic(zone.records[other].rtype));
-                reject(message, other, "the other data", cname_hint);
+                    format!("CNAME record for `{name}` conflicts with its {} record", type_mnemonic(zone.records[other].rtype));
+                reject(message, other, "conflicting record defined here", cname_hint);
             }
             (rtype::CNAME, None, None) => owner.cname = Some(index),
             (_, Some(_), Some(_)) => _ = invalid.indices.insert(index), // Only the first record that conflicts with the CNAME is reported.
             (other, Some(cname), None) => {
                 reject(
-                    format!("`{name}` has {} beside its CNAME", mnemonic_with_article(other)),
+                    format!("{} record for `{name}` conflicts with its CNAME record", type_mnemonic(other)),
                     cname,
-                    "the CNAME",
+                    "CNAME defined here",
                     cname_hint,
                 );
             }
@@ -312,9 +314,9 @@ fn index_and_check_owners<'a>(
             rtype::DNAME => {
                 if let Some(first) = owner.dname {
                     let diagnostic =
-                        Diagnostic::error(zone.spans[index].clone(), format!("`{name}` has a second DNAME"))
-                            .with_hint("a subtree has one target (RFC 6672 §2.4)");
-                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "the first"));
+                        Diagnostic::error(zone.spans[index].clone(), format!("`{name}` has more than one DNAME record"))
+                            .with_hint("remove one of the records; a name can have only one DNAME (RFC 6672 §2.4)");
+                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "first defined here"));
                 }
                 owner.dname = owner.dname.or(Some(index));
             }
@@ -327,10 +329,10 @@ fn index_and_check_owners<'a>(
         if let (Some(dname), Some(ns), false) = (owner.dname, owner.ns, *name == zone.origin)
             && index == dname.max(ns)
         {
-            let message = format!("`{name}` has a DNAME and is delegated: the DNAME is never answered");
+            let message = format!("DNAME record for `{name}` is never served because the name is delegated");
             let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message);
-            let diagnostic = diagnostic.with_hint("one of them must go (RFC 6672 §2.3)");
-            invalid.collector.report(diagnostic.with_related(zone.spans[dname.min(ns)].clone(), "the other"));
+            let diagnostic = diagnostic.with_hint("remove either the DNAME or the NS records (RFC 6672 §2.3)");
+            invalid.collector.report(diagnostic.with_related(zone.spans[dname.min(ns)].clone(), "conflicting record defined here"));
         }
     }
     owners
@@ -361,10 +363,10 @@ fn check_occluded_records(
         }
         if let Some(dname) = dname {
             let dname_owner = &zone.records[dname].owner;
-            let message = format!("{subject} of `{name}` lies below the DNAME of `{dname_owner}`");
+            let message = format!("{subject} for `{name}` is below the DNAME at `{dname_owner}`");
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
-                .with_hint("all names below a DNAME belong to its target (RFC 6672 §2.4)");
-            invalid.reject(index, diagnostic.with_related(zone.spans[dname].clone(), "the DNAME"));
+                .with_hint("a DNAME redirects all names below it, so they cannot have records (RFC 6672 §2.4)");
+            invalid.reject(index, diagnostic.with_related(zone.spans[dname].clone(), "DNAME defined here"));
             continue;
         }
         let Some((ns, is_self)) = cut else { continue };
@@ -373,16 +375,16 @@ fn check_occluded_records(
             continue;
         }
         let child = &zone.records[ns].owner;
-        let message = format!("{subject} of `{name}` is never answered: `{child}` is delegated");
+        let message = format!("{subject} for `{name}` is never served because `{child}` is delegated");
         let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
-            .with_hint("it belongs into the delegated zone; only NS, DS and glue stand here");
-        invalid.collector.report(diagnostic.with_related(zone.spans[ns].clone(), "the delegation"));
+            .with_hint("move the record to the child zone; only NS, DS and glue records belong in the parent");
+        invalid.collector.report(diagnostic.with_related(zone.spans[ns].clone(), "delegation defined here"));
     }
 }
 
-/// Refers to a record by its type in a message, such as `the MX`.
+/// Refers to a record by its type in a message, such as `MX record`.
 fn describe_record(record: &Record) -> String {
-    format!("the {}", type_mnemonic(record.rtype))
+    format!("{} record", type_mnemonic(record.rtype))
 }
 
 /// Yields the wire format of `name` and of each ancestor up to `origin`, along with whether it is `name`

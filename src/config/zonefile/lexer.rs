@@ -156,15 +156,15 @@ impl<'a> ZoneLexer<'a> {
                     self.pos += 1;
                     continue;
                 }
-                b'(' => ZoneSyntaxError::new(self.pos..self.pos + 1, "a `(` within parentheses")
-                    .with_hint("close the first pair, or write the parenthesis as `\\(`"),
+                b'(' => ZoneSyntaxError::new(self.pos..self.pos + 1, "nested parentheses are not allowed")
+                    .with_hint("close the previous `(`, or escape this one as `\\(`"),
                 b')' if open_paren.is_some() => {
                     open_paren = None;
                     self.pos += 1;
                     continue;
                 }
-                b')' => ZoneSyntaxError::new(self.pos..self.pos + 1, "a `)` without a `(` before it")
-                    .with_hint("write it as `\\)` if it belongs to the word"),
+                b')' => ZoneSyntaxError::new(self.pos..self.pos + 1, "unmatched `)`")
+                    .with_hint("for a literal parenthesis, use `\\)`"),
                 _ => match self.read_token(byte) {
                     Ok(token) => {
                         tokens.push(token);
@@ -179,8 +179,8 @@ impl<'a> ZoneLexer<'a> {
         if let Some(open_paren) = open_paren {
             self.pos = open_paren;
             self.skip_invalid_entry(true);
-            return Some(Err(ZoneSyntaxError::new(open_paren..open_paren + 1, "a `(` that nothing closes")
-                .with_hint("put a `)` behind the last word of the record")));
+            return Some(Err(ZoneSyntaxError::new(open_paren..open_paren + 1, "unclosed `(`")
+                .with_hint("add `)` at the end of the record")));
         }
         (!tokens.is_empty()).then_some(Ok(indented))
     }
@@ -243,9 +243,9 @@ impl<'a> ZoneLexer<'a> {
                 None | Some(b'\n' | b'\r') => {
                     return Err(ZoneSyntaxError::new(
                         quote_pos..quote_pos + 1,
-                        "a `\"` that nothing closes on its line",
+                        "unterminated quoted string",
                     )
-                    .with_hint("close the string, or write a quote within it as `\\\"`"));
+                    .with_hint("add a closing `\"` on the same line, or use `\\\"` for a literal quote"));
                 }
                 Some(&byte) => self.consume_byte_or_escape(byte)?,
             }
@@ -256,18 +256,20 @@ impl<'a> ZoneLexer<'a> {
     fn consume_byte_or_escape(&mut self, byte: u8) -> Result<(), ZoneSyntaxError> {
         let rest = &self.text.as_bytes()[self.pos + 1..];
         match byte {
-            0 => Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "an octet of value 0")
-                .with_hint("write it as `\\000`; or the file is no text")),
+            0 => Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "unexpected NUL byte")
+                .with_hint("check that this is a text file, or escape the byte as `\\000`")),
             b'\\' if matches!(rest.first(), None | Some(b'\r' | b'\n')) => {
-                Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "a `\\` at the end of a line")
-                    .with_hint("write it as `\\\\`; lines are joined by parentheses"))
+                Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "unexpected `\\` at the end of the line")
+                    .with_hint("use parentheses to continue a record on the next line, or `\\\\` for a \
+                         literal backslash"))
             }
             b'\\' => {
                 let Some((_, remainder)) = parse_escape(rest) else {
                     let digits = rest.iter().take(3).take_while(|digit| digit.is_ascii_digit()).count();
                     return Err(ZoneSyntaxError::new(
                         self.pos..self.pos + 1 + digits,
-                        "a `\\` must be followed by a character or by three digits up to 255",
+                        "invalid escape sequence: `\\` must be followed by a non-digit or by three digits \
+                         (000 to 255)",
                     ));
                 };
                 self.pos += 1 + rest.len() - remainder.len();

@@ -20,7 +20,7 @@ impl ZoneParser<'_> {
         let raw = token.raw_text(source_text.text);
         let typo = lint_typos::find_owner_typo(source_text.text, token);
         if !raw.is_ascii() {
-            let message = "an owner with letters beyond ASCII, taken as UTF-8 octets";
+            let message = "owner name contains non-ASCII characters, which are served as raw UTF-8 bytes";
             let error = typo.unwrap_or_else(|| {
                 ZoneSyntaxError::new(token.range(), message).with_hint(idn::ascii_form_hint(raw))
             });
@@ -33,9 +33,9 @@ impl ZoneParser<'_> {
             let raw = truncate_token(raw);
             let diagnostic = Diagnostic::warning(
                 source_text.source_span(token.range()),
-                format!("`{raw}` is `{owner}` here"),
+                format!("relative name `{raw}` expands to `{owner}`"),
             );
-            let hint = format!("write a dot at its end: `{raw}.`");
+            let hint = format!("add a trailing dot: `{raw}.`");
             self.collector.report_once(SharedCause::MissingTrailingDot, diagnostic.with_hint(hint));
         } else if rtype == rtype::PTR {
             let problem = reverse::lint_ptr_owner(raw, owner, &self.zone.origin);
@@ -58,10 +58,11 @@ impl ZoneParser<'_> {
         let origin = &context.origin.name;
         if owner != origin {
             let message =
-                format!("this record belongs to `{owner}`, not to `{origin}`: the line begins with a blank");
+                format!("this record belongs to `{owner}`, not `{origin}`, because the line starts with \
+                 whitespace");
             let diagnostic = Diagnostic::warning(source_text.source_span(first.range()), message);
             self.collector
-                .report(diagnostic.with_hint("write its owner; `@` is the name that `$ORIGIN` gives"));
+                .report(diagnostic.with_hint("add an explicit owner name, or `@` for the current `$ORIGIN`"));
         }
     }
 }

@@ -54,24 +54,24 @@ pub(super) fn lint_non_hostname_target(
     let raw = label_prefixes(&relative_part).take(if target.is_within(zone) { usize::MAX } else { 1 });
     if let Some(address) = raw.into_iter().find_map(|raw| raw.parse::<IpAddr>().ok()) {
         let rtype = if address.is_ipv4() { "A" } else { "AAAA" };
-        let message = format!("`{address}` is an address, and {type_name} leads to a name");
+        let message = format!("{type_name} record must point to a name, but `{address}` is an IP address");
         return Some(match (is_alias, record.rtype) {
-            (true, _) => (message, format!("write an {rtype} record: `{owner} {rtype} {address}`")),
-            (_, rtype::PTR) => (message, "write the name of the host".into()),
-            _ => (message, format!("write the name of a host here, and give that an {rtype} record")),
+            (true, _) => (message, format!("use an {rtype} record instead: `{owner} {rtype} {address}`")),
+            (_, rtype::PTR) => (message, "use the hostname instead".into()),
+            _ => (message, format!("use a hostname here, and add an {rtype} record for that name")),
         });
     }
     let is_url = relative_part.contains(':') && relative_part.parse::<Ipv6Addr>().is_err()
         || relative_part.contains('/') && !is_reverse_name(target);
     if is_url {
-        let message = format!("`{target}` has parts of a URL, and {type_name} leads to a name");
-        return Some((message, "write the name of the host alone: no scheme, port or path".into()));
+        let message = format!("{type_name} record must point to a name, but `{target}` looks like a URL");
+        return Some((message, "use only the hostname, without a scheme, port or path".into()));
     }
     let (relative, _) = relative_part.split_once(".@")?;
     let message = format!(
-        "the `@` in `{target}` is a letter of the name: it means the origin only where it stands alone"
+        "`@` in `{target}` is a literal character; only a standalone `@` refers to the origin"
     );
-    Some((message, format!("write `{}`", relative.escape_debug())))
+    Some((message, format!("did you mean `{}`?", relative.escape_debug())))
 }
 
 /// Returns the fully qualified name that an in-zone target was probably intended to be, if its labels suggest

@@ -10,7 +10,7 @@ use steerdns_core::dns::zone::record::rtype;
 
 /// The comment markers of shells, TOML and named.conf.
 const FOREIGN_COMMENT_MARKERS: [&str; 3] = ["#", "//", "/*"];
-const COMMENT_HINT: &str = "a comment begins with `;`";
+const COMMENT_HINT: &str = "use `;` to start a comment";
 /// Windows-1252 bytes as escaped by [`super::encoding`], and the characters that they encode.
 const WINDOWS_1252_ESCAPES: [(&str, char); 4] =
     [("\\160", '\u{a0}'), ("\\147", '“'), ("\\148", '”'), ("\\150", '–')];
@@ -29,7 +29,7 @@ pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSynta
         let (raw, is_in_error) = (token.raw_text(text), error.range.contains(&token.start()));
         let attached = (is_in_error && raw.contains('#') && !raw.contains("\\#")).then_some("#");
         if let Some(marker) = foreign_comment_marker(raw).or(attached) {
-            let message = format!("`{marker}` begins no comment in a master file");
+            let message = format!("`{marker}` does not start a comment in a zone file");
             return Some(ZoneSyntaxError::new(token.range(), message).with_hint(COMMENT_HINT));
         }
         let escaped = WINDOWS_1252_ESCAPES.iter().find(|(escape, _)| is_in_error && raw.contains(escape));
@@ -46,7 +46,7 @@ pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntax
     let raw = token.raw_text(text);
     if let Some(marker) = foreign_comment_marker(raw).filter(|_| token.is_unquoted()) {
         let message =
-            format!("`{marker}` begins no comment: this record is served under `{}`", truncate_token(raw));
+            format!("`{marker}` does not start a comment, so this record is served with the owner name `{}`", truncate_token(raw));
         return Some(ZoneSyntaxError::new(token.range(), message).with_hint(COMMENT_HINT));
     }
     find_embedded_at_sign(text, token).or_else(|| find_confusable_in_token(text, token))
@@ -59,12 +59,12 @@ fn find_embedded_at_sign(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError
         return None;
     }
     let message = format!(
-        "the `@` in `{}` is a letter of the name: it means the origin only where it stands alone",
+        "`@` in `{}` is a literal character; only a standalone `@` refers to the origin",
         truncate_token(raw)
     );
     let hint = match raw.trim_end_matches('.').strip_suffix(".@") {
-        Some(front) => format!("write `{}`", truncate_token(front)),
-        None => "write `@` alone, or the name without it".into(),
+        Some(front) => format!("did you mean `{}`?", truncate_token(front)),
+        None => "use `@` on its own, or remove it from the name".into(),
     };
     Some(ZoneSyntaxError::new(token.range(), message).with_hint(hint))
 }
@@ -115,7 +115,7 @@ fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxEr
 
 /// Builds the error for a `token` that contains the confusable `character`, with the hint for its `kind`.
 fn confusable_error(token: ZoneToken, character: char, kind: ConfusableChar) -> ZoneSyntaxError {
-    ZoneSyntaxError::new(token.range(), format!("{} stands here", kind.describe(character)))
+    ZoneSyntaxError::new(token.range(), format!("found {}", kind.describe(character)))
         .with_hint(kind.hint())
 }
 
@@ -131,7 +131,7 @@ fn find_foreign_comment(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxEr
     let mut unquoted = fields[1..].iter().filter(|token| token.is_unquoted());
     let (token, marker) =
         unquoted.find_map(|token| Some((token, foreign_comment_marker(token.raw_text(text))?)))?;
-    let message = format!("`{marker}` begins no comment: the words from here on are a part of the record");
+    let message = format!("`{marker}` does not start a comment, so the text from here on is part of the record");
     Some(ZoneSyntaxError::new(token.range(), message).with_hint(COMMENT_HINT))
 }
 
@@ -151,10 +151,10 @@ fn find_unquoted_semicolon(text: &str, fields: &[ZoneToken]) -> Option<ZoneSynta
     };
     let token = fields.iter().find(is_truncated)?;
     let message = format!(
-        "the text ends behind `{}`: outside of quotes, a `;` begins a comment",
+        "value is truncated after `{}` because an unquoted `;` starts a comment",
         truncate_token(token.raw_text(text))
     );
-    Some(ZoneSyntaxError::new(token.range(), message).with_hint("put the whole text in quotes: `\"…\"`"))
+    Some(ZoneSyntaxError::new(token.range(), message).with_hint("enclose the entire value in double quotes"))
 }
 
 /// Detects quotes that became part of the value: single quotes, or escaped quotes inside the string's own.
@@ -163,10 +163,10 @@ fn find_literal_quotes(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxErr
     let is_around =
         |quote: &&str| first.raw_text(text).starts_with(*quote) && last.raw_text(text).ends_with(*quote);
     ["'", "`", "\\\""].into_iter().find(is_around)?;
-    let message = "the quotes around this text are a part of it";
+    let message = "the quotes around this text are served as part of the value";
     Some(
         ZoneSyntaxError::new(first.range(), message)
-            .with_hint("put it in one pair of double quotes: `\"…\"`"),
+            .with_hint("enclose the value in a single pair of unescaped double quotes"),
     )
 }
 
@@ -179,15 +179,15 @@ fn find_missing_space(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxErro
         let between = &text[pair[0].range().end..pair[1].start()];
         let is_separated = !between.is_empty() && !between.contains('\n') && !front.ends_with(';');
         let (message, hint) = if is_separated && pair.iter().any(ZoneToken::is_unquoted) {
-            ("each word outside of quotes is a string of its own", "put the whole text in quotes: `\"…\"`")
+            ("each unquoted word is a separate string", "enclose the entire value in double quotes")
         } else if is_spf && !front.ends_with(' ') && SPF_TERMS.iter().any(|term| back.starts_with(term)) {
-            ("no blank stands between these strings", "end the first one with a blank, within its quotes")
+            ("missing space between SPF terms", "add a space before the closing quote of the first string")
         } else {
             return None;
         };
         let first_term = |part: &str| part.split(' ').next().map(truncate_token).unwrap_or_default();
         let joined = first_term(front.rsplit(' ').next().unwrap_or_default()) + &first_term(back);
-        let message = format!("{message}, and programs join them to `{joined}`");
+        let message = format!("{message}; clients concatenate the strings as `{joined}`");
         Some(ZoneSyntaxError::new(pair[0].start()..pair[1].range().end, message).with_hint(hint))
     })
 }

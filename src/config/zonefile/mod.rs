@@ -205,7 +205,7 @@ impl SourceText<'_> {
     /// produced it.
     fn error_diagnostic(&self, error: ZoneSyntaxError) -> Diagnostic {
         let message = match &self.generated_by {
-            Some(_) => format!("`$GENERATE` makes `{}`: {}", truncate_token(self.text), error.message),
+            Some(_) => format!("in `$GENERATE` output `{}`: {}", truncate_token(self.text), error.message),
             None => error.message,
         };
         let diagnostic = Diagnostic::error(self.source_span(error.range), message);
@@ -231,10 +231,10 @@ impl ZoneParser<'_> {
         if source.text.starts_with('\u{feff}') {
             let bom_error = ZoneSyntaxError::new(
                 0..3,
-                "the file begins with a byte order mark, which NSD, Knot and BIND refuse",
+                "file starts with a byte order mark (BOM), which NSD, Knot and BIND also reject",
             );
             self.collector
-                .report(source_text.error_diagnostic(bom_error.with_hint("save it as UTF-8 without BOM")));
+                .report(source_text.error_diagnostic(bom_error.with_hint("save the file as UTF-8 without a BOM")));
             lexer = ZoneLexer::starting_at(&source.text, 3);
         }
         while let Some(entry) = lexer.next_entry(&mut tokens) {
@@ -338,9 +338,9 @@ impl ZoneParser<'_> {
             CurrentOwner::InZone(name) | CurrentOwner::OutOfZone(name) => name.clone(),
             CurrentOwner::Invalid => return Ok(()),
             CurrentOwner::Unset => {
-                let message = "no owner: the line begins with a blank, and no record stands before it";
+                let message = "missing owner name: the line is indented, but there is no previous record";
                 return Err(
-                    ZoneSyntaxError::new(tokens[0].range(), message).with_hint("`@` is the zone itself")
+                    ZoneSyntaxError::new(tokens[0].range(), message).with_hint("start the line with a name, or with `@` for the zone apex")
                 );
             }
         };
@@ -348,8 +348,8 @@ impl ZoneParser<'_> {
             Some(explicit) => explicit,
             None => self.resolve_default_ttl(rtype, &data).ok_or_else(|| {
                 self.last_ttl_secs = Some(0); // Report this only once.
-                ZoneSyntaxError::new(type_range.clone(), "the record has no TTL, and none is known for it")
-                    .with_hint("write `$TTL 1h` at the top of the file")
+                ZoneSyntaxError::new(type_range.clone(), "record has no TTL, and no default TTL is set")
+                    .with_hint("add `$TTL 1h` at the top of the file")
             })?,
         };
         if matches!(context.owner, CurrentOwner::OutOfZone(_)) {

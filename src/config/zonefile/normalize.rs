@@ -188,9 +188,10 @@ impl ZoneNormalizer<'_> {
         let truncated = serial as u32;
         let span = SourceSpan { source: self.source.clone(), range: token.range() };
         let message = format!(
-            "the serial `{serial}` has more than 32 bits: `{truncated}` is what is left of it, there and here"
+            "serial `{serial}` does not fit in 32 bits and is truncated to `{truncated}`, as in gdnsd"
         );
-        let hint = "raise it from that number; a date with two digits fits: `2026010100`";
+        let hint = "increment future serials from the truncated value; the YYYYMMDDnn format fits, such as \
+                    `2026010100`";
         self.diagnostics.push(Diagnostic::warning(span, message).with_hint(hint));
         self.edits.push((token.range(), truncated.to_string()));
     }
@@ -217,7 +218,7 @@ mod tests {
         let (normalized, includes, _) = normalize_text(text, ZoneSyntax::PowerDns);
         assert_eq!(normalized, text.replace("dl.example.com ;", "dl.example.com. ;"));
         assert_eq!(includes, [("more".into(), "dl.example.com.".into())]);
-        assert_eq!(normalize_text(text, ZoneSyntax::Standard).0, text, "elsewhere it is relative");
+        assert_eq!(normalize_text(text, ZoneSyntax::Standard).0, text, "the origin is relative in standard syntax");
     }
 
     #[test]

@@ -39,10 +39,10 @@ impl OutOfZoneRecords {
             self.0.into_iter().for_each(|record| collector.report(record.into_diagnostic(origin, lacks_soa)));
             return;
         };
-        let message = format!("no record of this file lies within `{origin}`, the zone that its name says");
+        let message = format!("the file is named after zone `{origin}`, but all of its records are outside that zone");
         let hint = match self.0.iter().find(|record| record.rtype == rtype::SOA) {
-            Some(apex) => format!("call it `{}.zone`", zone_file_stem(&apex.owner)),
-            None => "a master file is called after its zone".into(),
+            Some(apex) => format!("rename the file to `{}.zone`", zone_file_stem(&apex.owner)),
+            None => "rename the file after the zone that it contains".into(),
         };
         collector.report(Diagnostic::error(first.span.clone(), message).with_hint(hint));
     }
@@ -55,26 +55,27 @@ impl OutOfZoneRecord {
         let OutOfZoneRecord { owner, rtype, span, is_relative_to_root } = self;
         let is_root = owner == Name::root();
         let (message, hint) = match (is_relative_to_root, owner.label_count()) {
-            (true, 0) => ("`@` is the root here, because of `$ORIGIN .`".into(), format!("write `{origin}`")),
+            (true, 0) => ("`@` refers to the DNS root because of `$ORIGIN .`".into(), format!("use `{origin}` instead")),
             (true, _) => (
-                format!("`{}` is `{owner}` here, because of `$ORIGIN .`", zone_file_stem(&owner)),
-                format!("write `$ORIGIN {origin}` above it, or delete it if it belongs to another zone"),
+                format!("`{}` expands to `{owner}` because of `$ORIGIN .`", zone_file_stem(&owner)),
+                format!("add `$ORIGIN {origin}` above the record, or remove the record if it belongs to \
+                     another zone"),
             ),
             (false, labels) => (
-                format!("`{owner}` lies outside the zone `{origin}`"),
+                format!("`{owner}` is outside zone `{origin}`"),
                 match labels {
                     _ if rtype == rtype::SOA && lacks_soa || is_root => {
-                        "write `@`, which is the zone itself".into()
+                        "use `@` for the zone apex".into()
                     }
                     // `www.` is usually `www` with an extra dot.
-                    1 => format!("write `{}`: a dot ends a whole name", zone_file_stem(&owner)),
-                    _ => "delete it: its own zone answers for it".into(),
+                    1 => format!("use `{}`; a trailing dot makes a name fully qualified", zone_file_stem(&owner)),
+                    _ => "remove the record; it belongs to another zone".into(),
                 },
             ),
         };
         match rtype == rtype::SOA && lacks_soa {
-            true => Diagnostic::error(span, format!("{message}, so the zone has no SOA")).with_hint(hint),
-            false => Diagnostic::warning(span, format!("{message}, and is left out")).with_hint(hint),
+            true => Diagnostic::error(span, format!("{message}, so the zone has no SOA record")).with_hint(hint),
+            false => Diagnostic::warning(span, format!("{message}; ignoring the record")).with_hint(hint),
         }
     }
 }

@@ -34,30 +34,30 @@ impl RawRecordHeader {
         loop {
             let Some(&token) = tokens.get(next) else {
                 let last = tokens[next - 1].range();
-                return Err(ZoneSyntaxError::new(last, "the record ends before its type")
-                    .with_hint("a record is `owner [ttl] [class] type data`"));
+                return Err(ZoneSyntaxError::new(last, "incomplete record: missing record type")
+                    .with_hint("the syntax for a record is `owner [ttl] [class] type data`"));
             };
             next += 1;
             let raw = token.raw_text(text);
             if !token.is_unquoted() {
                 let message =
-                    format!("`{}` stands where the type ought to", truncate_token(&text[token.range()]));
-                return Err(ZoneSyntaxError::new(token.range(), message).with_hint("types are not quoted"));
+                    format!("expected a record type, found `{}`", truncate_token(&text[token.range()]));
+                return Err(ZoneSyntaxError::new(token.range(), message).with_hint("record types must not be quoted"));
             }
             if raw.starts_with(|first: char| first.is_ascii_digit()) {
                 if ttl.replace(parse_ttl(text, token)?).is_some() {
-                    return Err(ZoneSyntaxError::new(token.range(), "the record has two TTLs"));
+                    return Err(ZoneSyntaxError::new(token.range(), "record has more than one TTL"));
                 }
             } else if is_class_name(raw) {
                 if !matches!(raw.to_ascii_uppercase().as_str(), "IN" | "CLASS1") {
                     return Err(ZoneSyntaxError::new(
                         token.range(),
-                        format!("a record of class `{}`", truncate_token(raw)),
+                        format!("unsupported class `{}`", truncate_token(raw)),
                     )
-                    .with_hint("steerdns serves the class IN alone"));
+                    .with_hint("only class IN is supported"));
                 }
                 if std::mem::replace(&mut has_class, true) {
-                    return Err(ZoneSyntaxError::new(token.range(), "the record has two classes"));
+                    return Err(ZoneSyntaxError::new(token.range(), "record has more than one class"));
                 }
             } else {
                 let rtype = parse_record_type(text, token)?;
@@ -76,7 +76,7 @@ impl RawRecordHeader {
 pub(super) fn parse_name(text: &str, token: ZoneToken, origin: &Name) -> Result<Name, ZoneSyntaxError> {
     let raw = token.raw_text(text);
     Name::parse(raw, Some(origin)).map_err(|error| {
-        ZoneSyntaxError::new(token.range(), format!("`{}` is no name: {error}", truncate_token(raw)))
+        ZoneSyntaxError::new(token.range(), format!("invalid name `{}`: {error}", truncate_token(raw)))
     })
 }
 
@@ -84,15 +84,15 @@ pub(super) fn parse_name(text: &str, token: ZoneToken, origin: &Name) -> Result<
 pub(super) fn parse_ttl(text: &str, token: ZoneToken) -> Result<u32, ZoneSyntaxError> {
     let raw = token.raw_text(text);
     let invalid =
-        |message: &str| ZoneSyntaxError::new(token.range(), format!("`{}` {message}", truncate_token(raw)));
+        |message: &str| ZoneSyntaxError::new(token.range(), format!("invalid TTL `{}`: {message}", truncate_token(raw)));
     match parse_seconds(raw) {
         Ok(ttl_secs) if ttl_secs <= TTL_SECS_MAX => Ok(ttl_secs),
         Ok(_) | Err(ParseTtlError::Overflow) => {
-            Err(invalid("is too long for a TTL: 2147483647 is the most (RFC 2181 §8)"))
+            Err(invalid("the maximum is 2147483647 seconds (RFC 2181 §8)"))
         }
         Err(ParseTtlError::Malformed) => {
-            Err(invalid("is no TTL")
-                .with_hint("write seconds, or numbers with units of `w d h m s`: `1h30m`"))
+            Err(invalid("expected a duration")
+                .with_hint("use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"))
         }
     }
 }
@@ -114,25 +114,31 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
     let Some(rtype) = rdata::parse_rtype(raw) else {
         let error = ZoneSyntaxError::new(
             token.range(),
-            format!("no record type is called `{}`", truncate_token(raw)),
+            format!("unknown record type `{}`", truncate_token(raw)),
         );
         if ["ALIAS", "ANAME"].iter().any(|other| raw.eq_ignore_ascii_case(other)) {
-            return Err(ZoneSyntaxError::new(token.range(), format!("`{}`: steerdns does not resolve names of other zones", truncate_token(raw)))
-                .with_hint("name it by CNAME; where that cannot stand, as at the apex, make it a service with clusters of its own"));
+            let message = format!(
+                "`{}` records are not supported because steerdns does not resolve names in other zones",
+                truncate_token(raw)
+            );
+            return Err(ZoneSyntaxError::new(token.range(), message)
+                .with_hint("use a CNAME record; where a CNAME is not allowed, such as at the apex, define a \
+                 service with its own clusters"));
         }
         return Err(match suggest_record_type(raw) {
-            Some(closest) => error.with_hint(format!("there is `{closest}`")),
-            None => error.with_hint("a type without a name here is written `TYPE123` (RFC 3597)"),
+            Some(closest) => error.with_hint(format!("did you mean `{closest}`?")),
+            None => error.with_hint("specify other record types by number, such as `TYPE123` (RFC 3597)"),
         });
     };
     if rdata::is_meta_type(rtype) {
-        let message = format!("`{}` stands in messages, never in a zone", truncate_token(raw));
+        let message = format!("record type `{}` is valid only in DNS messages, not in zone files", truncate_token(raw));
         return Err(ZoneSyntaxError::new(token.range(), message));
     }
     if SIGNING_TYPES.contains(&rtype) {
-        let message = format!("steerdns serves no `{}` from a file", truncate_token(raw));
+        let message = format!("`{}` records are not supported in zone files", truncate_token(raw));
         let error = ZoneSyntaxError::new(token.range(), message)
-            .with_hint("its answers change, so signatures over a file cannot hold: give the unsigned zone, and let steerdns sign it by `[dnssec]`");
+            .with_hint("use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; \
+             pre-signed zones cannot work because answers change at runtime");
         return Err(ZoneSyntaxError { cause: Some(SharedCause::DnssecRecord), ..error });
     }
     Ok(rtype)

@@ -41,19 +41,20 @@ pub(super) fn lint_ptr_owner(raw: &str, owner: &Name, zone: &Name) -> Option<(St
     if is_address_name {
         return None;
     }
-    let message = format!("`{owner}` is the name of no address");
+    let message = format!("`{owner}` is not a valid reverse name for an IP address");
     if let Ok(address) = raw.parse::<IpAddr>() {
         let fqdn = format!("{}.", reverse_name(Prefix::new_masked(address, u8::MAX)));
         let as_reversed = format!("{raw}.in-addr.arpa.");
         let in_zone = [&fqdn, &as_reversed].into_iter().find(|name| name.ends_with(&format!(".{zone}")));
-        return Some((message, format!("write `{}`", in_zone.unwrap_or(&fqdn))));
+        return Some((message, format!("did you mean `{}`?", in_zone.unwrap_or(&fqdn))));
     }
     // Classless zones (RFC 2317) have an extra label, and wildcards and DNS-SD (RFC 6763 §11) add their own
     // labels.
     let digits = owner.label_count() - 2;
     let is_all_hex = owner.labels().take(digits).all(|label| label.iter().all(u8::is_ascii_hexdigit));
     let hint = format!(
-        "an IPv6 address has {IPV6_NIBBLES} labels of one digit each, and this name has {}",
+        "an IPv6 reverse name needs {IPV6_NIBBLES} single-digit labels before `ip6.arpa`, but this name \
+         has {}",
         format_count(digits, "label")
     );
     (is_all_hex && owner.as_wire().ends_with(IP6_ARPA)).then_some((message, hint))

@@ -9,15 +9,16 @@ use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 const VENDOR_MARKERS: [(&str, &str, &str); 4] = [
     (
         "; AWS routing=",
-        "cli53 exported the routing of Route 53 as comments, which are not read: all clients get all of these records",
-        "`steerdns import route53` reads this file with its routing",
+        "Route 53 routing policies that cli53 exported as comments are ignored, so every client receives \
+         all of these records",
+        "run `steerdns import route53` to import this file with its routing policies",
     ),
     (" IN R53_ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),
     (" IN AZURE_ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),
     (" IN ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),
 ];
-const ALIAS_MESSAGE: &str = "an alias stands in a comment, as DNSControl exports it: no client gets it";
-const ALIAS_HINT: &str = "`steerdns import dnscontrol` reads this file with its aliases";
+const ALIAS_MESSAGE: &str = "alias record is not served because DNSControl exported it as a comment";
+const ALIAS_HINT: &str = "run `steerdns import dnscontrol` to import this file with its aliases";
 
 /// Returns notes about zone file comments in which an export tool (cli53 or DNSControl) stored routing rules
 /// or aliases, which steerdns does not serve. Reports only the first comment of each kind.

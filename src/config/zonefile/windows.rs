@@ -31,9 +31,9 @@ pub(super) fn strip_timestamp(
     TIMESTAMP_PREFIXES.iter().find(|stamp| stamp.eq_ignore_ascii_case(front))?;
     let note = ZoneSyntaxError::new(
         tokens.remove(index).range(),
-        "a time stamp of Windows, which is ignored: no record ages here",
+        "ignoring Windows DNS timestamp; record aging is not supported",
     );
-    Some(note.with_hint("delete it: BIND, NSD and Knot refuse it"))
+    Some(note.with_hint("remove the timestamp; BIND, NSD and Knot reject it"))
 }
 
 /// Returns a warning if the entry is a WINS record, which is skipped.
@@ -45,10 +45,10 @@ pub(super) fn detect_wins_record(
     let token = tokens[skip_ttl_and_class(text, tokens, header_start)?];
     let keyword = WINS_TYPES.iter().find(|keyword| keyword.eq_ignore_ascii_case(token.raw_text(text)))?;
     let message = format!(
-        "`{keyword}` makes the DNS server of Windows ask NetBIOS for names that the zone lacks; it is left out"
+        "ignoring `{keyword}` record; the NetBIOS name lookups of Windows DNS Server are not supported"
     );
     Some(
         ZoneSyntaxError::new(token.range(), message)
-            .with_hint("delete it, and write records for the hosts that only WINS knows"),
+            .with_hint("remove this record, and add records for any hosts that are registered only in WINS"),
     )
 }

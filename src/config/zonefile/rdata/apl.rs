@@ -12,8 +12,8 @@ pub(super) fn parse_apl(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Resu
         let text = fields.require_text("prefix")?;
         let item = encode_item(text).ok_or_else(|| {
             fields
-                .error_at_last_token("`%` is no address prefix")
-                .with_hint("it is written `1:192.0.2.0/24` or `!2:2001:db8::/32`")
+                .error_at_last_token("invalid address prefix `%`")
+                .with_hint("use the form `1:192.0.2.0/24` or `!2:2001:db8::/32`")
         })?;
         out.extend(item);
         fields.check_rdata_len(out)?;

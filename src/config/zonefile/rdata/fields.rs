@@ -89,7 +89,7 @@ impl<'a> RdataCursor<'a> {
         let missing = || {
             ZoneSyntaxError::new(
                 self.last_range(),
-                format!("the record ends where its {field_name} ought to stand"),
+                format!("incomplete record: missing {field_name}"),
             )
         };
         self.peek().ok_or_else(missing)
@@ -102,7 +102,7 @@ impl<'a> RdataCursor<'a> {
             .filter(|&number| number <= u64::from(max))
             .and_then(|number| u32::try_from(number).ok())
             .ok_or_else(|| {
-                self.error_at_last_token(&format!("`%` is no {field_name}: that is a number from 0 to {max}"))
+                self.error_at_last_token(&format!("invalid {field_name} `%`: expected an integer from 0 to {max}"))
             })
     }
 
@@ -110,11 +110,11 @@ impl<'a> RdataCursor<'a> {
     pub(super) fn parse_name(&mut self, field_name: &str, out: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
         let token = self.require_token(field_name)?;
         if !token.is_unquoted() {
-            return Err(self.error_at_last_token(&format!("`%` is no {field_name}: names are not quoted")));
+            return Err(self.error_at_last_token(&format!("invalid {field_name} `%`: names must not be quoted")));
         }
         let text = token.raw_text(self.text);
         name::encode_name(text.as_bytes(), Some(self.origin), out)
-            .map_err(|error| self.error_at_last_token(&format!("`%` is no {field_name}: {error}")))
+            .map_err(|error| self.error_at_last_token(&format!("invalid {field_name} `%`: {error}")))
     }
 
     /// Parses the next token as a character-string, and appends it to `out` with a length prefix.
@@ -126,10 +126,10 @@ impl<'a> RdataCursor<'a> {
         let bytes = self.require_token(field_name)?.unescaped_bytes(self.text);
         let len = u8::try_from(bytes.len()).map_err(|_| {
             self.error_at_last_token(&format!(
-                "a {field_name} has {} octets, and {STRING_BYTES_MAX} is the most",
+                "{field_name} is too long ({} bytes, maximum {STRING_BYTES_MAX})",
                 bytes.len()
             ))
-            .with_hint("split it into several strings, each in quotes of its own")
+            .with_hint("split the text into several quoted strings")
         })?;
         out.push(len);
         out.extend(bytes);
@@ -144,7 +144,7 @@ impl<'a> RdataCursor<'a> {
             for byte in token.raw_text(self.text).bytes() {
                 let Some(digit) = char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
                 else {
-                    return Err(self.error_at_last_token("`%` is not hexadecimal"));
+                    return Err(self.error_at_last_token("invalid hexadecimal data `%`"));
                 };
                 high_nibble = match high_nibble {
                     None => Some(digit),
@@ -157,7 +157,7 @@ impl<'a> RdataCursor<'a> {
             self.check_rdata_len(out)?;
         }
         if high_nibble.is_some() {
-            return Err(self.error_at_last_token("an odd number of hexadecimal digits"));
+            return Err(self.error_at_last_token("hexadecimal data has an odd number of digits"));
         }
         Ok(())
     }
@@ -173,9 +173,9 @@ impl<'a> RdataCursor<'a> {
         let mut decoder = Decoder::<Vec<u8>>::new();
         while let Some(token) = self.next_token() {
             let pushed = token.raw_text(self.text).chars().try_for_each(|letter| decoder.push(letter));
-            pushed.map_err(|_| self.error_at_last_token("`%` is not base64"))?;
+            pushed.map_err(|_| self.error_at_last_token("invalid base64 data `%`"))?;
         }
-        out.extend(decoder.finalize().map_err(|_| self.error_at_last_token("the base64 is cut short"))?);
+        out.extend(decoder.finalize().map_err(|_| self.error_at_last_token("base64 data is truncated"))?);
         self.check_rdata_len(out)
     }
 
@@ -183,7 +183,7 @@ impl<'a> RdataCursor<'a> {
     pub(super) fn check_rdata_len(&self, out: &[u8]) -> Result<(), ZoneSyntaxError> {
         if out.len() > RDATA_BYTES_MAX {
             return Err(self
-                .error_at_last_token(&format!("the record's data has more than {RDATA_BYTES_MAX} octets")));
+                .error_at_last_token(&format!("record data is too long (maximum {RDATA_BYTES_MAX} bytes)")));
         }
         Ok(())
     }
@@ -196,7 +196,7 @@ pub(super) fn read_number_or_mnemonic<T: Copy + TryFrom<u64>>(
     mnemonics: &[(&str, T)],
 ) -> Result<T, ZoneSyntaxError> {
     parse_number_or_mnemonic(fields.require_text(field_name)?, mnemonics).ok_or_else(|| {
-        fields.error_at_last_token(&format!("`%` is no {field_name}: neither a number nor a known name"))
+        fields.error_at_last_token(&format!("invalid {field_name} `%`: expected a number or a known mnemonic"))
     })
 }
 

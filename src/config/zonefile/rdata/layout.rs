@@ -120,7 +120,7 @@ impl RdataField {
             RdataField::Time => {
                 let seconds = parse_seconds(fields.require_text(field_name)?).map_err(|_| {
                     fields
-                        .error_at_last_token(&format!("`%` is no {field_name}: that is seconds, or `1h30m`"))
+                        .error_at_last_token(&format!("invalid {field_name} `%`: expected a duration, such as `3600` or `1h30m`"))
                 })?;
                 out.extend(seconds.to_be_bytes());
             }
@@ -128,7 +128,7 @@ impl RdataField {
                 let algorithm = parse_number_or_mnemonic(fields.require_text(field_name)?, &ALGORITHMS);
                 out.push(algorithm.ok_or_else(|| {
                     fields.error_at_last_token(&format!(
-                        "`%` is no {field_name} of {}",
+                        "invalid {field_name} `%` in {} record",
                         mnemonic_with_article(rtype)
                     ))
                 })?);
@@ -157,7 +157,7 @@ impl RdataField {
                 fields.parse_character_string(field_name, out)?;
                 if !out[start..].iter().all(u8::is_ascii_alphanumeric) {
                     let type_name = mnemonic_with_article(rtype);
-                    let message = format!("`%` does not fit {type_name}: caa tag contains invalid character");
+                    let message = format!("invalid tag `%` in {type_name} record: only letters and digits are allowed");
                     return Err(fields.error_at_last_token(&message));
                 }
             }
@@ -186,7 +186,7 @@ impl RdataField {
                 kind => {
                     if fields.require_text(field_name)? != "." || kind != 0 {
                         return Err(
-                            fields.error_at_last_token(&format!("`%` is no {field_name} of type {kind}"))
+                            fields.error_at_last_token(&format!("invalid {field_name} `%` for gateway type {kind}"))
                         );
                     }
                 }
@@ -253,15 +253,16 @@ fn parse_integer(
     for digit in fields.require_text(field_name)?.bytes() {
         if !digit.is_ascii_digit() {
             return Err(
-                fields.error_at_last_token(&format!("`%` is no {field_name}: a number ought to stand there"))
+                fields.error_at_last_token(&format!("invalid {field_name} `%`: expected a non-negative integer"))
             );
         }
         number = number.saturating_mul(10).saturating_add(u64::from(digit - b'0'));
     }
     if number >> (8 * width) != 0 {
         return Err(fields.error_at_last_token(&format!(
-            "`%` is too large for the {field_name} of {}",
-            mnemonic_with_article(rtype)
+            "{field_name} `%` is too large for {} record (maximum {})",
+            mnemonic_with_article(rtype),
+            (1u64 << (8 * width)) - 1
         )));
     }
     out.extend(&number.to_be_bytes()[8 - width..]);
@@ -277,12 +278,12 @@ fn parse_ip_address(
 ) -> Result<(), ZoneSyntaxError> {
     let bytes = fields.require_token(field_name)?.unescaped_bytes(fields.text);
     let address = std::str::from_utf8(&bytes).ok().and_then(|text| text.parse().ok());
-    let invalid = || fields.error_at_last_token(&format!("`%` is no IPv{version} address"));
+    let invalid = || fields.error_at_last_token(&format!("invalid IPv{version} address `%`"));
     match address {
         Some(IpAddr::V4(v4)) if version == 4 => out.extend(v4.octets()),
         Some(IpAddr::V6(v6)) if version == 6 => out.extend(v6.octets()),
-        Some(IpAddr::V4(_)) => return Err(invalid().with_hint("IPv4 addresses are A records")),
-        Some(IpAddr::V6(_)) => return Err(invalid().with_hint("IPv6 addresses are AAAA records")),
+        Some(IpAddr::V4(_)) => return Err(invalid().with_hint("use an A record for an IPv4 address")),
+        Some(IpAddr::V6(_)) => return Err(invalid().with_hint("use an AAAA record for an IPv6 address")),
         None => return Err(invalid()),
     }
     Ok(())
@@ -302,7 +303,7 @@ fn parse_nsap(
     });
     let digits = digits.ok_or_else(|| {
         fields.error_at_last_token(&format!(
-            "`%` is no {field_name}: that is `0x` and pairs of hexadecimal digits"
+            "invalid {field_name} `%`: expected `0x` followed by pairs of hexadecimal digits"
         ))
     })?;
     let byte_at =
@@ -348,7 +349,8 @@ fn parse_hex_groups(
     let is_hex = |part: &&str| part.bytes().all(|byte| byte.is_ascii_hexdigit());
     if parts.len() != count || !parts.iter().all(|part| fits(part) && is_hex(part)) {
         return Err(fields.error_at_last_token(&format!(
-            "`%` is no {field_name}: that is {count} groups of {digits} hexadecimal digits with `{separator}` between"
+            "invalid {field_name} `%`: expected {count} groups of {digits} hexadecimal digits separated by \
+             `{separator}`"
         )));
     }
     for part in parts {

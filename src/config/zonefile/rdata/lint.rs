@@ -2,7 +2,7 @@
 
 use crate::zonefile::rdata::layout::{DigestTypes, RdataField};
 use crate::zonefile::rdata::svcb;
-use crate::zonefile::rdata::types::{mnemonic_with_article, rdata_layout, type_mnemonic};
+use crate::zonefile::rdata::types::{rdata_layout, type_mnemonic};
 use steerdns_core::dns::wire::name::Name;
 
 /// Returns a warning message and a hint if the uncompressed RDATA of a record in `zone` looks wrong.
@@ -18,8 +18,9 @@ pub(crate) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(Strin
                 lint_digest_length(rtype, rdata[offset - 1], bytes.len(), digest_types)
             }
             RdataField::ServiceBinding if svcb::lacks_protocol(bytes) => Some((
-                format!("`no-default-alpn` without `alpn` leaves this {} no protocol", type_mnemonic(rtype)),
-                "name one, as in `alpn=h2`: clients pass over the record (RFC 9460 §7.1.1)".into(),
+                format!("{} record has `no-default-alpn` but no `alpn`, so it offers no protocols", type_mnemonic(rtype)),
+                "add a protocol, such as `alpn=h2`, or clients will ignore the record \
+                 (RFC 9460 §7.1.1)".into(),
             )),
             _ => None,
         };
@@ -64,10 +65,10 @@ fn lint_digest_length(
         .iter()
         .find(|(known, _, expected_len)| *known == digest_type && *expected_len != actual_len)?;
     let message = format!(
-        "the digest of this {} has {actual_len} octets, and {name} has {expected_len}",
+        "wrong digest length in {} record: expected {expected_len} bytes for {name}, found {actual_len}",
         type_mnemonic(rtype)
     );
-    Some((message, "copy it again: nothing can be verified by a part".into()))
+    Some((message, "copy the complete digest again; verification fails if the length is wrong".into()))
 }
 
 /// Returns a message and hint if a mailbox is written as an email address. In a domain name, the first dot
@@ -85,6 +86,6 @@ fn lint_mailbox(rtype: u16, wire: &[u8], zone: &Name) -> Option<(String, String)
     // The zone name was appended to `admin@example.com` if it had no trailing dot.
     let zone = zone.to_string();
     let intended = intended.strip_suffix(&zone).filter(|front| front.ends_with(&zone)).unwrap_or(&intended);
-    let message = format!("the mailbox of {} is written with an `@`", mnemonic_with_article(rtype));
-    Some((message, format!("write `{intended}`: its first dot stands for the `@` (RFC 1035 §3.3.13)")))
+    let message = format!("mailbox in {} record contains `@`", type_mnemonic(rtype));
+    Some((message, format!("use `{intended}`; the first dot replaces the `@` (RFC 1035 §3.3.13)")))
 }

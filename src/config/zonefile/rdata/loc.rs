@@ -20,7 +20,7 @@ pub(super) fn parse_loc(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Resu
     let longitude = parse_angle(fields, "longitude", 180, ["E", "W"])?;
     let altitude_cm = parse_meters_as_cm(fields, "altitude")?;
     let altitude = u32::try_from(altitude_cm + ALTITUDE_ZERO_CM)
-        .map_err(|_| fields.error_at_last_token("`%` is no altitude: that is -100000m to 42849672.95m"))?;
+        .map_err(|_| fields.error_at_last_token("invalid altitude `%`: expected -100000m to 42849672.95m"))?;
     let mut sizes = [0x12, 0x16, 0x13]; // 1 m, 10 km and 10 m: the defaults of RFC 1876 §3
     for (size, field_name) in sizes.iter_mut().zip(["size", "horizontal precision", "vertical precision"]) {
         if fields.peek().is_none() {
@@ -28,7 +28,7 @@ pub(super) fn parse_loc(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Resu
         }
         let cm = parse_meters_as_cm(fields, field_name)?;
         *size = encode_size(cm).ok_or_else(|| {
-            fields.error_at_last_token(&format!("`%` is no {field_name}: that is 0m to 90000000m"))
+            fields.error_at_last_token(&format!("invalid {field_name} `%`: expected 0m to 90000000m"))
         })?;
     }
     out.extend([0, sizes[0], sizes[1], sizes[2]]);
@@ -57,13 +57,13 @@ fn parse_angle(
     hemispheres: [&str; 2],
 ) -> Result<u32, ZoneSyntaxError> {
     let [positive, negative] = hemispheres;
-    let mut ms = fields.parse_number(&format!("{field_name} in degrees"), degrees_max)? * 3_600_000;
+    let mut ms = fields.parse_number(&format!("{field_name} degrees"), degrees_max)? * 3_600_000;
     for step in 0..3 {
-        let token = fields.require_text(&format!("`{positive}` or `{negative}` behind the {field_name}"))?;
+        let token = fields.require_text(&format!("`{positive}` or `{negative}` after the {field_name}"))?;
         if token.eq_ignore_ascii_case(positive) || token.eq_ignore_ascii_case(negative) {
             if ms > degrees_max * 3_600_000 {
                 return Err(
-                    fields.error_at_last_token(&format!("a {field_name} of more than {degrees_max} degrees"))
+                    fields.error_at_last_token(&format!("{field_name} exceeds {degrees_max} degrees"))
                 );
             }
             return Ok(if token.eq_ignore_ascii_case(positive) {
@@ -78,15 +78,15 @@ fn parse_angle(
             _ => None,
         };
         let expected = match step {
-            0 => format!("`%` is neither minutes below 60 nor `{positive}` or `{negative}`"),
-            1 => format!("`%` is neither seconds below 60 nor `{positive}` or `{negative}`"),
-            _ => format!("`%` stands where `{positive}` or `{negative}` is due"),
+            0 => format!("expected minutes (0 to 59), `{positive}` or `{negative}`, found `%`"),
+            1 => format!("expected seconds (0 to 59.999), `{positive}` or `{negative}`, found `%`"),
+            _ => format!("expected `{positive}` or `{negative}`, found `%`"),
         };
         ms += part
             .and_then(|part| u32::try_from(part).ok())
             .ok_or_else(|| fields.error_at_last_token(&expected))?;
     }
-    Err(fields.error_at_last_token(&format!("`%` stands where `{positive}` or `{negative}` is due")))
+    Err(fields.error_at_last_token(&format!("expected `{positive}` or `{negative}`, found `%`")))
 }
 
 /// Parses meters with up to two decimal places and an optional `m` suffix. Returns centimeters.
@@ -98,7 +98,7 @@ fn parse_meters_as_cm(fields: &mut RdataCursor<'_>, field_name: &str) -> Result<
         None => (1, number),
     };
     parse_fixed_point(digits, 2).map(|cm| sign * cm).ok_or_else(|| {
-        fields.error_at_last_token(&format!("`%` is no {field_name}: that is metres, such as `12.50m`"))
+        fields.error_at_last_token(&format!("invalid {field_name} `%`: expected meters, such as `12.50m`"))
     })
 }
 

@@ -61,9 +61,9 @@ pub(crate) fn parse_rdata(
     let Some(layout) = rdata_layout(rtype) else {
         return Err(ZoneSyntaxError::new(
             fields.last_range(),
-            format!("the text form of {} is not known here", mnemonic_with_article(rtype)),
+            format!("cannot parse {} records in text format", type_mnemonic(rtype)),
         )
-        .with_hint("write its data as `\\# length hexadecimal` (RFC 3597)"));
+        .with_hint("use the generic format `\\# length hex-data` (RFC 3597)"));
     };
     let mut out = Vec::new();
     let result = layout
@@ -73,7 +73,7 @@ pub(crate) fn parse_rdata(
     if fields.next_token().is_some() {
         return Err(with_syntax_hint(
             rtype,
-            fields.error_at_last_token(&format!("`%` is more than {} holds", mnemonic_with_article(rtype))),
+            fields.error_at_last_token(&format!("unexpected `%` at the end of {} record", mnemonic_with_article(rtype))),
         ));
     }
     Ok(out.into())
@@ -90,17 +90,17 @@ fn parse_generic_rdata(rtype: u16, fields: &mut RdataCursor<'_>) -> Result<Box<[
     if out.len() != len as usize {
         return Err(ZoneSyntaxError::new(
             length_range,
-            format!("the length says {len}, and {} octets follow", out.len()),
+            format!("data length mismatch: declared {len}, found {}", out.len()),
         ));
     }
     if !matches_layout(rtype, &out) {
         let range = marker.unwrap_or(length_range);
         let error = ZoneSyntaxError::new(
             range,
-            format!("these octets are no data of {}", mnemonic_with_article(rtype)),
+            format!("hexadecimal data is not valid for {} record", mnemonic_with_article(rtype)),
         );
         return Err(match types::rdata_syntax(rtype) {
-            Some(syntax) => error.with_hint(format!("write it in its own form: `{syntax}`")),
+            Some(syntax) => error.with_hint(format!("use the record type's standard syntax: `{syntax}`")),
             None => error,
         });
     }
@@ -124,7 +124,7 @@ fn matches_layout(rtype: u16, wire: &[u8]) -> bool {
 fn with_syntax_hint(rtype: u16, error: ZoneSyntaxError) -> ZoneSyntaxError {
     match (&error.hint, types::rdata_syntax(rtype)) {
         (None, Some(syntax)) => {
-            error.with_hint(format!("{} is written `{syntax}`", mnemonic_with_article(rtype)))
+            error.with_hint(format!("the syntax for {} record is `{syntax}`", mnemonic_with_article(rtype)))
         }
         _ => error,
     }

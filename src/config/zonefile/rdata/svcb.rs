@@ -56,12 +56,12 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
         let param_error = |message: &str| {
             ZoneSyntaxError::new(
                 range.clone(),
-                format!("`{}` {message}", truncate_token(&fields.text[range.clone()])),
+                format!("{message} in parameter `{}`", truncate_token(&fields.text[range.clone()])),
             )
         };
         let Some(key) = parse_param_key(name).filter(|_| token.is_unquoted()) else {
-            return Err(param_error("begins with no SvcParamKey").with_hint(
-                "the keys are `mandatory`, `alpn`, `no-default-alpn`, `port`, `ipv4hint`, `ech`, `ipv6hint`, \
+            return Err(param_error("invalid key").with_hint(
+                "valid keys: `mandatory`, `alpn`, `no-default-alpn`, `port`, `ipv4hint`, `ech`, `ipv6hint`, \
                  `dohpath`, `ohttp`, and `key0` to `key65535`",
             ));
         };
@@ -75,10 +75,10 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
             encode_param_value(key, &bytes)
         };
         let value = value
-            .ok_or_else(|| param_error("has no value of its key's form").with_hint(value_syntax_hint(key)))?;
+            .ok_or_else(|| param_error("invalid value").with_hint(value_syntax_hint(key)))?;
         if params.insert(key, value).is_some() {
             return Err(
-                param_error("gives a key for the second time").with_hint("a key stands once (RFC 9460 §2.1)")
+                param_error("duplicate key").with_hint("each key can appear only once (RFC 9460 §2.1)")
             );
         }
     }
@@ -87,15 +87,15 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
         let key = u16::from_be_bytes([pair[0], pair[1]]);
         if !params.contains_key(&key) {
             let message =
-                format!("`mandatory` lists `{}`, which the record lacks", self::format_param_key(key));
+                format!("`mandatory` lists `{}`, which is missing from the record", self::format_param_key(key));
             return Err(ZoneSyntaxError::new(mandatory_range, message)
-                .with_hint("add that key, or take it out of the list (RFC 9460 §8)"));
+                .with_hint("add the key, or remove it from `mandatory` (RFC 9460 §8)"));
         }
     }
     for (key, value) in params {
         out.extend(key.to_be_bytes());
         let len = u16::try_from(value.len())
-            .map_err(|_| fields.error_at_last_token("a SvcParamValue of more than 65535 octets"))?;
+            .map_err(|_| fields.error_at_last_token("parameter value is too long (maximum 65535 bytes)"))?;
         out.extend(len.to_be_bytes());
         out.extend(value);
     }
@@ -154,15 +154,15 @@ fn format_param_key(key: u16) -> String {
 /// Returns a hint that describes the value syntax of a SvcParamKey.
 fn value_syntax_hint(key: u16) -> &'static str {
     match key {
-        MANDATORY => "`mandatory` takes other keys of the record, each once, with commas between",
-        ALPN => "`alpn` takes protocols of 1 to 255 octets, with commas between",
-        NO_DEFAULT_ALPN | OHTTP => "this key takes no value",
-        PORT => "`port` takes a number from 0 to 65535",
-        IPV4HINT => "`ipv4hint` takes IPv4 addresses, with commas between",
-        ECH => "`ech` takes base64",
-        IPV6HINT => "`ipv6hint` takes IPv6 addresses, with commas between",
-        DOHPATH => "`dohpath` takes a URI template with `{?dns}` in it (RFC 9461 §5)",
-        _ => "a value of at most 65535 octets",
+        MANDATORY => "`mandatory` must be a comma-separated list of other keys in the record, without duplicates",
+        ALPN => "`alpn` must be a comma-separated list of protocol IDs, each 1 to 255 bytes long",
+        NO_DEFAULT_ALPN | OHTTP => "this key must not have a value",
+        PORT => "`port` must be an integer from 0 to 65535",
+        IPV4HINT => "`ipv4hint` must be a comma-separated list of IPv4 addresses",
+        ECH => "`ech` must be base64-encoded",
+        IPV6HINT => "`ipv6hint` must be a comma-separated list of IPv6 addresses",
+        DOHPATH => "`dohpath` must be a URI template that contains `{?dns}` (RFC 9461 §5)",
+        _ => "the value must be at most 65535 bytes long",
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) fn parse_type_bitmap(
     while fields.peek().is_some() {
         let type_name = fields.require_text("type")?;
         let [window, bit] = parse_rtype(type_name)
-            .ok_or_else(|| fields.error_at_last_token("no record type is called `%`"))?
+            .ok_or_else(|| fields.error_at_last_token("unknown record type `%`"))?
             .to_be_bytes();
         let bits = windows.entry(window).or_default();
         let byte_index = usize::from(bit / 8);
@@ -26,7 +26,7 @@ pub(super) fn parse_type_bitmap(
     }
     for (window, bits) in windows {
         out.push(window);
-        out.push(u8::try_from(bits.len()).expect("at most 32 octets hold 256 bits"));
+        out.push(u8::try_from(bits.len()).expect("a window has at most 32 bytes"));
         out.extend(bits);
     }
     Ok(())

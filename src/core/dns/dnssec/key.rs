@@ -90,15 +90,15 @@ impl PublicKey {
     /// # Errors
     /// Returns why steerdns cannot use the key, as a sentence without a subject.
     pub(crate) fn from_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
-        let [high, low, 3, number, bytes @ ..] = rdata else { return Err("is no DNSKEY record".into()) };
+        let [high, low, 3, number, bytes @ ..] = rdata else { return Err("has an invalid DNSKEY record".into()) };
         let flags = u16::from_be_bytes([*high, *low]);
         let Some(algorithm) = DnssecAlgorithm::from_number(*number) else {
             return Err(format!(
-                "has algorithm {number}; steerdns signs with 13 (ECDSA P-256) and 15 (Ed25519)"
+                "uses unsupported algorithm {number}; only 13 (ECDSA P-256) and 15 (Ed25519) are supported"
             ));
         };
         if bytes.len() != algorithm.public_key_len() || ![ZSK, KSK].contains(&flags) {
-            return Err("is no DNSKEY of a zone".into());
+            return Err("has a DNSKEY record with the wrong key length, or with flags other than 256 or 257".into());
         }
         Ok(PublicKey { flags, algorithm, bytes: bytes.into() })
     }
@@ -161,7 +161,7 @@ impl PrivateKey {
 
 impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a secret")
+        f.write_str("<redacted>")
     }
 }
 
@@ -186,7 +186,7 @@ pub struct RngError;
 
 impl fmt::Display for RngError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the system gives no random numbers")
+        f.write_str("the system's random number generator failed")
     }
 }
 

@@ -144,14 +144,14 @@ pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
         return Err("has no DNSKEY record".into());
     };
     let owner = Name::parse(owner, Some(&Name::root()))
-        .map_err(|error| format!("has an owner that is no name: {error}"))?;
+        .map_err(|error| format!("has an invalid owner name ({error})"))?;
     let [flags, protocol, algorithm, key @ ..] = &tokens[type_index + 1..] else {
-        return Err("has a DNSKEY record that is cut off".into());
+        return Err("has a truncated DNSKEY record".into());
     };
     let parse_number = |token: &str| {
-        token.parse::<u16>().map_err(|_| format!("has `{}` for a number", token.escape_default()))
+        token.parse::<u16>().map_err(|_| format!("has an invalid number `{}` in its DNSKEY record", token.escape_default()))
     };
-    let bytes = BASE64_STANDARD.decode(key.concat()).map_err(|_| "has a key that is not in Base64")?;
+    let bytes = BASE64_STANDARD.decode(key.concat()).map_err(|_| "has a public key that is not valid base64")?;
     let algorithm = match DnssecAlgorithm::ALL
         .into_iter()
         .find(|(_, candidate)| candidate.mnemonic().eq_ignore_ascii_case(algorithm))
@@ -176,12 +176,12 @@ pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKe
         let (name, value) = (name.trim(), value.trim());
         if name.eq_ignore_ascii_case("PrivateKey") {
             let bytes =
-                BASE64_STANDARD.decode(value).map_err(|_| "has a private key that is not in Base64")?;
+                BASE64_STANDARD.decode(value).map_err(|_| "has a private key that is not valid base64")?;
             let missing = PRIVATE_KEY_LEN.checked_sub(bytes.len());
             // BIND writes an ECDSA key as an integer without leading zeros, so one key in 256 is shorter.
             let missing =
                 missing.filter(|count| *count == 0 || public.algorithm == DnssecAlgorithm::EcdsaP256);
-            let missing = missing.ok_or("has a private key of another length than its algorithm's")?;
+            let missing = missing.ok_or("has a private key of the wrong length for its algorithm")?;
             let mut padded = [0; PRIVATE_KEY_LEN];
             padded[missing..].copy_from_slice(&bytes);
             secret = Some(padded);
@@ -193,15 +193,15 @@ pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKe
             let time =
                 DateTime::strptime("%Y%m%d%H%M%S", token).and_then(|time| time.to_zoned(TimeZone::UTC));
             let time = time.map_err(|_| {
-                format!("has `{}` for `{name}`, not a time such as 20261231235959", token.escape_default())
+                format!("has an invalid `{name}` timestamp `{}` (expected a value such as 20261231235959)", token.escape_default())
             })?;
             *field = Some(time.timestamp().as_second().max(0).cast_unsigned());
         }
     }
-    let secret = secret.ok_or("has no `PrivateKey`")?;
+    let secret = secret.ok_or("has no `PrivateKey` field")?;
     DnssecKey::from_parts(public, secret)
         .map(|key| (key, times))
-        .ok_or_else(|| "does not fit the public key beside it".into())
+        .ok_or_else(|| "does not match the public key in its `.key` file".into())
 }
 
 #[cfg(test)]
@@ -230,7 +230,7 @@ mod tests {
             assert_eq!((parsed_key.private_key(), parsed_times), (key.private_key(), times));
             let other = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
             let error = parse_private_key_file(&private, other.public_key().clone()).unwrap_err();
-            assert_eq!(error, "does not fit the public key beside it");
+            assert_eq!(error, "does not match the public key in its `.key` file");
         }
     }
 
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!([read(&text(1)), read(&text(0))], [Ok(true), Ok(true)]);
         let other = DnssecKey::generate(DnssecAlgorithm::Ed25519, KSK, &[]).unwrap();
         let error = parse_private_key_file(&text(1), other.public_key().clone()).unwrap_err();
-        assert_eq!(error, "has a private key of another length than its algorithm's");
+        assert_eq!(error, "has a private key of the wrong length for its algorithm");
     }
 
     #[test]
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!((owner.to_string(), key.key_tag()), ("example.com.".into(), 3613));
         assert_eq!(file_stem(&owner, &key), "Kexample.com.+015+03613");
         let rsa = text.replace(" 15 ", " 8 ");
-        assert!(parse_public_key_file(&rsa).unwrap_err().starts_with("has algorithm 8;"));
+        assert!(parse_public_key_file(&rsa).unwrap_err().starts_with("uses unsupported algorithm 8;"));
     }
 
     #[test]

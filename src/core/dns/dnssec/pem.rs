@@ -24,13 +24,13 @@ pub fn is_pem(text: &str) -> bool {
 /// Returns what is wrong with the file, as a sentence without a subject. The message never contains key
 /// material.
 pub fn parse_private_key(text: &str) -> Result<Option<[u8; PRIVATE_KEY_LEN]>, &'static str> {
-    const DAMAGED: &str = "is a damaged PEM file";
+    const DAMAGED: &str = "is a malformed PEM file";
     let mut blocks = text.split(PEM_BEGIN_MARKER).skip(1).filter_map(|block| block.split_once("-----"));
     let (label, body) = blocks
         .find(|(label, _)| label.ends_with("PRIVATE KEY"))
         .ok_or("is a PEM file without a private key")?;
     if label.starts_with("ENCRYPTED") || body.contains("ENCRYPTED") {
-        return Err("is an encrypted PEM file: `openssl pkey` decrypts it");
+        return Err("is an encrypted PEM file; decrypt it with `openssl pkey`");
     }
     let body: String = body.split("-----END").next().unwrap_or_default().split_whitespace().collect();
     let bytes = BASE64_STANDARD.decode(body).map_err(|_| DAMAGED)?;

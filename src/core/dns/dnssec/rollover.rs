@@ -27,7 +27,7 @@ const FILE_RETENTION_SECS: u64 = 90 * 86_400;
 /// longer than caches keep its signatures.
 const IMPORTED_ZSK_RETIRE_SECS: u64 = 2 * 86_400;
 
-const ROLLOVER_IN_PROGRESS: &str = "a rollover is under way: `steerdns key list` shows how far it is";
+const ROLLOVER_IN_PROGRESS: &str = "a key rollover is already in progress; run `steerdns key list` to see its status";
 
 /// The DS records that the parent zone publishes for a zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,12 +135,12 @@ pub fn start_rollover(
             (old.inactive, old.delete) = (times.activate, times.activate.map(|active| active + wait_secs));
         }
         if old_keys.is_empty() && stable_keys_for_role(zone_keys, true, now)?.is_empty() {
-            return Err("it has no keys".into());
+            return Err("the zone has no keys".into());
         }
         return Ok(times);
     }
     if old_keys.is_empty() {
-        return Err("it has no key of this role".into());
+        return Err("the zone has no key-signing key".into());
     }
     // RFC 6781 §4.1.4: a DS record for a new algorithm may appear only after everything is also signed with
     // that algorithm.
@@ -178,7 +178,8 @@ pub fn retire_zsks(zone_keys: &mut [ZoneKey], ttl_secs: u32, now: u64) -> Result
     let zsks = stable_keys_for_role(zone_keys, false, now)?;
     if zsks.is_empty() {
         return Err(
-            "one key signs everything; write `keys = \"two\"` into its `[dnssec]` for another one".into()
+            "the zone has no separate zone-signing key; to use one, set `keys = \"two\"` in its \
+             `[dnssec]` table".into()
         );
     }
     for ZoneKey { times, .. } in zsks {
@@ -312,23 +313,23 @@ pub fn describe_key_state(
 ) -> &'static str {
     let is_trusted = parent.is_some_and(|parent| parent.has_ds_on_all_servers(origin, key));
     match (times.is_published(now), times.is_active(now)) {
-        _ if times.publish == Some(AWAITING_DS) => "waits for the parent's DS",
-        _ if is_deleted(times, now) => "gone",
-        (true, true) if is_withdrawing_ds && is_trusted => "signs, until the parent has removed its DS",
+        _ if times.publish == Some(AWAITING_DS) => "waiting for the parent to publish the DS record",
+        _ if is_deleted(times, now) => "removed",
+        (true, true) if is_withdrawing_ds && is_trusted => "active until the parent removes the DS record",
         (true, true) if is_withdrawing_ds && key.is_ksk() && parent.is_some() => {
-            "signs; the parent has no DS for it any more"
+            "active; DS record removed from the parent"
         }
-        (true, true) if times.inactive.is_some() => "signs, and will be replaced",
+        (true, true) if times.inactive.is_some() => "active; scheduled for replacement",
         (true, true) if is_trusted && times.sync_delete.is_some_and(|end| end <= now) => {
-            "signs, until the parent has the DS of the new key in its place"
+            "active until the parent switches to the new key's DS record"
         }
-        (true, true) if !key.is_ksk() || is_trusted => "signs",
-        (true, true) if parent.is_none() => "signs; the parent does not answer",
-        (true, true) if !times.is_cds_published(now) => "signs; give the parent no DS for it yet",
-        (true, true) => "signs; the parent has no DS for it",
-        (true, false) if times.activate.is_some_and(|activate| now < activate) => "will sign",
-        (true, false) => "signed, and will go",
-        (false, _) => "will be published",
+        (true, true) if !key.is_ksk() || is_trusted => "active",
+        (true, true) if parent.is_none() => "active; no response from the parent",
+        (true, true) if !times.is_cds_published(now) => "active; do not submit the DS record to the parent yet",
+        (true, true) => "active; no DS record at the parent",
+        (true, false) if times.activate.is_some_and(|activate| now < activate) => "published; not yet active",
+        (true, false) => "retired; awaiting removal",
+        (false, _) => "not yet published",
     }
 }
 
@@ -547,7 +548,7 @@ mod tests {
             super::adopt_imported_keys(keys_to_adopt, &origin, None, now)
         };
         adopt(&mut keys, 20);
-        assert_eq!(keys[1].times.inactive, Some(20), "it has ended already");
+        assert_eq!(keys[1].times.inactive, Some(20), "a key that is already inactive keeps its end time");
         adopt(&mut keys, 12);
         let ends: Vec<_> = keys.iter().map(|entry| (entry.times.inactive, entry.times.delete)).collect();
         assert_eq!(ends, [(Some(10), Some(10)), (None, None), (None, None), (None, None)]);

@@ -181,14 +181,14 @@ mod tests {
             query.parse_response(&bytes).err()
         };
         for (offset, byte, case) in [
-            (1, 3, "another id"),
-            (13, b'q', "another name"),
-            (31, 28, "another type"),
-            (2, 0, "no response"),
+            (1, 3, "different ID"),
+            (13, b'q', "different name"),
+            (31, 28, "different type"),
+            (2, 0, "not a response"),
         ] {
             assert_eq!(altered(offset, byte), Some(ResponseParseError::Unrelated), "{case}");
         }
-        assert_eq!(altered(13, b'P'), None, "the case of letters does not count");
+        assert_eq!(altered(13, b'P'), None, "names are case-insensitive");
     }
 
     #[test]

@@ -147,7 +147,7 @@ fn has_valid_hash(
     peer: IpAddr,
 ) -> bool {
     // Compare as one 64-bit word, so that timing does not reveal how many bytes of a guess are correct.
-    let presented = u64::from_ne_bytes(server[8..].try_into().expect("eight of sixteen"));
+    let presented = u64::from_ne_bytes(server[8..].try_into().expect("the hash is the last 8 of 16 bytes"));
     server[0] == VERSION && u64::from_ne_bytes(compute_hash(secret, client, server, peer)) == presented
 }
 
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(
             status("198.51.100.100", "2464c4abcf10c957010000005cf79f11"),
             CookieStatus::Invalid,
-            "another's"
+            "a server cookie in another server's format"
         );
     }
 

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 pub fn stable_digest<'p>(parts: impl IntoIterator<Item = &'p [u8]>) -> u64 {
     let mut hash = Sha256::new();
     parts.into_iter().for_each(|part| hash.update(part));
-    u64::from_be_bytes(*hash.finalize().first_chunk().expect("32 octets"))
+    u64::from_be_bytes(*hash.finalize().first_chunk().expect("the hash has 32 bytes"))
 }
 
 /// A secret that clients must present. Only its SHA-256 is stored, and comparisons leak nothing through

@@ -116,14 +116,14 @@ impl EdnsError {
     pub(crate) fn extended_error(self) -> &'static ExtendedError {
         match self {
             EdnsError::TruncatedOption => {
-                &ExtendedError { code: EDE_OTHER, text: "an EDNS option reaches beyond its record" }
+                &ExtendedError { code: EDE_OTHER, text: "truncated EDNS option" }
             }
             EdnsError::InvalidSubnet => &ExtendedError {
                 code: EDE_OTHER,
-                text: "the client subnet is not as RFC 7871 section 6 has it",
+                text: "invalid client subnet option (RFC 7871 section 6)",
             },
             EdnsError::InvalidCookie => {
-                &ExtendedError { code: EDE_OTHER, text: "the cookie is not as RFC 7873 section 4 has it" }
+                &ExtendedError { code: EDE_OTHER, text: "invalid cookie length (RFC 7873 section 4)" }
             }
         }
     }
@@ -460,10 +460,10 @@ mod tests {
             ("SOURCE over 32", &[0, 1, 33, 0, 1, 2, 3, 4, 5]),
             ("SOURCE over 128", &[0, 2, 129, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]),
             ("SCOPE in a query", &[0, 1, 24, 24, 192, 0, 2]),
-            ("too few octets", &[0, 1, 24, 0, 192, 0]),
-            ("too many octets", &[0, 1, 24, 0, 192, 0, 2, 0]),
+            ("too few bytes", &[0, 1, 24, 0, 192, 0]),
+            ("too many bytes", &[0, 1, 24, 0, 192, 0, 2, 0]),
             ("bits beyond SOURCE", &[0, 1, 23, 0, 192, 0, 3]),
-            ("cut off", &[0, 1, 24]),
+            ("truncated", &[0, 1, 24]),
         ];
         for (case, bytes) in bad {
             assert_eq!(parse_subnet_option(bytes).unwrap_err(), EdnsError::InvalidSubnet, "{case}");
@@ -515,11 +515,11 @@ mod tests {
         assert_eq!(out[len..end], [&cookie[..], rest].concat());
         assert_eq!(usize::from(out[10]), end - EMPTY_OPT_LEN);
         let len_without_error = len + options.len();
-        assert_eq!(options.append_to_opt(&mut out[..end - 1], len), len_without_error + 6, "the code alone");
+        assert_eq!(options.append_to_opt(&mut out[..end - 1], len), len_without_error + 6, "only the code fits");
         assert_eq!(
             options.append_to_opt(&mut out[..len_without_error + 5], len),
             len_without_error,
-            "none of it"
+            "the extended error is omitted"
         );
     }
 
@@ -545,7 +545,7 @@ mod tests {
             assert_eq!(
                 parse_options(&option).is_ok(),
                 len == 8 || (16..=40).contains(&len),
-                "a cookie of {len}"
+                "cookie length {len}"
             );
             let twice = [&option[..], &option].concat();
             assert_eq!(

@@ -33,12 +33,12 @@ pub enum NameError {
 impl fmt::Display for NameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            NameError::Empty => "a name is empty",
-            NameError::EmptyLabel => "a name has an empty label",
-            NameError::LabelTooLong => "a label is longer than 63 octets",
-            NameError::TooLong => "a name is longer than 255 octets",
-            NameError::BadEscape => "a `\\` must be followed by a character or by three digits up to 255",
-            NameError::Relative => "a relative name, and no origin is known",
+            NameError::Empty => "the name is empty",
+            NameError::EmptyLabel => "the name contains an empty label",
+            NameError::LabelTooLong => "a label is longer than 63 bytes",
+            NameError::TooLong => "the name is longer than 255 bytes",
+            NameError::BadEscape => "`\\` must be followed by a non-digit or by three digits (000 to 255)",
+            NameError::Relative => "the name is relative, but no origin is set",
         })
     }
 }

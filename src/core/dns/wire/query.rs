@@ -110,7 +110,7 @@ pub fn parse_query_into(
         return Err(reject_other_opcode(buf, prefix, len, name, query));
     }
     let formerr = QueryRejection::Respond { rcode: rcode::FORMERR, question_end: HEADER_LEN, error: None };
-    let [_, _, _, _, counts @ ..] = prefix.first_chunk::<HEADER_LEN>().expect("shorter than the front");
+    let [_, _, _, _, counts @ ..] = prefix.first_chunk::<HEADER_LEN>().expect("the prefix is longer than a header");
     let counts = u64::from_be_bytes(*counts);
     if counts >> 48 != 1 {
         return Err(reject_bad_question_count(buf, len, query));
@@ -268,7 +268,7 @@ fn reject_other_opcode(
 
 /// The extended error for unsupported opcodes.
 pub(crate) static UNSUPPORTED_OPCODE_ERROR: ExtendedError =
-    ExtendedError { code: edns::EDE_NOT_SUPPORTED, text: "no opcode but QUERY is served here" };
+    ExtendedError { code: edns::EDE_NOT_SUPPORTED, text: "unsupported opcode" };
 
 /// Returns the end of the name at `offset`, and whether it is the root. Does not follow pointers.
 fn skip_name(buf: &[u8], len: usize, mut offset: usize) -> Option<(usize, bool)> {
@@ -322,9 +322,9 @@ mod tests {
         let formerr =
             |reject: QueryRejection| matches!(reject, QueryRejection::Respond { rcode: rcode::FORMERR, .. });
         for cut in HEADER_LEN..len {
-            assert!(formerr(parse_query(&buf, cut, &mut name).unwrap_err()), "cut at {cut}");
+            assert!(formerr(parse_query(&buf, cut, &mut name).unwrap_err()), "truncated at {cut}");
         }
-        assert!(formerr(parse_query(&buf, len + 1, &mut name).unwrap_err()), "an octet too many");
+        assert!(formerr(parse_query(&buf, len + 1, &mut name).unwrap_err()), "one trailing byte");
         for questions in [0, 2] {
             buf[5] = questions;
             assert!(formerr(parse_query(&buf, len, &mut name).unwrap_err()));

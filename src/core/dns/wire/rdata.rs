@@ -73,7 +73,7 @@ mod tests {
     fn decompresses_srv_target_as_sent_by_dnspython() {
         let message = b"\x07Example\0\0\x01\0\x02\0\x03\x01a\xc0\0";
         assert_eq!(*decompress_rdata(message, 33, 9..19).unwrap(), *b"\0\x01\0\x02\0\x03\x01a\x07Example\0");
-        assert_eq!(decompress_rdata(message, 33, 9..18), None, "a name ends within its RDATA");
+        assert_eq!(decompress_rdata(message, 33, 9..18), None, "a name must end within its RDATA");
     }
 
     #[test]

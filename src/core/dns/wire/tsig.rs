@@ -91,7 +91,7 @@ enum HmacState {
 impl TsigKey {
     /// Creates a key from a secret of any length.
     pub fn new(name: Name, algorithm: TsigAlgorithm, secret: &[u8]) -> TsigKey {
-        const ANY_KEY_LEN: &str = "HMAC takes a key of any length";
+        const ANY_KEY_LEN: &str = "HMAC accepts keys of any length";
         let keyed_hmac = match algorithm {
             TsigAlgorithm::Sha256 => HmacState::Sha256(Hmac::new_from_slice(secret).expect(ANY_KEY_LEN)),
             TsigAlgorithm::Sha384 => HmacState::Sha384(Hmac::new_from_slice(secret).expect(ANY_KEY_LEN)),
@@ -106,7 +106,7 @@ impl TsigKey {
         hmac.update(self.algorithm.wire_name());
         hmac.update(self.name.as_wire());
         let mac = hmac.finalize();
-        u64::from_be_bytes(*mac.bytes.first_chunk().expect("a MAC is longer"))
+        u64::from_be_bytes(*mac.bytes.first_chunk().expect("a MAC has at least 8 bytes"))
     }
 
     /// Returns the name of the key's algorithm, such as `hmac-sha256`.
@@ -460,7 +460,7 @@ impl fmt::Display for TsigRejection {
             error::BADTIME => "BADTIME",
             _ => "BADTRUNC",
         };
-        write!(f, "{error_name} of key `{}`", self.key)
+        write!(f, "{error_name} for key `{}`", self.key)
     }
 }
 

@@ -174,9 +174,9 @@ pub fn encode_txt_rdata(text: &str) -> Option<Box<[u8]>> {
 impl fmt::Display for AddTokenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            AddTokenError::TooManyTokens => write!(f, "the name has {TOKENS_PER_NAME_MAX} texts already"),
+            AddTokenError::TooManyTokens => write!(f, "the name already has the maximum of {TOKENS_PER_NAME_MAX} ACME challenge tokens"),
             AddTokenError::InvalidRdata => {
-                write!(f, "a text here has at most {} octets", TOKEN_RDATA_LEN_MAX - 1)
+                write!(f, "an ACME challenge token must be valid TXT data of at most {} bytes", TOKEN_RDATA_LEN_MAX - 1)
             }
         }
     }
@@ -225,14 +225,14 @@ mod tests {
         for (text, expires_at) in [("a", 10), ("b", 20), ("a", 30)] {
             tokens.apply_change(&owner, &add_token(text), later(expires_at)).unwrap();
         }
-        assert_eq!(tokens.tokens_for(&owner).len(), 2, "the same text once");
+        assert_eq!(tokens.tokens_for(&owner).len(), 2, "a duplicate token is stored once");
         assert!(!tokens.has_expired_tokens(later(19)) && tokens.has_expired_tokens(later(20)));
         let before = tokens.clone();
         tokens.apply_change(&owner, &TokenChange::Clear, now).unwrap();
         for token in before.tokens_for(&owner) {
             tokens.apply_change(&owner, &TokenChange::Restore(token.clone()), later(99)).unwrap();
         }
-        assert_eq!(tokens, before, "as they stood, and no longer");
+        assert_eq!(tokens, before, "restored tokens keep their original expiry");
         tokens.remove_expired(later(20), |_| true);
         assert_eq!(*tokens.tokens_for(&owner)[0].rdata, *b"\x01a");
         tokens.apply_change(&owner, &TokenChange::Remove(encode_txt_rdata("b").unwrap()), later(0)).unwrap();

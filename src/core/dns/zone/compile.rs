@@ -39,7 +39,7 @@ pub struct RrsetTooLargeError {
 
 impl fmt::Display for RrsetTooLargeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "an answer for `{}` would not fit a message of 65,535 octets", self.owner)
+        write!(f, "a response for `{}` is too large for a DNS message (65,535 bytes, including overhead)", self.owner)
     }
 }
 
@@ -64,7 +64,7 @@ impl CompiledZones {
         let mut any_builder =
             TemplateBuilder::new(&mut templates, NO_ZONE, &Name::root(), TemplateScope::Exact);
         any_builder.add_record(&Name::root(), rtype::HINFO, ANY_TTL_SECS, ANY_RDATA);
-        let any_template = any_builder.finish(0, true, false).expect("some twenty octets");
+        let any_template = any_builder.finish(0, true, false).expect("a single HINFO record fits in a message");
         let mut compiler = ZoneCompiler {
             tree: &tree,
             additional,
@@ -324,7 +324,7 @@ impl<'t> ZoneCompiler<'t> {
 
     /// Returns the ID of the DNAME at `node`, registering it on first use.
     fn intern_dname(&mut self, node: &TreeNode) -> DnameId {
-        let set = node.rrset(rtype::DNAME).expect("asked only where one stands");
+        let set = node.rrset(rtype::DNAME).expect("only called for nodes with a DNAME");
         if let Some(id) = self.dnames.get(&node.name) {
             return *id;
         }
@@ -526,7 +526,7 @@ fn add_target_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, owne
 /// Adds a delegation's NS records and glue. Returns whether any glue is required (RFC 9471 §2.1) and so must
 /// not be omitted.
 fn add_referral(builder: &mut TemplateBuilder<'_>, tree: &NameTree, cut: &TreeNode) -> bool {
-    let ns = cut.rrset(rtype::NS).expect("a delegation has NS");
+    let ns = cut.rrset(rtype::NS).expect("a delegation has NS records");
     builder.set_zone(cut.zone);
     add_rrset(builder, &cut.name, ns);
     builder.start_additional();

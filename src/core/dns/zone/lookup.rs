@@ -398,6 +398,6 @@ fn to_lookup_result(answer: NodeAnswer) -> LookupResult {
         NodeAnswer::Binding(binding) => LookupResult::Binding(binding),
         NodeAnswer::Alias(alias) => LookupResult::Alias(alias),
         NodeAnswer::Dname(dname) => LookupResult::Dname(dname),
-        NodeAnswer::Wildcard(_) => unreachable!("a wildcard's own sets hold no wildcard"),
+        NodeAnswer::Wildcard(_) => unreachable!("callers resolve wildcards first"),
     }
 }

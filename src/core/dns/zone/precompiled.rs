@@ -227,7 +227,7 @@ impl<'t> TemplateBuilder<'t> {
             return OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
         }
         let offset = self.compressor.find_offset(name.as_wire());
-        let offset = offset.expect("a name that a record before it wrote within the pointers' reach");
+        let offset = offset.expect("an earlier record wrote the name within compression pointer range");
         OwnerPointer {
             bytes: (0xc000 | offset).to_be_bytes(),
             needs_shift: self.scope != TemplateScope::Exact,

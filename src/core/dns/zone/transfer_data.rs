@@ -29,7 +29,7 @@ pub(crate) struct WireRecord<'c> {
 impl<'c> WireRecord<'c> {
     /// Wraps a record in uncompressed wire format.
     pub(crate) fn from_wire(bytes: &'c [u8]) -> WireRecord<'c> {
-        let owner_len = wire_len(bytes).expect("records are made of names");
+        let owner_len = wire_len(bytes).expect("a record starts with a valid owner name");
         WireRecord { bytes, owner_len }
     }
 

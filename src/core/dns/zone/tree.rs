@@ -177,7 +177,7 @@ impl NameTree {
         let mut tree = NameTree::default();
         for zone in &zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
-            let soa = soa.expect("a zone without SOA is refused by the files' checks");
+            let soa = soa.expect("configuration validation rejects zones without an SOA record");
             tree.apexes.insert(soa.owner.clone(), tree.zones.len() as u32);
             tree.zones.push(TreeZone {
                 origin: soa.owner.clone(),
@@ -383,7 +383,7 @@ impl NameTree {
         });
         self.by_name.insert(name.clone(), id);
         if *name != self.zones[zone as usize].origin {
-            let parent = name.parent().expect("below its apex, so not the root");
+            let parent = name.parent().expect("a name below the apex has a parent");
             let parent_id = self.ensure_node(&parent, zone);
             if name.is_wildcard() {
                 self.nodes[parent_id as usize].wildcard = Some(id);
@@ -403,7 +403,7 @@ impl NameTree {
                 continue;
             }
             let parent = node.name.parent().and_then(|parent| self.find_node(&parent));
-            let parent = parent.expect("names between a name and its apex exist");
+            let parent = parent.expect("all ancestors up to the apex exist");
             let parent_node = &self.nodes[parent as usize];
             let occlusion = match parent_node.occlusion {
                 NameOcclusion::None if self.is_delegation(parent) => NameOcclusion::Delegation(parent),

@@ -290,13 +290,13 @@ mod tests {
         let first = ZoneVersion::new(soa_record(), 7, host_records(0..10));
         assert!(
             first.next_version(soa_record(), 8, host_records(100..110)).diffs_since(7).is_none(),
-            "as large as two zones"
+            "the diff is twice the size of the zone"
         );
         assert!(
             first.next_version(soa_record(), 6, host_records(0..9)).diffs_since(7).is_none(),
-            "not newer"
+            "the serial decreased"
         );
-        assert!(first.next_version(soa_record(), 7, host_records(0..9)).diffs_since(7).is_none(), "the same");
+        assert!(first.next_version(soa_record(), 7, host_records(0..9)).diffs_since(7).is_none(), "the serial is unchanged");
         let many =
             (8..300).fold(ZoneVersion::new(soa_record(), 7, host_records(0..200)), |version, serial| {
                 version.next_version(soa_record(), serial, host_records((serial % 2) as u8..200))
@@ -319,7 +319,7 @@ mod tests {
             );
             assert_eq!(version.shadowing_serial(), None, "{serials:?}");
             let last = version.next_version(soa_record(), 20, host_records(0..50));
-            assert!(last.diffs_since(serials[3]).is_some(), "{serials:?}: from a serial that is new");
+            assert!(last.diffs_since(serials[3]).is_some(), "{serials:?}: diff from a new serial");
         }
     }
 
