@@ -43,13 +43,13 @@ pub(super) fn find_orphaned_toml_files(
         let stem = stem.filter(|stem| *name != CLUSTERS_FILE && !stems.contains(stem))?;
         let path = directory.value.join(name);
         let diagnostic = Diagnostic::global_error(format!(
-            "`{}` has no master file beside it",
+            "`{}` has no matching zone file",
             format_value(&path.to_string_lossy())
         ));
         Some(match closest_match(stem, stems.iter().copied().chain(["clusters"])) {
-            Some("clusters") => diagnostic.with_hint("the file of clusters is `clusters.toml`"),
-            Some(suggestion) => diagnostic.with_hint(format!("there is `{suggestion}.zone`")),
-            None => diagnostic.with_hint(format!("add `{}.zone`", format_value(stem))),
+            Some("clusters") => diagnostic.with_hint("did you mean `clusters.toml`?"),
+            Some(suggestion) => diagnostic.with_hint(format!("rename the file to match `{suggestion}.zone`")),
+            None => diagnostic.with_hint(format!("create `{}.zone`", format_value(stem))),
         })
     };
     names.iter().filter_map(diagnose).collect()
@@ -63,8 +63,10 @@ pub(super) fn lint_zone_file_name(directory: &SpannedValue<PathBuf>, stem: &str)
         || NON_TLD_EXTENSIONS.iter().any(|suffix| suffix.eq_ignore_ascii_case(last));
     let guess = ZoneGuess::from_file_name(stem)
         .filter(|guess| guess.stem != stem && (has_invalid_tld || guess.network.is_some()))?;
-    let message =
-        format!("no client asks for the zone of `{}`", format_path(directory, &format!("{stem}.zone")));
+    let message = format!(
+        "`{}` is named after a zone that no client will query",
+        format_path(directory, &format!("{stem}.zone"))
+    );
     Some(Diagnostic::note(directory.span.clone(), message).with_hint(guess.rename_hint()))
 }
 
@@ -128,8 +130,8 @@ impl IgnoredFileScanner<'_> {
         };
         let superseded_by = |loaded: &str| {
             note(
-                &format!("is not read, but `{loaded}` is"),
-                "move it out of the directory, or over that file".into(),
+                &format!("is ignored; `{loaded}` is loaded instead"),
+                "move the file out of the zone directory, or replace the loaded file with it".into(),
             )
         };
         let (lower, should_warn) = (name.to_ascii_lowercase(), self.warrants_warning(name));
@@ -142,7 +144,7 @@ impl IgnoredFileScanner<'_> {
         if let Some(toml) = normalize_toml_name(name) {
             return Some(match self.names.contains(&toml) {
                 true => superseded_by(&toml),
-                false => note("is not read", format!("call it `{toml}`")),
+                false => note("is ignored because of its name", format!("rename the file to `{toml}`")),
             });
         }
         let bytes = bytes.unwrap_or_else(|| read_from(self.lint_fs));
@@ -166,7 +168,10 @@ impl IgnoredFileScanner<'_> {
                 TOML_HEADERS.iter().any(|header| line.trim_start_matches('\u{feff}').starts_with(header))
             })
         {
-            return Some(note("is not read", "TOML is read from `clusters.toml` and `<zone>.toml`".into()));
+            return Some(note(
+                "is ignored because of its name",
+                "move these settings to `clusters.toml` or `<zone>.toml`".into(),
+            ));
         }
         if !should_warn && !is_zone_file && !lower.contains(".zone.") && !lower.ends_with(".zone") {
             return None;
@@ -180,13 +185,16 @@ impl IgnoredFileScanner<'_> {
         let diagnostic = match (loaded, ArchiveFormat::detect(&bytes)) {
             (Some(loaded), _) => superseded_by(&loaded),
             (None, Some(archive)) => {
-                note(archive.error_message(), "only files `<zone>.zone` are read".into())
+                note(archive.error_message(), "only files named `<zone>.zone` are loaded".into())
             }
             (None, None) => {
-                let generic_hint =
-                    || "call it after its zone: `example.com.zone`, `2.0.192.in-addr.arpa.zone`".into();
+                let generic_hint = || {
+                    "name the file after its zone, such as `example.com.zone` or \
+                     `2.0.192.in-addr.arpa.zone`"
+                        .into()
+                };
                 note(
-                    "is a master file, and is not read",
+                    "looks like a zone file, but is ignored because of its name",
                     guess.map_or_else(generic_hint, |guess| guess.rename_hint()),
                 )
             }
@@ -235,16 +243,18 @@ impl IgnoredFileScanner<'_> {
         }
         let Some(first) = files.first() else {
             let note = note(
-                "is not read: it is a directory, a link that leads nowhere, or not named in UTF-8".into(),
+                "is ignored because it is a directory or a broken symlink, or its name is not valid UTF-8"
+                    .into(),
             );
-            return has_config_extension(name).then(|| note.with_hint("put the file itself there"));
+            return has_config_extension(name).then(|| note.with_hint("replace it with a regular file"));
         };
         let message = format!(
-            "holds `{}`{}, but directories below are not read",
+            "contains `{}`{}, but subdirectories are not loaded",
             format_value(first),
             format_and_more(files.len() - 1)
         );
-        let hint = "move or link what shall be served one level up; begin the directory's name with a dot to keep it quietly";
+        let hint = "move or symlink the files to serve into the zone directory, or start the \
+                    subdirectory's name with a dot to silence this note";
         Some(note(message).with_hint(hint))
     }
 }

@@ -96,9 +96,10 @@ pub fn read_config_with_parsers(
     (validated, reader.diagnostics)
 }
 
-const NO_CONFIG_HINT: &str = "`--config FILE` names another; `steerdns demo` shows an example without any";
-const NO_COMMIT_HINT: &str =
-    "`steerdns serve` fetches it when it starts, `steerdns check --tree DIR` reads a working copy";
+const NO_CONFIG_HINT: &str = "use `--config FILE` to specify another path, or run `steerdns demo` to try \
+                              an example without a configuration";
+const NO_COMMIT_HINT: &str = "run `steerdns serve` to fetch the repository, or use \
+                              `steerdns check --tree DIR` to check a working copy";
 
 /// Reads and parses the configuration files, collecting diagnostics.
 struct ConfigReader<'a> {
@@ -124,10 +125,13 @@ impl ConfigReader<'_> {
             (WorkingCopy::Directory(tree), Some(git)) => Some((git, Some(tree.to_owned()))),
             (WorkingCopy::Directory(_), None) => {
                 let message = format!(
-                    "`[git]` is not in `{}`: the zones come from no repository",
+                    "`{}` has no `[git]` section, so zones cannot be loaded from a Git repository",
                     format_value(&source.path)
                 );
-                self.report_file_error(message, "a server that runs with it must be restarted to do without");
+                self.report_file_error(
+                    message,
+                    "if the server was started with `[git]`, restart it to stop using the repository",
+                );
                 return None;
             }
         };
@@ -136,7 +140,7 @@ impl ConfigReader<'_> {
                 // An error in steerdns.toml has already been reported, and may be the cause.
                 if !has_errors(&self.diagnostics) {
                     let diagnostic =
-                        Diagnostic::error(git.span.clone(), "no commit of the repository is here yet");
+                        Diagnostic::error(git.span.clone(), "the Git repository has not been fetched yet");
                     self.diagnostics.push(diagnostic.with_hint(NO_COMMIT_HINT));
                 }
                 return None;
@@ -174,30 +178,38 @@ impl ConfigReader<'_> {
         for (file, stem) in stems {
             let path = directory.value.join(file);
             let origin = match Name::parse(stem, Some(&Name::root())) {
-                Ok(_) if stem.contains(char::is_control) => Err("it has control characters".to_owned()),
+                Ok(_) if stem.contains(char::is_control) => {
+                    Err("the name contains control characters".to_owned())
+                }
                 parsed => parsed.map_err(|error| error.to_string()),
             };
             let origin = match origin {
                 Ok(origin) => origin,
                 Err(error) => {
                     let message = format!(
-                        "`{}` is not named after a zone: {error}",
+                        "invalid zone name in file name `{}`: {error}",
                         format_value(&path.to_string_lossy())
                     );
-                    self.report_file_error(message, "e.g. `live.example.com.zone`");
+                    self.report_file_error(
+                        message,
+                        "name the file after its zone, such as `live.example.com.zone`",
+                    );
                     continue;
                 }
             };
             if let Some((other, _)) = zones.get(&origin) {
                 let message =
-                    format!("`{}` and `{}` are the same zone", format_value(other), format_value(file));
-                self.report_file_error(message, "leave one of them out");
+                    format!("`{}` and `{}` define the same zone", format_value(other), format_value(file));
+                self.report_file_error(message, "remove one of the files");
                 continue;
             }
             if let Some(ascii) = idn::to_ascii_name(stem).filter(|_| !stem.is_ascii()) {
-                let message =
-                    format!("no client asks for the zone of `{}`", format_value(&path.to_string_lossy()));
-                let hint = format!("call it `{ascii}.zone` (RFC 5891)");
+                let message = format!(
+                    "`{}` is named after a zone that no client will query",
+                    format_value(&path.to_string_lossy())
+                );
+                let hint =
+                    format!("rename the file to `{ascii}.zone`, the ASCII form of the name (RFC 5891)");
                 self.diagnostics.push(Diagnostic::warning(directory.span.clone(), message).with_hint(hint));
             }
             self.diagnostics.extend(ignored_files::lint_zone_file_name(directory, stem));
@@ -236,9 +248,11 @@ impl ConfigReader<'_> {
         }
         if zones.is_empty() && !has_errors(&self.diagnostics) {
             let message =
-                format!("no master file is in `{}`", format_value(&directory.value.to_string_lossy()));
+                format!("no zone files found in `{}`", format_value(&directory.value.to_string_lossy()));
             let diagnostic = Diagnostic::error(directory.span.clone(), message);
-            self.diagnostics.push(diagnostic.with_hint("e.g. `live.example.com.zone`"));
+            self.diagnostics.push(
+                diagnostic.with_hint("add a file named after its zone, such as `live.example.com.zone`"),
+            );
         }
         self.diagnostics.extend(ignored_files::find_orphaned_toml_files(directory, names));
         self.diagnostics.extend(ignored_files::find_ignored_files(
@@ -267,7 +281,7 @@ impl ConfigReader<'_> {
         let ids: BTreeMap<&str, ClusterId> = ids.map(|(id, cluster)| (&*cluster.key.value, id)).collect();
         for path in dedup_paths(policies.iter().filter_map(|policy| policy.rtt.as_ref())) {
             let Some(source) = self.read_table_source(path) else {
-                let last = self.diagnostics.last_mut().expect("it was told just now");
+                let last = self.diagnostics.last_mut().expect("the read failure was just reported");
                 last.external_file = Some(path.value.to_string_lossy().into());
                 continue;
             };
@@ -299,9 +313,10 @@ impl ConfigReader<'_> {
                 }
                 Ok(_) => {
                     let message =
-                        format!("`{}` holds no certificate", format_value(&path.value.to_string_lossy()));
+                        format!("`{}` contains no certificate", format_value(&path.value.to_string_lossy()));
                     self.diagnostics.push(
-                        Diagnostic::error(path.span.clone(), message).with_hint("PEM, as openssl writes it"),
+                        Diagnostic::error(path.span.clone(), message)
+                            .with_hint("use a certificate in PEM format"),
                     );
                 }
                 Err(error) => self.report_unreadable(&path.value, Some(path.span.clone()), &error),
@@ -314,8 +329,11 @@ impl ConfigReader<'_> {
                     self.report_unreadable(&path.value, Some(path.span.clone()), &error);
                     let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
                     if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
-                        diagnostic.hint =
-                            Some("to revoke a token, remove its key as well: until then it holds".into());
+                        diagnostic.hint = Some(
+                            "to revoke a token, also remove its entry from steerdns.toml; the token \
+                             stays valid until then"
+                                .into(),
+                        );
                     }
                 }
             }
@@ -362,7 +380,7 @@ impl ConfigReader<'_> {
         if source.text.len() > TOML_BYTES_MAX {
             let message =
                 format!("`{}` is larger than {} MiB", format_value(&source.path), TOML_BYTES_MAX >> 20);
-            self.report_file_error(message, "is this a TOML file?");
+            self.report_file_error(message, "check that this is a TOML file");
             return None;
         }
         Some(source)
@@ -412,10 +430,8 @@ impl ConfigReader<'_> {
                 let offset = error.utf8_error().valid_up_to();
                 let text = String::from_utf8_lossy(error.as_bytes()).into_owned();
                 let source = Arc::new(SourceFile { path: display_path, text });
-                let diagnostic = Diagnostic::error(
-                    SourceSpan { source, range: offset..offset + 1 },
-                    "this is not UTF-8 text",
-                );
+                let diagnostic =
+                    Diagnostic::error(SourceSpan { source, range: offset..offset + 1 }, "invalid UTF-8");
                 self.diagnostics.push(diagnostic.with_hint("save the file as UTF-8"));
                 None
             }
@@ -437,8 +453,8 @@ impl ConfigReader<'_> {
         let path = format_value(&path.to_string_lossy());
         let message = match error.kind() {
             io::ErrorKind::NotFound => format!("`{path}` does not exist{suffix}"),
-            io::ErrorKind::PermissionDenied => format!("`{path}` may not be read by this user"),
-            _ => format!("`{path}` cannot be read: {error}"),
+            io::ErrorKind::PermissionDenied => format!("cannot read `{path}`: permission denied"),
+            _ => format!("cannot read `{path}`: {error}"),
         };
         Diagnostic::global_error(message)
     }
@@ -546,8 +562,10 @@ mod tests {
             );
         }
         expect::parse_expectations(&source(&schema::EXPECTATIONS), &origin, diagnostics);
-        let unknown: Vec<&Diagnostic> =
-            diagnostics.iter().filter(|diagnostic| diagnostic.message.contains("is not a key")).collect();
+        let is_unknown_key = |diagnostic: &&Diagnostic| {
+            ["unknown key `", "` is not valid for a"].iter().any(|text| diagnostic.message.contains(text))
+        };
+        let unknown: Vec<&Diagnostic> = diagnostics.iter().filter(is_unknown_key).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
     }
 }

@@ -16,11 +16,15 @@ const COOKIE_SECRETS_MAX: usize = 8;
 /// Decodes a base64 TSIG secret and validates its length. The error describes the problem.
 pub(crate) fn decode_tsig_secret(text: &str) -> Result<Vec<u8>, String> {
     let plain: String = text.split_whitespace().collect();
-    let bytes = STANDARD.decode(plain).map_err(|_| "is not base64 (RFC 4648 §4)".to_owned())?;
+    let bytes = STANDARD.decode(plain).map_err(|_| "is not valid base64 (RFC 4648 §4)".to_owned())?;
     match bytes.len() {
-        0 => Err("holds nothing".into()),
-        len if len < KEY_BYTES_MIN => Err(format!("has {len} octets, fewer than {KEY_BYTES_MIN}")),
-        len if len > KEY_BYTES_MAX => Err(format!("has more than {KEY_BYTES_MAX} octets")),
+        0 => Err("is empty".into()),
+        len if len < KEY_BYTES_MIN => {
+            Err(format!("is too short: expected at least {KEY_BYTES_MIN} bytes after decoding, found {len}"))
+        }
+        len if len > KEY_BYTES_MAX => {
+            Err(format!("is too long: expected at most {KEY_BYTES_MAX} bytes after decoding"))
+        }
         _ => Ok(bytes),
     }
 }
@@ -40,8 +44,9 @@ pub(crate) struct TsigKeyFile {
 /// `algorithm:name:secret` as for `dig -y`. If there are several keys, returns the one called `name`, or else
 /// the first.
 pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFile, String> {
-    let text =
-        std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?.trim_start_matches('\u{feff}');
+    let text = std::str::from_utf8(bytes)
+        .map_err(|_| "is not valid UTF-8 text".to_owned())?
+        .trim_start_matches('\u{feff}');
     // Try bare base64 first, because a secret can start with `//` like a comment.
     if let (Ok(secret), false) = (decode_tsig_secret(text), text.trim().contains(char::is_whitespace)) {
         return Ok(TsigKeyFile { secret, ..TsigKeyFile::default() });
@@ -62,7 +67,7 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
     let mut keys: Vec<(TsigKeyFile, Option<&str>)> = vec![Default::default()];
     let mut tokens = tokenize_key_file(&text);
     while let Some(token) = tokens.next() {
-        let (last, secret) = keys.last_mut().expect("there is a first one");
+        let (last, secret) = keys.last_mut().expect("`keys` starts with one entry");
         match token.to_ascii_lowercase().as_str() {
             "key" | "id:" | "name:" => {
                 keys.push((
@@ -107,23 +112,26 @@ fn tokenize_key_file(mut text: &str) -> impl Iterator<Item = &str> {
 
 /// Parses a file of server cookie secrets: 32 hexadecimal digits per line, with `#` starting a comment.
 pub(crate) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRET_LEN]>, String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "is not valid UTF-8 text".to_owned())?;
     let mut secrets = Vec::new();
     for (line, number) in text.lines().zip(1..) {
         let digits = line.split('#').next().unwrap_or_default().trim();
         if !digits.is_empty() {
-            let invalid_line =
-                || format!("line {number} is not {} hexadecimal digits", COOKIE_SECRET_LEN * 2);
+            let invalid_line = || {
+                format!(
+                    "has an invalid secret on line {number}: expected {} hexadecimal digits",
+                    COOKIE_SECRET_LEN * 2
+                )
+            };
             secrets.push(decode_hex_secret(digits).ok_or_else(invalid_line)?);
         }
     }
     match secrets.len() {
-        0 => {
-            Err("holds no secret: write 32 hexadecimal digits a line, e.g. from `openssl rand -hex 16`"
-                .into())
-        }
+        0 => Err("contains no secret; add one per line as 32 hexadecimal digits, for example from \
+                  `openssl rand -hex 16`"
+            .into()),
         count if count > COOKIE_SECRETS_MAX => {
-            Err(format!("holds {count} secrets, more than {COOKIE_SECRETS_MAX}"))
+            Err(format!("contains {count} secrets, but the maximum is {COOKIE_SECRETS_MAX}"))
         }
         _ => Ok(secrets),
     }
@@ -131,15 +139,16 @@ pub(crate) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRE
 
 /// Parses the contents of an admin API token file: one line of visible ASCII, within the length limits.
 pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_owned())?.trim();
+    let text = std::str::from_utf8(bytes).map_err(|_| "is not valid UTF-8 text".to_owned())?.trim();
     match text.len() {
-        0 => Err("holds no token".into()),
+        0 => Err("contains no token".into()),
         len if len < KEY_BYTES_MIN => Err(format!(
-            "holds {len} characters, fewer than {KEY_BYTES_MIN}: write e.g. the output of `openssl rand -hex 16`"
+            "must contain at least {KEY_BYTES_MIN} characters, but has {len}; generate a token with \
+             `openssl rand -hex 16`"
         )),
-        len if len > KEY_BYTES_MAX => Err(format!("holds more than {KEY_BYTES_MAX} characters")),
+        len if len > KEY_BYTES_MAX => Err(format!("contains more than {KEY_BYTES_MAX} characters")),
         _ if !text.bytes().all(|byte| byte.is_ascii_graphic()) => {
-            Err("is not one line of visible characters".into())
+            Err("must contain a single line of printable ASCII without spaces".into())
         }
         _ => Ok(text.to_owned()),
     }
@@ -149,9 +158,11 @@ pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
 /// one word of visible ASCII. There is no minimum length, because the media server determines it.
 pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
     match parse_single_line(bytes)? {
-        "" => Err("holds no key".into()),
-        key if key.len() > KEY_BYTES_MAX => Err(format!("holds more than {KEY_BYTES_MAX} characters")),
-        key if !key.bytes().all(|byte| byte.is_ascii_graphic()) => Err("is not one word of ASCII".into()),
+        "" => Err("contains no key".into()),
+        key if key.len() > KEY_BYTES_MAX => Err(format!("contains more than {KEY_BYTES_MAX} characters")),
+        key if !key.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Err("must contain only printable ASCII without spaces".into())
+        }
         key => Ok(key.into()),
     }
 }
@@ -160,15 +171,19 @@ pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
 pub(crate) fn parse_srt_passphrase(bytes: &[u8]) -> Result<String, String> {
     match parse_single_line(bytes)? {
         text if (10..=79).contains(&text.len()) => Ok(text.into()),
-        _ => Err("holds no passphrase of 10 to 79 octets".into()),
+        _ => Err("must contain a passphrase of 10 to 79 bytes".into()),
     }
 }
 
 /// Returns the only line of a file, without a byte order mark or surrounding whitespace.
 fn parse_single_line(bytes: &[u8]) -> Result<&str, String> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("is not text in UTF-8")?.trim_start_matches('\u{feff}').trim();
-    if text.contains(char::is_control) { Err("holds more than one line".into()) } else { Ok(text) }
+    let text = text.ok_or("is not valid UTF-8 text")?.trim_start_matches('\u{feff}').trim();
+    if text.contains(char::is_control) {
+        Err("must contain a single line without control characters".into())
+    } else {
+        Ok(text)
+    }
 }
 
 /// Decodes a DNS cookie secret. Returns `None` unless `digits` is exactly two hex digits per byte of the
@@ -200,10 +215,13 @@ mod tests {
         for text in [SECRET, &format!("# the secret of \"sin\"\n{SECRET}\n"), &bind, &named] {
             assert_eq!(parse_tsig_key_file(text.as_bytes(), &Name::root()).unwrap().secret, bytes, "{text}");
         }
-        assert_eq!(decode_tsig_secret("").unwrap_err(), "holds nothing");
-        assert_eq!(decode_tsig_secret("YWJj").unwrap_err(), "has 3 octets, fewer than 16");
-        assert_eq!(decode_tsig_secret("not base64!").unwrap_err(), "is not base64 (RFC 4648 §4)");
-        assert_eq!(parse_tsig_key_file(&[0xff], &Name::root()).err().unwrap(), "is not text");
+        assert_eq!(decode_tsig_secret("").unwrap_err(), "is empty");
+        assert_eq!(
+            decode_tsig_secret("YWJj").unwrap_err(),
+            "is too short: expected at least 16 bytes after decoding, found 3"
+        );
+        assert_eq!(decode_tsig_secret("not base64!").unwrap_err(), "is not valid base64 (RFC 4648 §4)");
+        assert_eq!(parse_tsig_key_file(&[0xff], &Name::root()).err().unwrap(), "is not valid UTF-8 text");
     }
 
     #[test]
@@ -211,12 +229,12 @@ mod tests {
         let text = "# made in May\ne5e973e5a6b2a43f48e7dc849e37bfcf\n\n445536BCD2513298075A5D379663C962 # the next\n";
         let secrets = parse_cookie_secrets(text.as_bytes()).unwrap();
         assert_eq!((secrets.len(), secrets[0][..2].to_vec(), secrets[1][15]), (2, vec![0xe5, 0xe9], 0x62));
-        assert!(parse_cookie_secrets(b"\n# nothing\n").unwrap_err().starts_with("holds no secret"));
+        assert!(parse_cookie_secrets(b"\n# nothing\n").unwrap_err().starts_with("contains no secret"));
         let error = parse_cookie_secrets(b"e5e973e5a6b2a43f48e7dc849e37bfcf\ne5e973\n").unwrap_err();
-        assert_eq!(error, "line 2 is not 32 hexadecimal digits");
+        assert_eq!(error, "has an invalid secret on line 2: expected 32 hexadecimal digits");
         assert_eq!(
             parse_cookie_secrets(b"zze973e5a6b2a43f48e7dc849e37bfcf").unwrap_err(),
-            "line 1 is not 32 hexadecimal digits"
+            "has an invalid secret on line 1: expected 32 hexadecimal digits"
         );
     }
 }

@@ -72,8 +72,8 @@ impl ZoneGuess {
 
     /// Returns a hint that suggests the correct file name.
     pub(super) fn rename_hint(&self) -> String {
-        let guess = self.network.map(|network| format!(", if it is the reverse zone of {network}"));
-        format!("call it `{}.zone`{}", self.stem, guess.unwrap_or_default())
+        let guess = self.network.map(|network| format!(" if it is the reverse zone for {network}"));
+        format!("rename the file to `{}.zone`{}", self.stem, guess.unwrap_or_default())
     }
 }
 

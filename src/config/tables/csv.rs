@@ -218,9 +218,9 @@ impl<'s> CsvDiagnostics<'s> {
         if accepted == 0 {
             let diagnostic = match self.skipped_lines {
                 0 => {
-                    let message = format!("`{path}` is empty: nothing follows from it");
+                    let message = format!("`{path}` has no entries, so it has no effect");
                     let diagnostic = Diagnostic::warning(self.source_span(0..0), message)
-                        .with_hint("a download that failed may have left it");
+                        .with_hint("check whether a download failed");
                     // A blank file may be a failed download, so the server keeps the last good version. A
                     // header or a comment shows that it is empty on purpose.
                     let is_blank = self.source.text.trim().is_empty();
@@ -228,14 +228,17 @@ impl<'s> CsvDiagnostics<'s> {
                 }
                 count => {
                     let reason = match count {
-                        1 => "its only line cannot be read".into(),
-                        _ => format!("none of its first {count} lines can be read"),
+                        1 => "its only line is invalid".into(),
+                        _ => format!("its first {count} lines are all invalid"),
                     };
-                    let first = self.diagnostics.first().map(|first| format!("the first: {}", first.message));
-                    let diagnostic =
-                        Diagnostic::error(self.source_span(0..0), format!("`{path}` is no {kind}: {reason}"));
+                    let first =
+                        self.diagnostics.first().map(|first| format!("first error: {}", first.message));
+                    let diagnostic = Diagnostic::error(
+                        self.source_span(0..0),
+                        format!("`{path}` is not a valid {kind}: {reason}"),
+                    );
                     Diagnostic { details: first.into_iter().collect(), ..diagnostic }
-                        .with_hint(format!("a line is like `{example}`"))
+                        .with_hint(format!("expected lines such as `{example}`"))
                 }
             };
             return vec![diagnostic.with_external_file(path)];
@@ -243,9 +246,8 @@ impl<'s> CsvDiagnostics<'s> {
         if self.warning_count > WARNINGS_MAX {
             let total = format_count(self.warning_count, "warning");
             let skipped = format_count(self.skipped_lines, "line");
-            let message = format!(
-                "these were the first {WARNINGS_MAX} of {total} about this file; it is read without {skipped}"
-            );
+            let message =
+                format!("showing only the first {WARNINGS_MAX} of {total} for this file; skipped {skipped}");
             let span = self.diagnostics.last().and_then(|last| last.span.clone());
             self.diagnostics.push(Diagnostic {
                 severity: Severity::Warning,

@@ -44,13 +44,14 @@ pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
     let (mut fields, mut headers) = (Vec::new(), 0);
     for line in data_lines(&source.text) {
         if let Err(span) = line.split_fields(line.detect_separator(), &mut fields) {
-            parser.skip_line(&span, || ("this quotation has no end on its line".into(), None));
+            parser.skip_line(&span, || ("unterminated quoted field".into(), None));
         } else if parser.entries.is_empty() && headers < HEADER_LINES_MAX && is_header(&fields) {
             headers += 1;
         } else if let Some(entry) = parser.parse_entry(&fields) {
             match index_by_prefix.get(&entry.prefix) {
                 None => {
-                    let index = u32::try_from(parser.entries.len()).expect("a file of 4 GiB has fewer lines");
+                    let index = u32::try_from(parser.entries.len())
+                        .expect("a file of at most 4 GiB has fewer than 2^32 lines");
                     index_by_prefix.insert(entry.prefix, index);
                     parser.entries.push(entry);
                     parser.line_offsets.push(line.start);
@@ -103,12 +104,18 @@ impl GeofeedParser<'_> {
             return;
         }
         let describe = || {
-            (format!("`{}` stands here again, with another place: the first one holds", entry.prefix), None)
+            (
+                format!(
+                    "duplicate prefix `{}` with a different location; using the first entry",
+                    entry.prefix
+                ),
+                None,
+            )
         };
         self.skip_line(&prefix.span, describe);
         let (text, start) = (&self.source.text, self.line_offsets[first_index]);
         let line = CsvLine { text: text[start..].lines().next().unwrap_or_default(), start };
-        self.diagnostics.add_related(|| line.span(), "the first one");
+        self.diagnostics.add_related(|| line.span(), "first defined here");
     }
 
     /// Returns one note for all geofeed entries that may have no effect because their location covers at most
@@ -135,7 +142,8 @@ impl GeofeedParser<'_> {
         let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
         let prefix_len = subnet.prefix_len();
         let message = format!(
-            "`{}`{more} is finer than a /{prefix_len}: it counts only if most of its /{prefix_len} gets the same answer",
+            "`{}`{more} is longer than /{prefix_len}, so it takes effect only if most of its /{prefix_len} \
+             gets the same answer",
             first.prefix
         );
         let line =
@@ -143,7 +151,8 @@ impl GeofeedParser<'_> {
         let note =
             Diagnostic::note(SourceSpan { source: Arc::clone(self.source), range: line.span() }, message);
         Some(note.with_hint(format!(
-            "write `{subnet}` to place all of it; a rule with `prefix` holds for single resolvers"
+            "use `{subnet}` to locate the whole subnet, or use a rule with `prefix` to match \
+             individual resolvers"
         )))
     }
 
@@ -167,7 +176,7 @@ impl GeofeedParser<'_> {
         if let (None, Some(field)) = (country, city.or(postal_code)) {
             self.diagnostics.warn(&field.span, || {
                 let message = format!(
-                    "`{}` is not read without a country: nothing is known of `{prefix}` then",
+                    "`{}` is ignored because the country is missing, so `{prefix}` has an unknown location",
                     format_value(&field.text)
                 );
                 (message, None)
@@ -182,17 +191,18 @@ impl GeofeedParser<'_> {
         let Some(prefix) = Prefix::parse(text) else {
             self.skip_line(&field.span, || match enclosing_network(text) {
                 Some(network) => {
-                    let message = format!("`{text}` has bits set behind its length");
-                    (message, Some(format!("`{network}` is the network around it")))
+                    let message = format!("prefix `{text}` has host bits set");
+                    (message, Some(format!("did you mean `{network}`?")))
                 }
-                None => (format!("`{}` is no address or prefix", format_value(text)), None),
+                None => (format!("invalid address or prefix `{}`", format_value(text)), None),
             });
             return None;
         };
         if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_PREFIX_LEN_MAX {
             self.diagnostics.warn(&field.span, || {
                 let message = format!(
-                    "`{prefix}` is finer than a /{IPV6_PREFIX_LEN_MAX}: it counts only if entries like it make up most of one"
+                    "`{prefix}` is longer than /{IPV6_PREFIX_LEN_MAX}, so it takes effect only if most of \
+                     its /{IPV6_PREFIX_LEN_MAX} has the same location"
                 );
                 (message, None)
             });
@@ -205,8 +215,9 @@ impl GeofeedParser<'_> {
         let country = parse_country_lenient(&field.text);
         if country.is_none() {
             self.skip_line(&field.span, || {
-                let hint = "two letters of ISO 3166-1; leave it empty where nothing shall be known";
-                (format!("no country has the code `{}`", format_value(&field.text)), Some(hint.into()))
+                let hint =
+                    "use a two-letter ISO 3166-1 code, or leave the field empty for an unknown location";
+                (format!("unknown country code `{}`", format_value(&field.text)), Some(hint.into()))
             });
         }
         country
@@ -226,7 +237,10 @@ impl GeofeedParser<'_> {
         let Some(region) = Subdivision::parse(text).or_else(with_country) else {
             self.diagnostics.warn(&field.span, || {
                 (
-                    format!("`{}` is no region of ISO 3166-2: the country alone is read", format_value(text)),
+                    format!(
+                        "invalid ISO 3166-2 region code `{}`; using only the country",
+                        format_value(text)
+                    ),
                     None,
                 )
             });
@@ -236,19 +250,21 @@ impl GeofeedParser<'_> {
             Some(country) if region.country() == country => {
                 if countries::is_invalid_subdivision(region) {
                     self.diagnostics.warn(&field.span, || {
-                        (format!("no region of `{country}` has the code `{region}`"), None)
+                        (format!("unknown region code `{region}` for country `{country}`"), None)
                     });
                 }
                 Some(Some(region))
             }
             Some(country) => {
-                self.skip_line(&field.span, || (format!("`{region}` is not a region of `{country}`"), None));
+                self.skip_line(&field.span, || {
+                    (format!("region `{region}` is not in country `{country}`"), None)
+                });
                 None
             }
             None => {
                 self.skip_line(&field.span, || {
-                    let hint = format!("write `{}` before it", region.country());
-                    (format!("`{region}` stands without its country"), Some(hint))
+                    let hint = format!("set the country field to `{}`", region.country());
+                    (format!("missing country for region `{region}`"), Some(hint))
                 });
                 None
             }
@@ -342,15 +358,16 @@ mod tests {
                     203.0.113.0/25,US,\"US-CA,,\n\
                     203.0.113.128/33,US,,,";
         let expected = [
-            "2:1: `192.0.2.1/24` has bits set behind its length (`192.0.2.0/24` is the network around it)",
-            "3:1: `example.com` is no address or prefix",
-            "4:17: no country has the code `XY` (two letters of ISO 3166-1; leave it empty where nothing shall be known)",
-            "5:20: `FR-IDF` is not a region of `DE`",
-            "6:20: `US-CA` stands without its country (write `US` before it)",
-            "7:19: `Guayas` is no region of ISO 3166-2: the country alone is read",
-            "8:1: `192.0.2.0/24` stands here again, with another place: the first one holds",
-            "9:19: this quotation has no end on its line",
-            "10:1: `203.0.113.128/33` is no address or prefix",
+            "2:1: prefix `192.0.2.1/24` has host bits set (did you mean `192.0.2.0/24`?)",
+            "3:1: invalid address or prefix `example.com`",
+            "4:17: unknown country code `XY` (use a two-letter ISO 3166-1 code, or leave the field empty for \
+             an unknown location)",
+            "5:20: region `FR-IDF` is not in country `DE`",
+            "6:20: missing country for region `US-CA` (set the country field to `US`)",
+            "7:19: invalid ISO 3166-2 region code `Guayas`; using only the country",
+            "8:1: duplicate prefix `192.0.2.0/24` with a different location; using the first entry",
+            "9:19: unterminated quoted field",
+            "10:1: invalid address or prefix `203.0.113.128/33`",
         ];
         assert_eq!(format_diagnostics(text), expected);
         let (geofeed, diagnostics) = parse_text(text);
@@ -372,7 +389,7 @@ mod tests {
              198.51.100.0/24,US,US-UT,Salt Lake City,\n203.0.113.128/25,UK,,,\n,,,,\n",
         );
         assert!(
-            diagnostics.iter().all(|diagnostic| diagnostic.message.contains("finer than a /24")),
+            diagnostics.iter().all(|diagnostic| diagnostic.message.contains("is longer than /24")),
             "{diagnostics:?}"
         );
         let expected = [
@@ -390,19 +407,22 @@ mod tests {
         let (geofeed, diagnostics) = parse_text(&other);
         assert!(geofeed.entries.is_empty() && diagnostics.len() == 1, "{diagnostics:?}");
         let diagnostic = &diagnostics[0];
-        assert_eq!(diagnostic.message, "`own.csv` is no geofeed: none of its first 100 lines can be read");
-        assert_eq!(diagnostic.details, ["the first: no country has the code `2077456`"]);
+        assert_eq!(
+            diagnostic.message,
+            "`own.csv` is not a valid geofeed: its first 100 lines are all invalid"
+        );
+        assert_eq!(diagnostic.details, ["first error: unknown country code `2077456`"]);
         assert_eq!(
             (diagnostic.severity, diagnostic.external_file.as_deref()),
             (Severity::Error, Some("own.csv"))
         );
         assert_eq!(
             parse_text("<html>").1[0].message,
-            "`own.csv` is no geofeed: its only line cannot be read"
+            "`own.csv` is not a valid geofeed: its only line is invalid"
         );
         for empty in ["", "prefix,country\n", "# 192.0.2.0/24,SG\n"] {
             let diagnostics = parse_text(empty).1;
-            assert_eq!(diagnostics[0].message, "`own.csv` is empty: nothing follows from it", "{empty}");
+            assert_eq!(diagnostics[0].message, "`own.csv` has no entries, so it has no effect", "{empty}");
             assert_eq!((diagnostics.len(), diagnostics[0].severity), (1, Severity::Warning));
         }
     }
@@ -413,7 +433,7 @@ mod tests {
         let (geofeed, diagnostics) =
             parse_text(&format!("192.0.2.0/24,DE,,,\n{invalid_lines}198.51.100.0/24,DE,,,\n"));
         assert_eq!((geofeed.entries.len(), geofeed.skipped_lines, diagnostics.len()), (2, 1000, 101));
-        let last = "these were the first 100 of 1000 warnings about this file; it is read without 1000 lines";
+        let last = "showing only the first 100 of 1000 warnings for this file; skipped 1000 lines";
         assert_eq!(diagnostics[100].message, last);
     }
 
@@ -421,9 +441,11 @@ mod tests {
     fn questionable_entries_are_accepted_with_warnings() {
         let text = "2001:db8::1,DE,,,\n192.0.2.0/24,US,US-CF,,\n198.51.100.0/24,,,Berlin,";
         let expected = [
-            "1:1: `2001:db8::1/128` is finer than a /64: it counts only if entries like it make up most of one",
-            "2:17: no region of `US` has the code `US-CF`",
-            "3:19: `Berlin` is not read without a country: nothing is known of `198.51.100.0/24` then",
+            "1:1: `2001:db8::1/128` is longer than /64, so it takes effect only if most of its /64 has the \
+             same location",
+            "2:17: unknown region code `US-CF` for country `US`",
+            "3:19: `Berlin` is ignored because the country is missing, so `198.51.100.0/24` has an \
+             unknown location",
         ];
         assert_eq!(format_diagnostics(text), expected);
         let (geofeed, diagnostics) = parse_text(text);

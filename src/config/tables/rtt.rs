@@ -93,9 +93,8 @@ fn parse_rows(
     let Some(header) =
         remaining_lines.by_ref().take(HEADER_SEARCH_LINES).find_map(|line| ColumnLayout::parse(&line))
     else {
-        let (rows, diagnostics) = unusable(format!(
-            "`{path}` is no table of round-trip times: it lacks the header `from,cluster,ms`"
-        ));
+        let (rows, diagnostics) =
+            unusable(format!("`{path}` is not a valid RTT table: missing header `from,cluster,ms`"));
         return (rows, diagnostics);
     };
     let mut parser = RttRowParser { header, clusters, diagnostics: CsvDiagnostics::new(source) };
@@ -115,7 +114,10 @@ fn parse_rows(
         match seen.get(&(RttOriginKey::new(rtt.source), rtt.country_filter, rtt.cluster)) {
             Some(first) if *first == rtt.ms => {}
             Some(first) => parser.skip_line(&line, None, || {
-                (format!("these two have a time already: the first one holds, {first} ms"), None)
+                (
+                    format!("duplicate row for this `from` and `cluster`; using the first value, {first} ms"),
+                    None,
+                )
             }),
             None if rows.len() == ROWS_MAX => {
                 return unusable(format!("`{path}` has more than {ROWS_MAX} rows"));
@@ -136,8 +138,7 @@ fn parse_rows(
             }
         }
     }
-    let mut diagnostics =
-        parser.diagnostics.finish(rows.len(), "table of round-trip times", "203.0.113.0/24,sin,12.5");
+    let mut diagnostics = parser.diagnostics.finish(rows.len(), "RTT table", "203.0.113.0/24,sin,12.5");
     diagnostics.extend(
         long_prefixes.map(|(first, more)| Diagnostic {
             severity: Severity::Note,
@@ -247,7 +248,7 @@ impl RttRowParser<'_> {
     /// `None`, with a warning, if the line is invalid and skipped.
     fn parse_row<'t>(&mut self, line: &CsvLine<'t>, fields: &mut Vec<CsvField<'t>>) -> Option<RttRow> {
         if line.split_fields(self.header.separator, fields).is_err() {
-            self.skip_line(line, None, || ("a quotation has no end on this line".into(), None));
+            self.skip_line(line, None, || ("unterminated quoted field".into(), None));
             return None;
         }
         let indices = self.header.required_indices;
@@ -262,12 +263,15 @@ impl RttRowParser<'_> {
         let Some(origin) = parse_origin(&from.text) else {
             self.skip_line(line, Some(from), || {
                 let message = format!(
-                    "`{}` is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, `lat;lon`, or `AS64500;lat;lon`",
+                    "invalid `from` value `{}`: expected a prefix, `AS64500`, `US-CA`, `US`, `lat;lon` or \
+                     `AS64500;lat;lon`",
                     format_value(&from.text)
                 );
                 let hint = match from.text.split_once('/') {
                     Some((address, prefix_len)) => enclosing_network_hint(address, prefix_len),
-                    None if from.text.contains(';') => Some("latitude -90 to 90, longitude -180 to 180".to_owned()),
+                    None if from.text.contains(';') => {
+                        Some("latitude must be from -90 to 90, and longitude from -180 to 180".to_owned())
+                    }
                     None => None,
                 };
                 (message, hint)
@@ -283,8 +287,8 @@ impl RttRowParser<'_> {
             let suggestion = closest_match(&cluster.text, self.clusters.keys().copied());
             self.skip_line(line, Some(cluster), || {
                 (
-                    format!("no cluster is called `{}`", format_value(&cluster.text)),
-                    suggestion.map(|key| format!("there is a `{key}`")),
+                    format!("unknown cluster `{}`", format_value(&cluster.text)),
+                    suggestion.map(|key| format!("did you mean `{key}`?")),
                 )
             });
             return None;
@@ -293,7 +297,7 @@ impl RttRowParser<'_> {
             self.skip_line(line, Some(ms), || {
                 (
                     format!(
-                        "`{}` is not a number of milliseconds, like `12` or `12.5`",
+                        "invalid RTT `{}`: expected milliseconds, such as `12` or `12.5`",
                         format_value(&ms.text)
                     ),
                     None,
@@ -310,7 +314,11 @@ impl RttRowParser<'_> {
         let only_in = only_in_field.and_then(|field| parse_country_lenient(&field.text)).filter(|_| is_point);
         if let (Some(field), None) = (only_in_field, only_in) {
             self.skip_line(line, Some(field), || {
-                (format!("`{ONLY_IN_COLUMN}` is the country of a point, like `MY` beside `3.1;101.7`"), None)
+                let message = format!(
+                    "`{ONLY_IN_COLUMN}` must be a country code such as `MY`, and requires coordinates such \
+                     as `3.1;101.7` in `from`"
+                );
+                (message, None)
             });
             return None;
         }
@@ -375,7 +383,7 @@ fn parse_point(text: &str) -> Option<GeoPoint> {
 fn enclosing_network_hint(address: &str, prefix_len: &str) -> Option<String> {
     let address = address.parse().ok()?;
     let prefix = Prefix::new_masked(address, prefix_len.parse().ok().filter(|_| is_digits(prefix_len))?);
-    Some(format!("the network is `{prefix}`"))
+    Some(format!("did you mean `{prefix}`?"))
 }
 
 #[cfg(test)]
@@ -479,25 +487,33 @@ mod tests {
 
     #[test]
     fn invalid_lines_are_reported_and_skipped() {
-        let from = "is not from where one can measure: a network, `AS64500`, `US-CA`, `US`, `lat;lon`, or `AS64500;lat;lon`";
+        let from = "expected a prefix, `AS64500`, `US-CA`, `US`, `lat;lon` or `AS64500;lat;lon`";
         let text = "from,cluster,ms\n192.0.2.1/24,sin,1\n91;0,sin,1\nASx,sin,1\nAS4294967296,sin,1\nUS,fra2,12ms\n\
                     US,tokyo,-1\nUS,sin,-1\nUS,sin\nUS,sin,NaN\nSG,sin,1\nsg,sin,2\nSG,sin,1\n,sin,1\nXY,sin,1\nMY,sin,\"1,234\"\n";
         assert_eq!(
             format_diagnostics(text),
             [
-                format!("\"192.0.2.1/24\": `192.0.2.1/24` {from} (the network is `192.0.2.0/24`)"),
-                format!("\"91;0\": `91;0` {from} (latitude -90 to 90, longitude -180 to 180)"),
-                format!("\"ASx\": `ASx` {from}"),
-                format!("\"AS4294967296\": `AS4294967296` {from}"),
-                "\"fra2\": no cluster is called `fra2` (there is a `fra-2`)".into(),
-                "\"tokyo\": no cluster is called `tokyo`".into(),
-                "\"-1\": `-1` is not a number of milliseconds, like `12` or `12.5`".into(),
+                format!(
+                    "\"192.0.2.1/24\": invalid `from` value `192.0.2.1/24`: {from} (did you mean \
+                     `192.0.2.0/24`?)"
+                ),
+                format!(
+                    "\"91;0\": invalid `from` value `91;0`: {from} (latitude must be from -90 to 90, and \
+                     longitude from -180 to 180)"
+                ),
+                format!("\"ASx\": invalid `from` value `ASx`: {from}"),
+                format!("\"AS4294967296\": invalid `from` value `AS4294967296`: {from}"),
+                "\"fra2\": unknown cluster `fra2` (did you mean `fra-2`?)".into(),
+                "\"tokyo\": unknown cluster `tokyo`".into(),
+                "\"-1\": invalid RTT `-1`: expected milliseconds, such as `12` or `12.5`".into(),
                 "\"US,sin\": this line has fewer fields than the header".into(),
-                "\"NaN\": `NaN` is not a number of milliseconds, like `12` or `12.5`".into(),
-                "\"sg,sin,2\": these two have a time already: the first one holds, 1 ms".into(),
-                format!("\"\": `` {from}"),
-                format!("\"XY\": `XY` {from}"),
-                "\"\\\"1,234\\\"\": `1,234` is not a number of milliseconds, like `12` or `12.5`".into(),
+                "\"NaN\": invalid RTT `NaN`: expected milliseconds, such as `12` or `12.5`".into(),
+                "\"sg,sin,2\": duplicate row for this `from` and `cluster`; using the first value, 1 ms"
+                    .into(),
+                format!("\"\": invalid `from` value ``: {from}"),
+                format!("\"XY\": invalid `from` value `XY`: {from}"),
+                "\"\\\"1,234\\\"\": invalid RTT `1,234`: expected milliseconds, such as `12` or `12.5`"
+                    .into(),
             ]
         );
         let (rows, diagnostics) = parse_text(text);
@@ -509,7 +525,7 @@ mod tests {
 
     #[test]
     fn missing_header_or_wrong_format_is_rejected() {
-        let message = "`rtt.csv` is no table of round-trip times: it lacks the header `from,cluster,ms`";
+        let message = "`rtt.csv` is not a valid RTT table: missing header `from,cluster,ms`";
         for text in ["US,sin,1\n", "# nothing\n", ""] {
             assert_eq!(format_diagnostics(text), [format!("\"\": {message}")]);
         }
@@ -518,7 +534,7 @@ mod tests {
         assert!(diagnostics.len() == 1 && diagnostics[0].external_file.is_some(), "{diagnostics:?}");
         assert_eq!(
             diagnostics[0].message,
-            "`rtt.csv` is no table of round-trip times: none of its first 100 lines can be read"
+            "`rtt.csv` is not a valid RTT table: its first 100 lines are all invalid"
         );
     }
 

@@ -116,8 +116,7 @@ pub fn parse_srt_connections(
         }
     };
     for list in serde_json::Deserializer::from_reader(reader).into_iter::<SrtConnectionList>() {
-        let list =
-            list.map_err(|error| format!("it is no list of SRT connections as MediaMTX writes it: {error}"))?;
+        let list = list.map_err(|error| format!("invalid MediaMTX SRT connection list: {error}"))?;
         list.items.iter().map(sample).for_each(&mut on_sample);
     }
     Ok(())

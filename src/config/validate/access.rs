@@ -24,10 +24,11 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
             }
         };
         if let Some((_, other)) = tokens.iter().find(|(other, _)| other.token == token) {
-            let message = format!("`{file}` holds the token of `{}`, too: tokens must differ", other.name);
+            let message =
+                format!("`{file}` contains the same token as `{}`; each token must be unique", other.name);
             diagnostics.push(
                 Diagnostic::error(entry.file.span.clone(), message)
-                    .with_related(other.file.span.clone(), "the other one"),
+                    .with_related(other.file.span.clone(), "first used here"),
             );
         }
         tokens.push((AdminToken { name: entry.name.clone(), role: entry.role, token }, entry));
@@ -35,10 +36,13 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
     if let Some(span) = &raw.read_auth_span
         && !raw.tokens.iter().any(|token| token.role.permits(AdminRole::Read))
     {
-        let diagnostic =
-            Diagnostic::error(span.clone(), "reading takes a token, and no token has a role that may read");
+        let diagnostic = Diagnostic::error(
+            span.clone(),
+            "read access requires a token, but no token has a role that allows reading",
+        );
         diagnostics.push(diagnostic.with_hint(
-            "e.g. `[admin.token.prometheus]` with `file = \"prometheus.token\"`, `role = \"read\"`",
+            "add a token, such as `[admin.token.prometheus]` with `file = \"prometheus.token\"` and `role \
+             = \"read\"`",
         ));
     }
     let tokens = tokens.into_iter().map(|(granted, _)| granted).collect();

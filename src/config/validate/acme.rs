@@ -48,19 +48,21 @@ fn resolve_zone_challenges(
     let challenge = |raw: &RawChallenge| {
         let owner = &raw.owner;
         if !seen.insert(owner.value.clone()) {
-            diagnostics
-                .push(Diagnostic::error(owner.span.clone(), format!("`{}` is written twice", owner.value)));
+            diagnostics.push(Diagnostic::error(
+                owner.span.clone(),
+                format!("duplicate ACME challenge name `{}`", owner.value),
+            ));
         }
         if let Some(child) = find_child_zone(&owner.value, zone_index, origins, config) {
-            let message = format!("`{}` is in the zone `{child}`", owner.value);
-            let hint = format!("write it in {}.toml", child.to_string().trim_end_matches('.'));
+            let message = format!("`{}` belongs to the child zone `{child}`", owner.value);
+            let hint = format!("move the challenge to {}.toml", child.to_string().trim_end_matches('.'));
             diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(hint));
         } else {
             let types = [rtype::TXT, rtype::CNAME];
             diagnostics.extend(records.find_conflict(
                 &owner.value,
                 &owner.span,
-                "a challenge name",
+                "an ACME challenge name",
                 &types,
                 &zone.origin,
             ));
@@ -96,7 +98,9 @@ fn check_wildcard_shadowing(raw: &RawChallenge, existing: &HashSet<Name>) -> Opt
     let closest = ancestors.into_iter().find(|name| existing.contains(name))?;
     let wildcard =
         closest.prepend_label(b"*").filter(|wildcard| closest != domain && existing.contains(wildcard))?;
-    let message = format!("`{domain}` is answered by `{wildcard}`, which a challenge below it would end");
+    let message = format!(
+        "an ACME challenge below `{domain}` would stop the wildcard `{wildcard}` from matching that name"
+    );
     let diagnostic = Diagnostic::error(raw.owner.span.clone(), message);
-    Some(diagnostic.with_hint(format!("a certificate for the wildcard is proven at `{closest}`")))
+    Some(diagnostic.with_hint(format!("for a wildcard certificate, define the challenge for `{closest}`")))
 }

@@ -39,7 +39,8 @@ pub(super) fn resolve_check_secrets(
             published.as_ref().or(srt.streamid.as_ref()).map_or(0, |id| resolved.substitute_key(id).len());
         if length > MAX_STREAMID_LEN {
             let message = format!(
-                "with its key and name the stream id has {length} octets, more than {MAX_STREAMID_LEN}"
+                "the SRT stream ID is {length} bytes long including the key and stream name, but the maximum \
+                 is {MAX_STREAMID_LEN}"
             );
             diagnostics.push(Diagnostic::error(raw.key.span.clone(), message));
         }

@@ -28,12 +28,13 @@ pub(super) fn resolve_checks(
     for index in 0..checks.len() {
         let Some(layers) = &raw[index].composite else { continue };
         if let Some(cycle) = find_cycle(&checks, index) {
-            let [first, between @ .., _] = &cycle[..] else { continue };
             let name = |index: &usize| format!("`{}`", format_value(&checks[*index].key));
-            let via: String = between.iter().map(|index| format!(", by {}", name(index))).collect();
-            let message = format!("check {} is made of itself{via}", name(first));
-            diagnostics
-                .push(Diagnostic::error(layers.span.clone(), message).with_hint("a check is made of others"));
+            let path = cycle.iter().map(name).collect::<Vec<_>>().join(" -> ");
+            let message = format!("composite health check {} includes itself: {path}", name(&index));
+            diagnostics.push(
+                Diagnostic::error(layers.span.clone(), message)
+                    .with_hint("remove one of these references to break the cycle"),
+            );
             // The error rejects the configuration, but later steps traverse the sub-checks and must
             // terminate.
             let CheckKind::Composite(composite) = &mut checks[index].kind else { continue };
@@ -46,7 +47,8 @@ pub(super) fn resolve_checks(
         let probe_count = count_probes(&checks, index, &mut cache);
         if probe_count > PROBES_MAX {
             let message = format!(
-                "check `{}` is made of more than {PROBES_MAX} probes, all levels together",
+                "composite health check `{}` has more than {PROBES_MAX} probes, including those of \
+                 nested checks",
                 format_value(&checks[index].key)
             );
             diagnostics.push(Diagnostic::error(layers.span.clone(), message));

@@ -113,14 +113,17 @@ fn report_no_clusters(
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     if config.clusters.clusters.is_empty() {
-        let message = format!("there is no cluster to answer {} with", format_service_name(service.raw));
-        let hint = "define clusters in clusters.toml, beside the zones";
+        let message =
+            format!("service {} has no clusters, because none are defined", format_service_name(service.raw));
+        let hint = "define clusters in clusters.toml in the zone directory";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     } else if !has_errors(diagnostics)
         && config.clusters.clusters.iter().any(|cluster| cluster.missing_node_errors.is_some())
     {
-        let message = format!("no cluster of {} has nodes", format_service_name(service.raw));
-        let hint = "a cluster without `node` serves only the names that it writes into a dynamic zone";
+        let message =
+            format!("none of the clusters of service {} has nodes", format_service_name(service.raw));
+        let hint =
+            "add nodes; a cluster without `node` serves only the names that it publishes in a dynamic zone";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     }
 }
@@ -147,13 +150,14 @@ fn resolve_address_families(
         None if !with_ipv6.is_empty() && !without_ipv6.is_empty() => {
             let verb = if without_ipv6.len() == 1 { "has" } else { "have" };
             let message = format!(
-                "{} {verb} no IPv6 address, and {} of policy `{}` {}",
+                "in policy `{}`, {} {verb} no IPv6 address, but {} {}",
+                policy.key,
                 format_cluster_list(&without_ipv6, inventory),
                 format_cluster_list(&with_ipv6, inventory),
-                policy.key,
-                if with_ipv6.len() == 1 { "has" } else { "have" },
+                if with_ipv6.len() == 1 { "does" } else { "do" },
             );
-            let hint = "add `ipv6 = \"far\"` to answer AAAA with those that have it, or `ipv6 = \"off\"`";
+            let hint = "set `ipv6 = \"far\"` to answer AAAA queries from the clusters that have IPv6, or set \
+                        `ipv6 = \"off\"`";
             diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
         }
         _ if !with_ipv6.is_empty() => families.push(IpFamily::V6),
@@ -176,13 +180,14 @@ fn check_fallback_families(
     for family in families.iter().filter(|family| !is_external && !inventory.cluster(id).has_family(**family))
     {
         let message = format!(
-            "fallback `{}` has no {} address, and {} answers them",
+            "fallback cluster `{}` has no {} address, but service {} serves that address family",
             key.value,
             family.name(),
             format_service_name(service.raw)
         );
         diagnostics.push(
-            Diagnostic::error(key.span.clone(), message).with_hint("take a cluster with both families"),
+            Diagnostic::error(key.span.clone(), message)
+                .with_hint("use a fallback cluster that has both IPv4 and IPv6 addresses"),
         );
     }
 }
@@ -203,14 +208,15 @@ fn require_health_checks(
         clusters.filter(|id| config.clusters.clusters[usize::from(id.0)].check.is_none()).collect();
     let Some(first) = unchecked.first() else { return };
     let unchecked: Vec<&ClusterId> = unchecked.iter().collect();
+    let noun = if unchecked.len() == 1 { "cluster" } else { "clusters" };
     let message = format!(
-        "neither {} nor cluster {} names a check",
+        "no health check is set for service {} or for {noun} {}",
         format_service_name(service.raw),
         format_cluster_list(&unchecked, inventory)
     );
     let span = config.clusters.clusters[usize::from(first.0)].key.span.clone();
     let diagnostic = Diagnostic::error(service.raw.owner.span.clone(), message)
-        .with_related(span, "a cluster without `check`");
+        .with_related(span, "this cluster has no `check`");
     diagnostics.push(diagnostic.with_hint("add `check = \"…\"` to the service or to the cluster"));
 }
 
@@ -218,11 +224,12 @@ fn require_health_checks(
 /// clients get no answer.
 fn no_allowed_cluster_warning(list_span: &SourceSpan, policy: &Policy) -> Diagnostic {
     let message = format!(
-        "policy `{}` has none of these clusters: clients whom this rule matches get no answer",
+        "none of these clusters is in policy `{}`, so clients that match this rule get no answer",
         policy.key
     );
-    Diagnostic::warning(list_span.clone(), message)
-        .with_hint("add one of them to its `clusters`, or name one that it has")
+    Diagnostic::warning(list_span.clone(), message).with_hint(
+        "add one of these clusters to the policy's `clusters`, or list a cluster that is in the policy",
+    )
 }
 
 /// Builds the error for a policy rule whose `only` list has no cluster with an address of `family`, although
@@ -235,16 +242,20 @@ fn missing_family_error(
     inventory: &Inventory,
 ) -> Diagnostic {
     let message = format!(
-        "none of these clusters has an {} address, and {} answers them",
+        "none of these clusters has an {} address, but service {} serves that address family",
         family.name(),
         format_service_name(service.raw)
     );
     let others: Vec<&ClusterId> =
         policy.clusters.iter().filter(|id| inventory.cluster(**id).has_family(family)).collect();
-    let off = if family == IpFamily::V6 { ", or `ipv6 = \"off\"` to the service" } else { "" };
+    let off = if family == IpFamily::V6 { ", or set `ipv6 = \"off\"` on the service" } else { "" };
     let diagnostic = Diagnostic::error(list_span.clone(), message)
-        .with_related(service.raw.owner.span.clone(), "the service");
-    diagnostic.with_hint(format!("add one that has: {}{off}", format_cluster_list(&others, inventory)))
+        .with_related(service.raw.owner.span.clone(), "service defined here");
+    diagnostic.with_hint(format!(
+        "add a cluster that has {} addresses, such as {}{off}",
+        family.name(),
+        format_cluster_list(&others, inventory)
+    ))
 }
 
 /// Lists the clusters' keys in backticks for a message, truncating a long list.

@@ -9,6 +9,7 @@ use super::policies::PolicyTable;
 use super::services::{ResolvedService, format_service_name};
 use crate::diagnostic::Diagnostic;
 use crate::text::duration::format_duration;
+use crate::text::wording::format_count;
 use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
@@ -64,14 +65,15 @@ fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
     let ttl_secs = &service.raw.ttl_secs;
     let ttl = Duration::from_secs(ttl_secs.value.into());
     let message = format!(
-        "viewers of {} may be sent to a dead node for {}",
+        "clients of service {} may be sent to a failed node for up to {}",
         format_service_name(service.raw),
         format_duration(ttl)
     );
     let diagnostic = Diagnostic::warning(ttl_secs.span.clone(), message);
     (ttl > TTL_MAX).then(|| {
         diagnostic.with_hint(
-            "resolvers keep an answer for its `ttl`: 20s is usual, more than 5m only for names that never move",
+            "resolvers cache answers for `ttl`; 20s is typical, and more than 5m is suitable only for names \
+             that never change",
         )
     })
 }
@@ -95,28 +97,27 @@ fn check_detection_bound(
         return None;
     }
     let summary = format!(
-        "a silent death at {} may go unseen for {} by check `{}` ({})",
+        "worst-case failure detection for service {} is {} with health check `{}` ({})",
         format_service_name(service.raw),
         format_duration(total),
         check.key,
         format_breakdown(&worst_case, check, gossip_delay),
     );
     if total <= limit {
-        let message =
-            format!("{summary}: longer than its TTL of {}, as `detect_within` accepts", format_duration(ttl));
+        let message = format!(
+            "{summary}, which exceeds the TTL of {} but is allowed by `detect_within`",
+            format_duration(ttl)
+        );
         return Some(Diagnostic::warning(span.clone(), message));
     }
     let exceeded = match detect_within {
-        Some(_) => format!("longer than its `detect_within` of {}", format_duration(limit)),
-        None => format!("longer than its TTL of {}", format_duration(limit)),
+        Some(_) => format!("the `detect_within` limit of {}", format_duration(limit)),
+        None => format!("the TTL of {}", format_duration(limit)),
     };
-    Some(Diagnostic::error(span.clone(), format!("{summary}: {exceeded}")).with_hint(suggest_settings(
-        check,
-        gossip_delay,
-        limit,
-        total,
-        detect_within.is_some(),
-    )))
+    Some(
+        Diagnostic::error(span.clone(), format!("{summary}, which exceeds {exceeded}"))
+            .with_hint(suggest_settings(check, gossip_delay, limit, total, detect_within.is_some())),
+    )
 }
 
 /// Formats the worst-case time that `check` takes to detect a failed node as a sum of its components, in
@@ -128,10 +129,10 @@ fn format_breakdown(worst_case: &DetectionBound, check: &HealthCheck, gossip_del
         format!(" + gossip {}", format_duration(gossip_delay))
     };
     format!(
-        "interval {} + lateness {} + {} re-probes {} + deadline {} + publication {}{gossip}",
+        "interval {} + first timeout {} + {} {} + last timeout {} + publication {}{gossip}",
         format_duration(worst_case.interval),
         format_duration(worst_case.lateness),
-        check.fall.saturating_sub(1),
+        format_count(check.fall.saturating_sub(1) as usize, "re-probe"),
         format_duration(worst_case.reprobes),
         format_duration(worst_case.timeout),
         format_duration(worst_case.publication),
@@ -166,14 +167,26 @@ fn suggest_settings(
         (
             worst_case.lateness + worst_case.timeout,
             timeout.timeout >= TIMEOUT_MIN && fits(&timeout),
-            format!("`timeout` of check `{}` at most \"{}\"", check.key, format_duration(timeout.timeout)),
+            format!(
+                "`timeout` in health check `{}` to at most \"{}\"",
+                check.key,
+                format_duration(timeout.timeout)
+            ),
         ),
         (
             worst_case.interval,
             interval.interval >= INTERVAL_MIN && fits(&interval),
-            format!("`interval` of check `{}` at most \"{}\"", check.key, format_duration(interval.interval)),
+            format!(
+                "`interval` in health check `{}` to at most \"{}\"",
+                check.key,
+                format_duration(interval.interval)
+            ),
         ),
-        (worst_case.reprobes, fits(&fall), format!("`fall` of check `{}` at most {}", check.key, fall.fall)),
+        (
+            worst_case.reprobes,
+            fits(&fall),
+            format!("`fall` in health check `{}` to at most {}", check.key, fall.fall),
+        ),
     ];
     // Try the largest component first, because it has the most to gain.
     options.sort_by_key(|(part, ..)| std::cmp::Reverse(*part));
@@ -182,14 +195,15 @@ fn suggest_settings(
         u64::try_from(total.as_millis()).unwrap_or(u64::MAX).div_ceil(1000) * 1000,
     ));
     let service_hint = match has_detect_within {
-        true => format!("`detect_within` at least \"{rounded_total}\""),
+        true => format!("or raise `detect_within` to at least \"{rounded_total}\""),
         false => format!(
-            "`ttl` at least \"{rounded_total}\", or accept it with `detect_within = \"{rounded_total}\"`"
+            "raise `ttl` to at least \"{rounded_total}\", or accept the delay with `detect_within = \
+             \"{rounded_total}\"`"
         ),
     };
     match suggestion {
-        Some(suggestion) => format!("make {suggestion}, or {service_hint}"),
-        None => format!("make `interval` and `timeout` of check `{}` less, or {service_hint}", check.key),
+        Some(suggestion) => format!("lower {suggestion}, {service_hint}"),
+        None => format!("lower `interval` and `timeout` in health check `{}`, {service_hint}", check.key),
     }
 }
 
@@ -229,7 +243,7 @@ mod tests {
             let (limit, total) = (Duration::from_secs(limit_secs), DetectionBound::worst_case(&check).total() + gossip_delay);
             prop_assume!(total > limit);
             let hint = suggest_settings(&check, gossip_delay, limit, total, false);
-            let ttl = hint.split("`ttl` at least \"").nth(1).and_then(|rest| rest.split('"').next());
+            let ttl = hint.split("`ttl` to at least \"").nth(1).and_then(|rest| rest.split('"').next());
             prop_assert!(ttl.and_then(parse_duration).unwrap() >= total, "{}", hint);
             let mut tuned = check;
             let setting = hint.split('`').nth(1).unwrap();

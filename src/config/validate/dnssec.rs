@@ -77,10 +77,12 @@ pub(super) fn cap_soa_expire(config: &mut ParsedConfig, diagnostics: &mut Vec<Di
         timers.copy_from_slice(shortened.map(u32::to_be_bytes).as_flattened());
         let days = expire_cap_secs / DAY_SECS;
         let message = format!(
-            "`expire` is {} days here, and secondaries get {days}: without this server, signatures may end a day later",
+            "SOA `expire` of {}d is capped at {days}d for secondaries, because signatures may expire one day \
+             after that if this server is down",
             expire_secs / DAY_SECS
         );
-        diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(format!("write `{days}d`")));
+        diagnostics
+            .push(Diagnostic::note(span.clone(), message).with_hint(format!("set `expire` to `{days}d`")));
     }
 }
 
@@ -90,10 +92,13 @@ fn check_signed_zone(zone: &RawZone, children: &[&Name], diagnostics: &mut Vec<D
     let is_key_type = |rtype| matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY);
     let records = zone.records.iter().zip(&zone.record_spans);
     for (_, span) in records.filter(|(record, _)| record.owner == zone.origin && is_key_type(record.rtype)) {
-        let diagnostic =
-            Diagnostic::error(span.clone(), "steerdns makes the keys' records of a signed zone itself");
-        let hint = "remove it; `steerdns key import` takes over the keys of another server";
-        diagnostics.push(diagnostic.with_related(dnssec.span.clone(), "signed here").with_hint(hint));
+        let diagnostic = Diagnostic::error(
+            span.clone(),
+            "DNSKEY, CDS and CDNSKEY records are generated automatically in a signed zone",
+        );
+        let hint = "remove this record; use `steerdns key import` to import keys from another server";
+        diagnostics
+            .push(diagnostic.with_related(dnssec.span.clone(), "signing enabled here").with_hint(hint));
     }
     let delegated =
         zone.records.iter().filter(|record| record.rtype == rtype::NS).map(|record| &record.owner);
@@ -104,8 +109,9 @@ fn check_signed_zone(zone: &RawZone, children: &[&Name], diagnostics: &mut Vec<D
         ancestors.take_while(|name| *name != zone.origin).any(|name| delegated.contains(&name))
     };
     for child in children.iter().filter(|child| !is_delegated(child)) {
-        let message = format!("`{}` is signed, and has no NS records for the zone `{child}`", zone.origin);
-        let hint = "add that zone's NS records to this one, too: secondaries and validators need them";
+        let message = format!("signed zone `{}` has no NS records for its child zone `{child}`", zone.origin);
+        let hint = "add the child zone's NS records to the parent zone; secondaries and validating \
+                    resolvers need the delegation";
         diagnostics.push(Diagnostic::error(dnssec.span.clone(), message).with_hint(hint));
     }
 }

@@ -101,11 +101,14 @@ pub(super) fn resolve_dynamic_zones(
         let keys = resolve_keys(&raw.keys);
         for (key, _) in &raw.writer_clusters {
             if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
-                let message =
-                    format!("`{}` is reached by name, and so writes no addresses", format_value(&key.value));
+                let message = format!(
+                    "cluster `{}` is an external target, so it cannot publish addresses in a \
+                     dynamic zone",
+                    format_value(&key.value)
+                );
                 diagnostics.push(
                     Diagnostic::error(key.span.clone(), message)
-                        .with_hint("name a cluster with a `place` and no `target`"),
+                        .with_hint("use a cluster that has a `place` and no `target`"),
                 );
             }
         }
@@ -139,10 +142,11 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
     if let Some((_, span)) = other {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "the master file of a dynamic zone has only the SOA and NS records of its apex",
+            "the zone file of a dynamic zone may contain only SOA and NS records at the apex",
         );
-        let hint = "write other records by UPDATE, and give the nameservers names outside this zone";
-        diagnostics.push(diagnostic.with_related(raw.span.clone(), "dynamic by this").with_hint(hint));
+        let hint = "add other records by dynamic update, and use nameserver hostnames outside this zone";
+        diagnostics
+            .push(diagnostic.with_related(raw.span.clone(), "dynamic updates enabled here").with_hint(hint));
     }
 }
 
@@ -156,22 +160,25 @@ fn check_distinct_keys(
     let mut first: HashMap<&Name, &SourceSpan> = HashMap::new();
     for key in raw.keys.iter().chain(raw.writer_clusters.iter().flat_map(|(_, keys)| keys)) {
         if let Some(other) = first.insert(&key.value, &key.span) {
-            let diagnostic =
-                Diagnostic::error(key.span.clone(), format!("key `{}` writes this zone already", key.value));
+            let diagnostic = Diagnostic::error(
+                key.span.clone(),
+                format!("duplicate update key `{}` in this zone", key.value),
+            );
             diagnostics.push(
                 diagnostic
-                    .with_related(other.clone(), "as this")
-                    .with_hint("give each cluster a key of its own"),
+                    .with_related(other.clone(), "also used here")
+                    .with_hint("use a separate key for each cluster"),
             );
         } else if secondaries.grants.iter().any(|grant| grant.key.as_ref() == Some(&key.value)) {
             let message = format!(
-                "key `{}` is a secondary's, too, but its transfers have only what it wrote",
+                "update key `{}` is also used by a secondary, but transfers with this key contain only the \
+                 records that it added",
                 key.value
             );
-            diagnostics.push(
-                Diagnostic::error(key.span.clone(), message)
-                    .with_hint("a key that writes needs no `[transfer]`; give secondaries another"),
-            );
+            diagnostics.push(Diagnostic::error(key.span.clone(), message).with_hint(
+                "use a separate key for secondaries; update keys do not need to be listed in \
+                 `[transfer]`",
+            ));
         }
     }
 }
@@ -193,12 +200,12 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
             .filter(|_| parent_zone.steering.parse_status == ParseStatus::Complete)
         {
             let message = format!(
-                "the zone `{}` is below `{}`, and a dynamic zone has no delegations",
+                "zone `{}` is below dynamic zone `{}`, which cannot have delegations",
                 zone.origin, parent_zone.origin
             );
             diagnostics.push(
                 Diagnostic::error(dynamic.span.clone(), message)
-                    .with_hint("give the machines a zone beside it"),
+                    .with_hint("use a separate zone without child zones for dynamic updates"),
             );
         }
     }
@@ -287,8 +294,9 @@ fn add_writer_cluster(
         return Some(id);
     }
     if inventory.clusters.len() >= CLUSTERS_MAX {
-        let message =
-            format!("with those that write dynamic zones, there are more than {CLUSTERS_MAX} clusters");
+        let message = format!(
+            "too many clusters: the maximum is {CLUSTERS_MAX}, including those created for dynamic zones"
+        );
         diagnostics.push(Diagnostic::global_error(message));
         return None;
     }

@@ -43,11 +43,13 @@ pub(super) fn check_external_targets(
         let origin = &config.zones[service.zone_index].origin;
         if owner.value == *origin {
             let message = format!(
-                "{} is the apex of its zone, where no CNAME can stand (RFC 1034 §3.6.2), and `{external_key}` is reached by name",
+                "service {} cannot use external target `{external_key}`, because a CNAME is not allowed at \
+                 the zone apex (RFC 1034 §3.6.2)",
                 format_service_name(service.raw)
             );
             let hint = format!(
-                "give players a name below it, such as `play.{origin}`, or leave `{external_key}` out of the `clusters` of this service"
+                "use a name below the apex, such as `play.{origin}`, or remove `{external_key}` from the \
+                 service's `clusters`"
             );
             diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(hint));
             continue;
@@ -59,24 +61,24 @@ pub(super) fn check_external_targets(
             let key = &inventory.cluster(*id).key;
             let Some(name) = generate_cluster_name(&owner.value, origin, key) else {
                 let message = format!(
-                    "the name of {} at cluster `{key}` would be too long",
+                    "the name generated for service {} and cluster `{key}` would be too long",
                     format_service_name(service.raw)
                 );
                 diagnostics.push(
                     Diagnostic::error(owner.span.clone(), message)
-                        .with_hint("a shorter name for one of them"),
+                        .with_hint("shorten the service name or the cluster name"),
                 );
                 break;
             };
             if !generated.insert(name) {
                 let message = format!(
-                    "another service has the names that steerdns would make for {}",
+                    "the cluster names generated for service {} conflict with those of another service",
                     format_service_name(service.raw)
                 );
-                diagnostics.push(
-                    Diagnostic::error(owner.span.clone(), message)
-                        .with_hint("rename the service that is called `any`"),
-                );
+                diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(
+                    "rename the service named `any`, because generated names use `any` in \
+                     place of `*`",
+                ));
                 break;
             }
         }
@@ -96,11 +98,12 @@ fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics
             continue;
         }
         let message = format!(
-            "{} may lead to `{external_key}`, whose {} records only its operator can make",
+            "service {} may select external target `{external_key}`, whose {} records only its operator \
+             can provide",
             format_service_name(service.raw),
             binding.rtype_name()
         );
-        let hint = "leave them out, or give them a service without that cluster";
+        let hint = "remove these records, or move them to a service that does not use the external target";
         diagnostics.push(Diagnostic::error(binding.owner.span.clone(), message).with_hint(hint));
     }
 }
@@ -119,10 +122,11 @@ fn require_ipv4_clusters(
     if let Some(id) = policy.clusters.iter().find(lacks_ipv4) {
         let key = &inventory.cluster(*id).key;
         let message = format!(
-            "cluster `{key}` has no IPv4 address, so {}, which may lead to `{external_key}`, would never choose it",
+            "cluster `{key}` has no IPv4 address, so service {} would never select it (services with an \
+             external target such as `{external_key}` select clusters by IPv4)",
             format_service_name(service.raw)
         );
-        let hint = "add an IPv4 address, or leave the cluster out";
+        let hint = "add an IPv4 address to the cluster, or remove the cluster from the service";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     }
 }
@@ -144,11 +148,12 @@ fn check_conflicting_records(
                 // Conflicting address and CNAME records are reported elsewhere, for every service.
                 if ![rtype::A, rtype::AAAA, rtype::CNAME].contains(&record.rtype) {
                     let message = format!(
-                        "`{}` answers CNAME, beside which no {type_name} can stand (RFC 2181 §10.1)",
+                        "service `{}` answers with a CNAME, which cannot coexist with {type_name} records \
+                         (RFC 2181 §10.1)",
                         record.owner
                     );
                     let diagnostic = Diagnostic::error(span.clone(), message)
-                        .with_related((*service).clone(), "the service");
+                        .with_related((*service).clone(), "service defined here");
                     diagnostics.push(diagnostic.with_hint("move the record to another name"));
                 }
             } else if generates_names
@@ -157,7 +162,7 @@ fn check_conflicting_records(
                     .is_some_and(|generated_root| record.owner.is_within(generated_root))
             {
                 let message =
-                    format!("`{}` is among the names that steerdns makes for clusters", record.owner);
+                    format!("`{}` is reserved for the cluster names that steerdns generates", record.owner);
                 diagnostics.push(
                     Diagnostic::error(span.clone(), message).with_hint("move the record to another name"),
                 );
@@ -165,11 +170,14 @@ fn check_conflicting_records(
             if let Some((target, service)) =
                 non_alias_target(record).and_then(|target| aliases.get_key_value(&target))
             {
-                let message =
-                    format!("this {type_name} leads to `{target}`, which answers CNAME (RFC 2181 §10.3)");
-                let diagnostic =
-                    Diagnostic::error(span.clone(), message).with_related((*service).clone(), "the service");
-                diagnostics.push(diagnostic.with_hint("name a host with addresses"));
+                let message = format!(
+                    "{type_name} record must not point to `{target}`, which answers with a CNAME (RFC \
+                     2181 §10.3)"
+                );
+                let diagnostic = Diagnostic::error(span.clone(), message)
+                    .with_related((*service).clone(), "service defined here");
+                diagnostics
+                    .push(diagnostic.with_hint("point the record to a hostname that has A or AAAA records"));
             }
         }
     }

@@ -44,11 +44,12 @@ pub(super) fn check_https_ports(
             clusters.filter_map(|id| service.check.or(inventory.cluster(id).check)).collect();
         let Some(plain) = used.into_iter().find_map(|id| find_plain_http_check(checks, id)) else { continue };
         let message = format!(
-            "browsers take an HTTPS record as an order to use TLS: players at http://{} go to port {HTTPS_PORT}, where check `{}` does not look",
+            "the HTTPS record makes browsers use TLS, so requests for http://{} go to port {HTTPS_PORT}, \
+             which health check `{}` does not probe",
             owner.to_string().trim_end_matches('.'),
             plain.key
         );
-        let hint = "check the nodes over TLS, or leave the record out if they serve plain HTTP";
+        let hint = "use a health check with TLS, or remove the record if the nodes serve only plain HTTP";
         diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
     }
 }

@@ -84,7 +84,7 @@ impl<'w> KeyIndex<'w> {
         let id = self.checks.get(&*key.value).copied();
         if id.is_none() {
             let known = self.file.checks.iter().map(|check| &*check.key.value);
-            self.report_unknown(key, "check", known, diagnostics);
+            self.report_unknown(key, "health check", known, diagnostics);
         }
         id
     }
@@ -109,17 +109,17 @@ impl<'w> KeyIndex<'w> {
             return;
         }
         let known: Vec<&str> = known.collect();
-        let diagnostic = Diagnostic::error(
-            key.span.clone(),
-            format!("no {noun} is called `{}`", format_value(&key.value)),
-        );
+        let diagnostic =
+            Diagnostic::error(key.span.clone(), format!("unknown {noun} `{}`", format_value(&key.value)));
         diagnostics.push(diagnostic.with_hint(
             match (closest_match(&key.value, known.iter().copied()), known.len()) {
-                (Some(suggestion), _) => format!("there is `{suggestion}`"),
-                (None, 0) if !self.file.exists => "there is no clusters.toml beside the zones".into(),
-                (None, 0) => format!("there is no {noun} at all"),
-                (None, count) if count <= LISTED_MAX => format!("there is {}", format_list(&known, "and")),
-                (None, count) => format!("none of {count} is like it"),
+                (Some(suggestion), _) => format!("did you mean `{suggestion}`?"),
+                (None, 0) if !self.file.exists => "create clusters.toml in the zone directory".into(),
+                (None, 0) => format!("no {noun} is defined"),
+                (None, count) if count <= LISTED_MAX => {
+                    format!("valid values: {}", format_list(&known, "and"))
+                }
+                (None, count) => format!("none of the {count} defined names is similar"),
             },
         ));
     }

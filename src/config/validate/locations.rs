@@ -37,8 +37,10 @@ pub(super) fn check_locations(
         };
         let key = &cluster.key;
         if (location.lat(), location.lon()) == (0.0, 0.0) {
-            let message = format!("cluster `{}` stands at [0, 0], in the sea", format_value(&key.value));
-            let hint = "write its latitude and longitude: who gets the nearest cluster goes by them";
+            let message =
+                format!("cluster `{}` is located at [0, 0], in the ocean", format_value(&key.value));
+            let hint = "set `place` to the cluster's latitude and longitude, which are used to find each \
+                        client's nearest cluster";
             diagnostics.push(Diagnostic::warning(key.span.clone(), message).with_hint(hint));
         } else {
             diagnostics.extend(lint_location("cluster", &key.value, location, span, &land));
@@ -46,7 +48,7 @@ pub(super) fn check_locations(
     }
     for vantage in &file.vantages {
         diagnostics.extend(lint_location(
-            "vantage",
+            "probe region",
             &vantage.key.value,
             vantage.location,
             &vantage.location_span,
@@ -80,19 +82,19 @@ fn lint_location(
             || cities::find_by_cluster_key(key) == Some(*city)
     });
     let intended = intended.min_by_key(|(city, point, _)| city.point().distance_km(*point) as u32);
-    let subject = format!("{noun} `{}` stands", format_value(key));
+    let subject = format!("{noun} `{}` is located", format_value(key));
     let (message, hint) = match intended {
         Some((city, point, typo)) => {
-            let sea = if is_at_sea { "in the sea, " } else { "" };
+            let sea = if is_at_sea { "in the ocean, " } else { "" };
             let km = city.point().distance_km(location);
             (
                 format!("{subject} {sea}{km:.0} km from {}", city.name),
-                format!("{typo}: `{}` is there", format_point(point)),
+                format!("{typo}; did you mean `{}`?", format_point(point)),
             )
         }
         None if is_at_sea => (
-            format!("{subject} in the sea, or on a small island"),
-            "latitude comes first, and south and west are negative; or name a city".into(),
+            format!("{subject} in the ocean or on a small island"),
+            "put latitude first and use negative values for south and west, or use a city name".into(),
         ),
         None => return None,
     };

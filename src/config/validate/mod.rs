@@ -231,16 +231,24 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
     }
     let message = match &fleet.value.region {
         Some(region) if vantages.is_empty() => {
-            let message = format!("region `{region}` has no place, so no client belongs to it");
-            let hint = format!("in clusters.toml: `vantage.{region} = {{ place = [50.11, 8.68] }}`");
+            let message =
+                format!("probe region `{region}` has no location, so no clients are assigned to it");
+            let hint = format!(
+                "add its coordinates to clusters.toml, such as `vantage.{region} = {{ place = \
+                 [50.11, 8.68] }}`"
+            );
             diagnostics.push(Diagnostic::warning(fleet.span.clone(), message).with_hint(hint));
             return;
         }
-        Some(region) => format!("no vantage in clusters.toml is called `{region}`"),
+        Some(region) => {
+            format!("unknown probe region `{region}`: clusters.toml has no `vantage` with this name")
+        }
         None if vantages.is_empty() => return,
-        None => "`[fleet]` has no `region`, and clusters.toml has vantages".into(),
+        None => "missing key `region` in `[fleet]`, which is required because clusters.toml defines probe \
+                 regions (`vantage`)"
+            .into(),
     };
-    let hint = format!("write `region = \"…\"` with one of {}", format_list(&vantages, "or"));
+    let hint = format!("set `region` to {}", format_list(&vantages, "or"));
     diagnostics.push(Diagnostic::error(fleet.span.clone(), message).with_hint(hint));
 }
 
@@ -287,8 +295,9 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
     }
     if with_capacity.is_empty() {
         if let Some(span) = file.balance.span.clone().filter(|_| !file.clusters.is_empty()) {
-            let diagnostic = Diagnostic::warning(span, "no cluster has a `capacity`: load is not balanced");
-            diagnostics.push(diagnostic.with_hint("say what each cluster can carry"));
+            let diagnostic =
+                Diagnostic::warning(span, "load balancing is disabled because no cluster has a `capacity`");
+            diagnostics.push(diagnostic.with_hint("set `capacity` on every cluster"));
         }
         return None;
     }
@@ -298,11 +307,14 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
     };
     // After an error, the capacity may be present but unparsable.
     if !has_errors(diagnostics) {
-        let message =
-            format!("`{}` has no `capacity`, and other clusters have: load is not balanced", first.key.value);
+        let message = format!(
+            "load balancing is disabled because cluster `{}` has no `capacity`, although other \
+             clusters do",
+            first.key.value
+        );
         let diagnostic = Diagnostic::warning(first.key.span.clone(), message);
         diagnostics.push(
-            diagnostic.with_hint("say what each cluster can carry, or write `[balance] enabled = false`"),
+            diagnostic.with_hint("set `capacity` on every cluster, or set `enabled = false` in `[balance]`"),
         );
     }
     None
@@ -316,10 +328,13 @@ fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Dia
         let reports_load =
             matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
         if reports_load && check.interval > expiry {
-            let message =
-                format!("`{}` reads the load less often than it expires: `expiry` is {expiry:?}", key.value);
+            let message = format!(
+                "load reports from health check `{}` expire between probes, because its `interval` is \
+                 longer than the `expiry` of {expiry:?}",
+                key.value
+            );
             let diagnostic = Diagnostic::warning(key.span.clone(), message);
-            diagnostics.push(diagnostic.with_hint("`[balance] expiry` should be twice the `interval`"));
+            diagnostics.push(diagnostic.with_hint("set `expiry` in `[balance]` to twice the `interval`"));
         }
     }
 }
@@ -421,7 +436,7 @@ mod tests {
             (validated.inventory.find_id("bkk").unwrap(), validated.inventory.find_id("ams").unwrap());
         assert_eq!((bkk.0, ams.0), (0, 1));
         let services: Vec<&Service> = validated.services().collect();
-        let [a, b] = services[..] else { panic!("two services") };
+        let [a, b] = services[..] else { panic!("expected two services") };
         assert_eq!(a.all_down, AllDownAction::Fallback(ams));
         assert_eq!(a.check.map(|check| &*validated.checks[usize::from(check.0)].key), Some("other"));
         assert_eq!(b.check, None);
@@ -471,7 +486,7 @@ mod tests {
             [(RuleOrder::Only(vec![ams, bkk]), vec![]), (RuleOrder::Only(vec![bkk, ams]), vec![0..2])]
         );
         let (_, output) = validate_with_zone(&format!("{map}clusters = [\"par\"]\n"));
-        assert!(output.contains("no cluster is called `par`"), "{output}");
+        assert!(output.contains("unknown cluster `par`"), "{output}");
     }
 
     #[test]

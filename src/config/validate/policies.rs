@@ -71,13 +71,13 @@ impl<'w> PolicyTable<'w> {
                 if let Some(shared) = policies.named.get(&(None, name)) {
                     let diagnostic = Diagnostic::error(
                         raw.key.span.clone(),
-                        format!("policy `{}` is one of clusters.toml, too", format_value(name)),
+                        format!("policy `{}` is already defined in clusters.toml", format_value(name)),
                     );
                     let other = policies.all[*shared].raw.key.span.clone();
                     diagnostics.push(
                         diagnostic
-                            .with_related(other, "the other one")
-                            .with_hint("give it a name of its own"),
+                            .with_related(other, "first defined here")
+                            .with_hint("rename one of the policies"),
                     );
                 }
                 policies.named.insert((Some(zone), name), policies.all.len());
@@ -130,11 +130,11 @@ impl<'w> PolicyTable<'w> {
             clusters.push(id);
             if !base.clusters.contains(&id) {
                 let message =
-                    format!("cluster `{}` is not one of policy `{}`", format_value(&key.value), base.key);
-                diagnostics.push(
-                    Diagnostic::error(key.span.clone(), message)
-                        .with_hint("add it there, or leave it out here"),
-                );
+                    format!("cluster `{}` is not in policy `{}`", format_value(&key.value), base.key);
+                diagnostics
+                    .push(Diagnostic::error(key.span.clone(), message).with_hint(
+                        "add the cluster to the policy's `clusters`, or remove it from this list",
+                    ));
             }
         }
         let policy = Policy {
@@ -149,8 +149,8 @@ impl<'w> PolicyTable<'w> {
             let message =
                 format!("rule {} of policy `{}` allows none of these clusters", empty + 1, base.key);
             let diagnostic = Diagnostic::error(listed.span.clone(), message)
-                .with_related(raw.rules[empty].span.clone(), "the rule");
-            diagnostics.push(diagnostic.with_hint("name one that it allows, too"));
+                .with_related(raw.rules[empty].span.clone(), "rule defined here");
+            diagnostics.push(diagnostic.with_hint("add a cluster that the rule allows"));
         }
         self.subsets.insert(service, self.all.len());
         let raw = *raw;
@@ -201,12 +201,15 @@ impl<'w> PolicyTable<'w> {
                 unique.len() - 1
             });
             if unique.len() > POLICIES_MAX {
-                let message = format!("services have more than {POLICIES_MAX} different policies");
-                let hint = "services with the same rules share a policy";
+                let message = format!("services use more than {POLICIES_MAX} distinct policies");
+                let hint = "reuse rules across services; identical policies count only once";
                 diagnostics.push(Diagnostic::error(raw.key.span.clone(), message).with_hint(hint));
                 return None;
             }
-            ids.insert(index, PolicyId(u16::try_from(position).expect("at most POLICIES_MAX")));
+            ids.insert(
+                index,
+                PolicyId(u16::try_from(position).expect("there are at most POLICIES_MAX policies")),
+            );
         }
         Some(UniquePolicies { policies: unique, ids, rule_spans })
     }
@@ -300,10 +303,10 @@ fn resolve_policy(
         let id = u8::try_from(shares.len()).ok().filter(|id| usize::from(*id) < SHARES_MAX);
         let raw = raw?;
         if id.is_none() {
-            let message = format!("a policy has at most {SHARES_MAX} shares");
+            let message = format!("too many shares in this policy: the maximum is {SHARES_MAX}");
             diagnostics.push(
                 Diagnostic::error(raw.span.clone(), message)
-                    .with_hint("give the others a policy of their own"),
+                    .with_hint("move the remaining shares to a separate policy"),
             );
         }
         shares.push(shares::resolve_share(raw, &clusters, key_index, diagnostics));
@@ -435,12 +438,12 @@ fn check_rule_clusters(
         // An unknown cluster has already been reported.
         let id = key_index.resolve_cluster(key, &mut Vec::new());
         if id.is_some_and(|id| !clusters.contains(&id)) {
-            let message = format!("cluster `{}` is not one of this policy", format_value(&key.value));
+            let message = format!("cluster `{}` is not in this policy", format_value(&key.value));
             let span: SourceSpan = listed.span.clone();
             diagnostics.push(
                 Diagnostic::error(key.span.clone(), message)
-                    .with_related(span, "its clusters")
-                    .with_hint("add it there"),
+                    .with_related(span, "the policy's clusters")
+                    .with_hint("add the cluster to the policy's `clusters`"),
             );
         }
     }

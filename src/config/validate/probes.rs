@@ -27,10 +27,12 @@ pub(super) fn check_probe_overrides(
     for key in nodes.flat_map(|node| &node.probe_checks) {
         let check = key_index.resolve_check(key, diagnostics).map(|id| &checks[usize::from(id.0)]);
         if check.is_some_and(|check| matches!(check.kind, CheckKind::Composite(_))) {
-            let message = format!("check `{}` sends no probes of its own", format_value(&key.value));
-            diagnostics.push(
-                Diagnostic::error(key.span.clone(), message).with_hint("name the checks that it is made of"),
+            let message = format!(
+                "health check `{}` is a composite check and sends no probes of its own",
+                format_value(&key.value)
             );
+            diagnostics
+                .push(Diagnostic::error(key.span.clone(), message).with_hint("list its sub-checks instead"));
         }
     }
     let mut addresses =
@@ -80,11 +82,15 @@ fn find_shared_probe_port(
     let key = format_value(&raw.node.key);
     let descriptions = sharing.iter().map(|check| format!("`{}` (port {})", check.key, check.port));
     let message = format!(
-        "port {port} of `{key}` answers for {}: where one of these is dead, no warning comes",
+        "health checks {} share probe port {port} on node `{key}`, so a failure on one of their ports can \
+         go undetected",
         descriptions.collect::<Vec<_>>().join(" and ")
     );
     let suggestions =
         sharing.iter().map(|check| format!("{} = \"{}:…\"", check.key, raw.node.addresses[0].probe_ip));
-    let hint = format!("a port for each: `probe = {{ {} }}`", suggestions.collect::<Vec<_>>().join(", "));
+    let hint = format!(
+        "set a probe port for each health check, such as `probe = {{ {} }}`",
+        suggestions.collect::<Vec<_>>().join(", ")
+    );
     Some(Diagnostic::note(raw.probe_span.clone()?, message).with_hint(hint))
 }

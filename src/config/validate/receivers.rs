@@ -14,11 +14,10 @@ pub(super) fn check_receiver_regions(config: &ParsedConfig, diagnostics: &mut Ve
     let known = || config.clusters.clusters.iter().filter_map(|cluster| cluster.region.as_deref());
     for region in config.server.alert.regions().filter(|region| !known().any(|other| *other == *region.value))
     {
-        let message = format!(
-            "no cluster is in region `{}`, so no alert comes from there",
-            format_value(&region.value)
-        );
-        let hint = closest_match(&region.value, known()).map(|suggestion| format!("there is `{suggestion}`"));
+        let message =
+            format!("region `{}` has no clusters, so no alerts will match it", format_value(&region.value));
+        let hint =
+            closest_match(&region.value, known()).map(|suggestion| format!("did you mean `{suggestion}`?"));
         diagnostics.push(Diagnostic { hint, ..Diagnostic::warning(region.span.clone(), message) });
     }
 }

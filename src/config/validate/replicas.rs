@@ -29,11 +29,12 @@ pub(super) fn check_dynamic_replication(
             && zone.steering.parse_status == ParseStatus::Complete
         {
             let message = format!(
-                "dynamic zone `{}` has {nameservers} nameservers, but no `[fleet]` and no secondaries: the other nameservers do not \
-                 receive its records, and answer NXDOMAIN",
+                "dynamic zone `{}` has {nameservers} nameservers but no `[fleet]` or secondaries, so the \
+                 other nameservers do not receive its records and answer NXDOMAIN",
                 zone.origin
             );
-            let hint = "join the nameservers with `steerdns fleet init`, or make the others secondaries with `[transfer]`";
+            let hint = "create a fleet with `steerdns fleet init`, or configure the other nameservers as \
+                        secondaries in `[transfer]`";
             diagnostics.push(Diagnostic::note(dynamic.span.clone(), message).with_hint(hint));
         }
     }

@@ -27,8 +27,8 @@ pub(super) fn resolve_tsig_keys(
     for RawTsigKey { name, .. } in &config.server.keys {
         if let Some(other) = first.insert(&name.value, name) {
             let diagnostic =
-                Diagnostic::error(name.span.clone(), format!("key `{}` is written twice", name.value));
-            diagnostics.push(diagnostic.with_related(other.span.clone(), "the other one"));
+                Diagnostic::error(name.span.clone(), format!("duplicate TSIG key `{}`", name.value));
+            diagnostics.push(diagnostic.with_related(other.span.clone(), "also defined here"));
         }
     }
     let key = |raw: &RawTsigKey| {
@@ -69,9 +69,9 @@ fn parse_secret_file(
     if let Some(name) = parsed.name.filter(|name| name != key_name) {
         let note = Diagnostic::note(
             raw.name.span.clone(),
-            format!("the key is `{key_name}` here, and `{name}` in `{file}`"),
+            format!("TSIG key `{key_name}` is named `{name}` in `{file}`"),
         );
-        diagnostics.push(note.with_hint("both sides must use the same name"));
+        diagnostics.push(note.with_hint("use the same key name on both servers"));
     }
     let Some(file_algorithm) = parsed.algorithm else { return Some((raw.algorithm, parsed.secret)) };
     let known = TsigAlgorithm::ALL
@@ -81,11 +81,11 @@ fn parse_secret_file(
         Some((_, algorithm)) if raw.algorithm_span.is_none() || algorithm == raw.algorithm => {
             return Some((algorithm, parsed.secret));
         }
-        Some(_) => "leave out `algorithm`: that of the file then holds".into(),
+        Some(_) => "remove `algorithm` to use the algorithm from the file".into(),
         None => {
             format!(
-                "steerdns has {}: make a new key",
-                format_list(&TsigAlgorithm::ALL.map(|(algorithm_name, _)| algorithm_name), "and")
+                "generate a new key with {}",
+                format_list(&TsigAlgorithm::ALL.map(|(algorithm_name, _)| algorithm_name), "or")
             )
         }
     };
@@ -98,8 +98,11 @@ fn parse_secret_file(
     let (used, _) = TsigAlgorithm::ALL.into_iter().find(|(_, algorithm)| *algorithm == raw.algorithm)?;
     let span = raw.algorithm_span.clone().unwrap_or_else(|| path.span.clone());
     diagnostics.push(
-        Diagnostic::note(span, format!("`{file}` names {file_algorithm}, but the key is used with `{used}`"))
-            .with_hint(hint),
+        Diagnostic::note(
+            span,
+            format!("`{file}` specifies {file_algorithm}, but the key is used with `{used}`"),
+        )
+        .with_hint(hint),
     );
     Some((raw.algorithm, parsed.secret))
 }
@@ -140,19 +143,22 @@ pub(super) fn resolve_zone_secondaries(
     if secondaries.grants.is_empty() {
         let diagnostic = Diagnostic::warning(
             export.span.clone(),
-            "`export` does nothing: no client may transfer this zone",
+            "`export` has no effect because no client is allowed to transfer this zone",
         );
         diagnostics.push(
-            diagnostic.with_hint("name its secondaries in `[transfer] allow`, here or in steerdns.toml"),
+            diagnostic.with_hint(
+                "add the secondaries to `allow` in `[transfer]`, in this file or in steerdns.toml",
+            ),
         );
         return secondaries;
     }
     secondaries.follows_health = true;
     let soa = zone.records.iter().position(|record| record.rtype == rtype::SOA);
     if let Some(span) = soa.and_then(|soa| zone.record_spans.get(soa)) {
-        let message = "the serial of this SOA is not used: with `export = \"health\"` it is the time of the last change";
+        let message = "this SOA serial is ignored; with `export = \"health\"`, the serial is the time of the \
+                       last change";
         diagnostics.push(
-            Diagnostic::warning(span.clone(), message).with_related(export.span.clone(), "written here"),
+            Diagnostic::warning(span.clone(), message).with_related(export.span.clone(), "`export` set here"),
         );
     }
     secondaries
@@ -183,9 +189,11 @@ fn resolve_transfer(
         }
     }
     if let Some(span) = raw.notify_span.as_ref().filter(|_| raw.allow.is_empty() && !raw.notify.is_empty()) {
-        let diagnostic =
-            Diagnostic::warning(span.clone(), "`notify` is useless: no client may transfer this zone");
-        diagnostics.push(diagnostic.with_hint("name the secondaries in `allow`, too"));
+        let diagnostic = Diagnostic::warning(
+            span.clone(),
+            "`notify` has no effect because no client is allowed to transfer this zone",
+        );
+        diagnostics.push(diagnostic.with_hint("add the secondaries to `allow` as well"));
     }
     for target in &raw.notify {
         let key = target.key.as_ref().and_then(|key| find_tsig_key(key, keys, diagnostics));
@@ -205,12 +213,14 @@ pub(super) fn find_tsig_key(
         let display_name = |name: &Name| name.to_string().trim_end_matches('.').to_owned();
         let key_names: Vec<String> = keys.iter().map(|key| display_name(&key.name)).collect();
         let diagnostic =
-            Diagnostic::error(name.span.clone(), format!("no key is called `{}`", display_name(&name.value)));
+            Diagnostic::error(name.span.clone(), format!("unknown TSIG key `{}`", display_name(&name.value)));
         let suggestion = closest_match(&display_name(&name.value), key_names.iter().map(String::as_str));
         diagnostics.push(diagnostic.with_hint(match suggestion {
-            Some(suggestion) => format!("there is `{suggestion}`"),
-            None if key_names.is_empty() => "write `[key.\"…\"]` into steerdns.toml".into(),
-            None => format!("there is {}", format_list(&key_names, "and")),
+            Some(suggestion) => format!("did you mean `{suggestion}`?"),
+            None if key_names.is_empty() => {
+                "define the key in a `[key.\"…\"]` section of steerdns.toml".into()
+            }
+            None => format!("valid values: {}", format_list(&key_names, "and")),
         }));
     }
     key.cloned()

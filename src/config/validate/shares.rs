@@ -30,12 +30,14 @@ pub(super) fn resolve_share(
         let key = format_value(&name.value);
         let error = match () {
             () if diagnostics.len() > count_before => None,
-            () if members.is_empty() => {
-                Some((format!("no cluster of this policy is in `{key}`"), "add it to `clusters`"))
-            }
-            () if members.iter().any(|id| assigned.contains(id)) => {
-                Some((format!("a cluster of `{key}` has a share already"), "name each cluster once"))
-            }
+            () if members.is_empty() => Some((
+                format!("`{key}` matches none of this policy's clusters"),
+                "add the cluster to the policy's `clusters`",
+            )),
+            () if members.iter().any(|id| assigned.contains(id)) => Some((
+                format!("`{key}` includes a cluster that already has a share"),
+                "assign each cluster to only one share",
+            )),
             () => None,
         };
         diagnostics.extend(

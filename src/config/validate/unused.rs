@@ -53,7 +53,7 @@ fn warn_unused_policies(
     for policy in &policies.all {
         if !policy.is_inline && !used.contains(&(&raw const *policy.raw)) {
             let key = &policy.raw.key;
-            let message = format!("no service uses policy `{}`", format_value(&key.value));
+            let message = format!("unused policy `{}`", format_value(&key.value));
             diagnostics.push(Diagnostic::warning(key.span.clone(), message));
         }
     }
@@ -72,7 +72,7 @@ fn warn_unused_checks(
     let used: HashSet<&str> =
         by_clusters.chain(by_services).chain(by_checks).map(|key| &*key.value).collect();
     for check in config.clusters.checks.iter().filter(|check| !used.contains(&*check.key.value)) {
-        let message = format!("nothing uses check `{}`", format_value(&check.key.value));
+        let message = format!("unused health check `{}`", format_value(&check.key.value));
         diagnostics.push(Diagnostic::warning(check.key.span.clone(), message));
     }
 }
@@ -89,8 +89,9 @@ fn warn_unreachable_clusters(
     for (index, cluster) in config.clusters.clusters.iter().enumerate() {
         let id = u16::try_from(index).map(ClusterId);
         if id.is_ok_and(|id| !reached.contains(&id)) {
-            let message = format!("no policy reaches cluster `{}`", format_value(&cluster.key.value));
-            let hint = "add it to the `clusters` or an `only` of a policy";
+            let message =
+                format!("cluster `{}` is never selected by any policy", format_value(&cluster.key.value));
+            let hint = "add the cluster to a policy's `clusters` or to a rule's `only` list";
             diagnostics.push(Diagnostic::warning(cluster.key.span.clone(), message).with_hint(hint));
         }
     }
@@ -124,16 +125,16 @@ fn check_duplicate_addresses(file: &ClustersConfig, diagnostics: &mut Vec<Diagno
                     continue;
                 };
                 let other_cluster = &*file.clusters[other].key.value;
-                let subject = format!("`{}` is an address of `{}`", address.ip, format_value(other_key));
+                let subject =
+                    format!("address `{}` is already used by node `{}`", address.ip, format_value(other_key));
                 let diagnostic = if other == cluster {
-                    Diagnostic::error(span.clone(), format!("{subject}, too"))
-                        .with_hint("an address belongs to one node")
+                    Diagnostic::error(span.clone(), subject).with_hint("assign each address to only one node")
                 } else {
-                    let message = format!("{subject} in cluster `{}`, too", format_value(other_cluster));
+                    let message = format!("{subject} in cluster `{}`", format_value(other_cluster));
                     Diagnostic::warning(span.clone(), message)
-                        .with_hint("clients of both clusters get the same machine")
+                        .with_hint("clients of both clusters are sent to the same machine")
                 };
-                diagnostics.push(diagnostic.with_related(other_span.clone(), "first written here"));
+                diagnostics.push(diagnostic.with_related(other_span.clone(), "first used here"));
             }
         }
     }

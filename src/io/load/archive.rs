@@ -20,27 +20,29 @@ const MAX_LISTED_NAMES: usize = 5;
 pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
     let invalid = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
     let corrupt_archive = |error: io::Error| {
-        invalid(format!("its archive cannot be unpacked: {}", format_value(&error.to_string())))
+        invalid(format!("cannot unpack the archive: {}", format_value(&error.to_string())))
     };
     let format = ArchiveFormat::detect(&bytes);
     let bytes = match format {
         None => return Ok(bytes),
         Some(ArchiveFormat::Gzip) => gunzip(&bytes, MAX_UNPACKED_BYTES).map_err(corrupt_archive)?,
         Some(ArchiveFormat::Tar) => bytes,
-        Some(other) => return Err(invalid(format!("it {}", other.error_message()))),
+        Some(other) => return Err(invalid(format!("the file {}", other.error_message()))),
     };
     let mut bytes = match ArchiveFormat::detect(&bytes) {
         Some(ArchiveFormat::Tar) => bytes,
         None if has_mmdb_marker(&bytes) => return Ok(bytes),
-        _ => return Err(invalid("it is a gzip archive of something else".into())),
+        _ => return Err(invalid("the gzip file contains neither a database nor a tar archive".into())),
     };
     let members = find_mmdb_members(&bytes).map_err(corrupt_archive)?;
     match &members[..] {
-        [] => Err(invalid("it is a tar archive without a file `*.mmdb`".into())),
+        [] => Err(invalid("the tar archive contains no `.mmdb` file".into())),
         [TarMember { path, offset: start, size_bytes: len }] => {
             let end = start.saturating_add(*len);
             if end > bytes.len() as u64 || !has_mmdb_marker(&bytes[*start as usize..end as usize]) {
-                return Err(invalid(format!("`{path}` in this tar archive is no database, or is cut short")));
+                return Err(invalid(format!(
+                    "`{path}` in the tar archive is truncated or is not a database"
+                )));
             }
             bytes.truncate(end as usize);
             bytes.drain(..*start as usize);
@@ -50,7 +52,8 @@ pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, Da
             let paths: Vec<&str> =
                 several.iter().take(MAX_LISTED_NAMES).map(|member| &*member.path).collect();
             Err(invalid(format!(
-                "it is a tar archive of several, {}: unpack it, and name each",
+                "the tar archive contains multiple databases ({}); unpack it and list each file in \
+                 `databases`",
                 format_list(&paths, "and")
             )))
         }
@@ -62,7 +65,7 @@ fn gunzip(bytes: &[u8], max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut decompressed = Vec::new();
     MultiGzDecoder::new(bytes).take(max_bytes + 1).read_to_end(&mut decompressed)?;
     match decompressed.len() as u64 > max_bytes {
-        true => Err(io::Error::other(format!("it holds more than {} MiB", max_bytes >> 20))),
+        true => Err(io::Error::other(format!("decompressed size exceeds {} MiB", max_bytes >> 20))),
         false => Ok(decompressed),
     }
 }
@@ -106,6 +109,6 @@ mod tests {
             .read_to_end(&mut compressed)
             .unwrap();
         assert_eq!(gunzip(&compressed, 2 << 20).unwrap().len(), 2 << 20);
-        assert_eq!(gunzip(&compressed, 1 << 20).unwrap_err().to_string(), "it holds more than 1 MiB");
+        assert_eq!(gunzip(&compressed, 1 << 20).unwrap_err().to_string(), "decompressed size exceeds 1 MiB");
     }
 }

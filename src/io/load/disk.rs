@@ -38,7 +38,7 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Reads `file` to the end. Fails if it is larger than `max_bytes`.
 pub(super) fn read_with_limit(max_bytes: u64, file: File) -> io::Result<Vec<u8>> {
-    let too_large = || io::Error::other(format!("it is larger than {} MiB", max_bytes >> 20));
+    let too_large = || io::Error::other(format!("file is larger than {} MiB", max_bytes >> 20));
     let len = file.metadata()?.len();
     if len > max_bytes {
         return Err(too_large());
@@ -70,7 +70,7 @@ pub(super) fn open_regular_file(path: &Path) -> io::Result<File> {
     let metadata = fs::metadata(path)?;
     match metadata.is_file() || metadata.is_dir() {
         true => File::open(path),
-        false => Err(io::Error::other("it is no regular file")),
+        false => Err(io::Error::other("not a regular file")),
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
         let path = directory.path().join("feed.csv");
         let file = File::create(&path).unwrap();
         file.set_len(3 << 30).unwrap();
-        assert_eq!(read_file(&path).unwrap_err().to_string(), "it is larger than 128 MiB");
+        assert_eq!(read_file(&path).unwrap_err().to_string(), "file is larger than 128 MiB");
         let mut file = File::options().read(true).append(true).open(&path).unwrap();
         assert!(!is_mmdb_file(&mut file, 3 << 30).unwrap());
         io::Write::write_all(&mut file, &[MMDB_MARKER, b"about it"].concat()).unwrap();

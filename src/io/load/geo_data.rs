@@ -117,10 +117,10 @@ impl GeoData {
             match extract_database(&name, bytes).and_then(|bytes| GeoDatabase::parse(&name, bytes)) {
                 Ok(database) => {
                     if is_archive {
-                        let message =
-                            format!("`{name}` is an archive, which is unpacked again for each explanation");
-                        let hint =
-                            "unpack it once, and name the `.mmdb` in it: explanations then take milliseconds";
+                        let message = format!(
+                            "`{name}` is an archive, which must be unpacked for every `explain` request"
+                        );
+                        let hint = "use the unpacked `.mmdb` file, so that `explain` takes only milliseconds";
                         diagnostics.push(Diagnostic::note(path.span.clone(), message).with_hint(hint));
                     }
                     records.push(CachedDatabaseInfo {
@@ -280,9 +280,9 @@ impl ActiveGeoSources {
         let _guard = lock_ignore_poison(&self.read_lock);
         let read_database = |expected: &FileChecksum| {
             let (path, name) = (&expected.path, expected.path.to_string_lossy());
-            let bytes = read_file(path).map_err(|error| format!("`{name}` cannot be read: {error}"))?;
+            let bytes = read_file(path).map_err(|error| format!("cannot read `{name}`: {error}"))?;
             if FileChecksum::new(path, &bytes) != *expected {
-                return Err(format!("`{name}` is newer than what is loaded: reload"));
+                return Err(format!("`{name}` has changed since it was loaded; run `steerdns reload`"));
             }
             extract_database(&name, bytes)
                 .and_then(|bytes| parse(&name, bytes))
@@ -315,7 +315,7 @@ fn read_source_file(
 ) -> Option<Vec<u8>> {
     let result = (file_system.read_file)(&path.value).map_err(|error| {
         let name = path.value.to_string_lossy();
-        let diagnostic = Diagnostic::error(path.span.clone(), format!("`{name}` cannot be read: {error}"));
+        let diagnostic = Diagnostic::error(path.span.clone(), format!("cannot read `{name}`: {error}"));
         diagnostics.push(diagnostic.with_external_file(&name));
     });
     result.ok()

@@ -52,14 +52,15 @@ pub(super) fn lint_cluster_locations(
         let codes = countries.iter().map(Country::code).collect::<Vec<_>>().join(", ");
         let hint =
             match typo_corrections(location).find(|(point, _)| is_near(*point, IN_COUNTRY_TOLERANCE_KM)) {
-                Some((point, correction)) => format!("{correction}: `{}` is there", format_point(point)),
+                Some((point, correction)) => format!("{correction}; did you mean `{}`?", format_point(point)),
                 // Cloud providers register blocks in the United States and use them worldwide.
                 None if basis == GeolocationBasis::Registries && codes == "US" => continue,
-                None => "correct the place; if it is right, locate the addresses by a geofeed: docs/geoip.md"
+                None => "fix `place`, or if it is correct, locate the addresses with a geofeed; see \
+                         docs/geoip.md"
                     .into(),
             };
         let message =
-            format!("cluster `{}` stands far from {codes}, where GeoIP locates its addresses", cluster.key);
+            format!("cluster `{}` is far from {codes}, where GeoIP locates its addresses", cluster.key);
         diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
     }
 }

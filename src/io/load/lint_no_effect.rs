@@ -48,28 +48,38 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                 // Rules after a catch-all rule were already reported during linking.
                 UnusedRuleReason::Shadowed(earlier) if is_catch_all_rule(policy, earlier) => continue,
                 UnusedRuleReason::Shadowed(earlier) => {
-                    let diagnostic = warning("this rule never matches: earlier rules match all of its clients")
-                        .with_hint("the first match wins: move it above them");
+                    let diagnostic =
+                        warning("this rule is unreachable because earlier rules match all of its clients")
+                            .with_hint("move this rule above the earlier rules; the first match wins");
                     match find_rule_span(earlier) {
-                        Some(span) => diagnostic.with_related(span, "this one matches some of them"),
+                        Some(span) => {
+                            diagnostic.with_related(span, "this rule matches some of the same clients")
+                        }
                         None => diagnostic,
                     }
                 }
-                UnusedRuleReason::NoAsnData => warning("this rule matches no client: no source has AS numbers")
-                    .with_hint(
-                        "add a GeoIP database that has them to `[geoip] databases`, such as GeoLite2-ASN",
-                    ),
-                UnusedRuleReason::NoSubdivisionData => warning("this rule matches no client: no source has subdivisions")
-                    .with_hint(
-                        "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City database to `databases`",
-                    ),
-                UnusedRuleReason::NoMatchingAddress if has_only_unknown_subdivisions(&policy.rules[rule as usize].clients) => {
-                    warning("this rule matches no client: no source places any client there").with_hint(
-                        "outside AU, BR, CA, CN, IN, RU and US, subdivisions need a geofeed, or a City database with ISO codes such as GeoLite2-City",
-                    )
+                UnusedRuleReason::NoAsnData => {
+                    warning("this rule matches no clients because no GeoIP source has AS numbers")
+                        .with_hint("add an ASN database, such as GeoLite2-ASN, to `[geoip] databases`")
+                }
+                UnusedRuleReason::NoSubdivisionData => {
+                    warning("this rule matches no clients because no GeoIP source has subdivisions")
+                        .with_hint(
+                            "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City \
+                             database to `databases`",
+                        )
+                }
+                UnusedRuleReason::NoMatchingAddress
+                    if has_only_unknown_subdivisions(&policy.rules[rule as usize].clients) =>
+                {
+                    warning("this rule matches no clients because no GeoIP source has a matching network")
+                        .with_hint(
+                            "subdivisions outside AU, BR, CA, CN, IN, RU and US require a geofeed or a City \
+                             database with ISO codes, such as GeoLite2-City",
+                        )
                 }
                 UnusedRuleReason::NoMatchingAddress => {
-                    warning("this rule matches no client: no source places any client there")
+                    warning("this rule matches no clients because no GeoIP source has a matching network")
                 }
             });
         }
@@ -82,7 +92,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
             let others = format_count(unmatched.unexplained_count as usize, "more rule");
             Diagnostic::warning(
                 last,
-                format!("{others} of policy `{}` after this one match no client", policy.key),
+                format!("policy `{}` has {others} after this one with no matching clients", policy.key),
             )
         }));
     }
@@ -141,10 +151,11 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
         let node = &cluster.nodes[nodes[0]];
         let others = match nodes.len() {
             1 => String::new(),
-            count => format!(", as {} of `{}`", format_count(count - 1, "other node"), cluster.key),
+            count => format!(" (and {} in cluster `{}`)", format_count(count - 1, "other node"), cluster.key),
         };
         let message = format!(
-            "no viewer gets `{}`{others}: its weight of {} is too small for any of {SLOTS} shares",
+            "node `{}`{others} is never returned to clients because its weight of {} is too small to get any \
+             of the {SLOTS} slots",
             node.key, node.weight
         );
         let min_weight = (reported < MAX_WEIGHT_SUGGESTIONS)
@@ -153,8 +164,10 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
         reported += 1;
         let diagnostic = Diagnostic::warning(node_span.clone(), message);
         diagnostics.push(match min_weight {
-            Some(weight) => diagnostic.with_hint(format!("a weight of {weight} is the least that gets one")),
-            None => diagnostic.with_hint("a service with more `answers` names more nodes to each viewer"),
+            Some(weight) => diagnostic.with_hint(format!("increase the weight to at least {weight}")),
+            None => {
+                diagnostic.with_hint("increase the service's `answers` to return more nodes to each client")
+            }
         });
     }
 }
@@ -208,13 +221,15 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         if unanswerable == 0 || !route.is_steering() || !reported.insert(route.service) {
             continue;
         }
-        let quantifier = if unanswerable == lists.len() { "the" } else { "some" };
+        let quantifier = if unanswerable == lists.len() { "its" } else { "some" };
         let message = format!(
-            "{quantifier} clients of `{}` get no address for {}: overrides in the files keep all of their clusters down",
+            "service `{}` returns no {} records to {quantifier} clients, because configured overrides force \
+             all of their clusters down",
             service.owner,
             route.family.rtype()
         );
-        let hint = "take an `override` out of clusters.toml, or give them another cluster";
+        let hint =
+            "remove an `override` from clusters.toml, or make another cluster available to these clients";
         diagnostics.push(Diagnostic::warning(service_span.clone(), message).with_hint(hint));
     }
 }

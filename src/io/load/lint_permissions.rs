@@ -35,9 +35,9 @@ pub fn lint_secret_permissions(server: &ServerConfig) -> Vec<Diagnostic> {
 fn check_world_readable(span: &SourceSpan, path: &Path) -> Option<Diagnostic> {
     let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
     let path = format_value(&path.to_string_lossy());
-    let message = format!("`{path}` holds a secret, and its mode {mode:o} lets all users read it");
+    let message = format!("`{path}` contains a secret but is world-readable (mode {mode:o})");
     (mode & WORLD_READABLE != 0)
-        .then(|| Diagnostic::note(span.clone(), message).with_hint(format!("chmod 600 {path}")))
+        .then(|| Diagnostic::note(span.clone(), message).with_hint(format!("run `chmod 600 {path}`")))
 }
 
 #[cfg(test)]
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(hints_for_mode(0o640), Vec::<String>::new());
         assert_eq!(
             hints_for_mode(0o644),
-            secrets.map(|name| format!("chmod 600 {}", path_for(name).display()))
+            secrets.map(|name| format!("run `chmod 600 {}`", path_for(name).display()))
         );
     }
 }

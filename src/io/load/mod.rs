@@ -283,7 +283,7 @@ impl<'a> ConfigLoader<'a> {
             );
         }
         let results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
-        let plan = Arc::into_inner(plan).expect("no Snapshot of it is left");
+        let plan = Arc::into_inner(plan).expect("no Snapshot still references the plan");
         let timings = LoadTimings {
             reading: linked_at - started_at,
             geo_data: compile_start - linked_at,
@@ -340,10 +340,14 @@ impl<'a> ConfigLoader<'a> {
         let mut attempt = self.load_tracked();
         let current = attempt.stamps.rescan();
         if let (Ok(_), Some(path)) = (&attempt.result, current.first_changed_path(&attempt.stamps)) {
-            let message =
-                format!("`{}` changed while the files were read, {MAX_LOAD_ATTEMPTS} times", path.display());
-            attempt.result =
-                Err(vec![Diagnostic::global_error(message).with_hint("reload once they are all there")]);
+            let message = format!(
+                "`{}` changed while the configuration was being read; gave up after \
+                 {MAX_LOAD_ATTEMPTS} attempts",
+                path.display()
+            );
+            attempt.result = Err(vec![
+                Diagnostic::global_error(message).with_hint("reload after all files have been written"),
+            ]);
         }
         attempt
     }
@@ -476,8 +480,11 @@ impl ConfigLoader<'_> {
                 return result;
             }
         }
-        let message = format!("the files changed while they were read, {MAX_LOAD_ATTEMPTS} times");
-        Err(vec![Diagnostic::global_error(message).with_hint("try again once they are all there")])
+        let message = format!(
+            "configuration files changed while they were being read; gave up after \
+             {MAX_LOAD_ATTEMPTS} attempts"
+        );
+        Err(vec![Diagnostic::global_error(message).with_hint("try again after all files have been written")])
     }
 }
 
@@ -500,13 +507,15 @@ pub fn read_server_config_lenient(
     let path = config_path.display();
     let bytes = read_file(config_path).map_err(|error| {
         vec![Diagnostic::global_error(match error.kind() {
-            io::ErrorKind::NotFound => format!("`{path}` does not exist: --config names another"),
-            _ => format!("`{path}` cannot be read: {error}"),
+            io::ErrorKind::NotFound => {
+                format!("`{path}` does not exist; use `--config FILE` to specify another path")
+            }
+            _ => format!("cannot read `{path}`: {error}"),
         })]
     })?;
     let mut diagnostics = Vec::new();
     let text = String::from_utf8(bytes).unwrap_or_else(|error| {
-        diagnostics.push(Diagnostic::global_error(format!("`{path}` is not UTF-8 text")));
+        diagnostics.push(Diagnostic::global_error(format!("`{path}` is not valid UTF-8 text")));
         String::from_utf8_lossy(error.as_bytes()).into_owned()
     });
     let source = Arc::new(SourceFile { path: config_path.to_string_lossy().into(), text });

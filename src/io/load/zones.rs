@@ -112,7 +112,7 @@ fn read_include(
 ) -> Result<Arc<SourceFile>, String> {
     let path = Path::new(including_file).parent().unwrap_or(Path::new("")).join(path);
     let bytes = (file_system.read_file)(&path)
-        .map_err(|error| format!("`{}` cannot be read: {error}", path.display()))?;
+        .map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
     let result = encoding::decode_zone_file(&path.to_string_lossy(), bytes);
     let (source, warning) = result.map_err(|message| format!("`{}` {message}", path.display()))?;
     diagnostics.extend(warning);
