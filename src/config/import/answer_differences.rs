@@ -48,13 +48,13 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
     let last: Vec<String> = last.collect();
     service.rules = rules;
     let outcome = match &last[..last.len().min(MAX_LISTED)] {
-        _ if has_catch_all => "what clients around them get".into(),
+        _ if has_catch_all => "the answer of the next matching rule".into(),
         [only] => only.clone(),
         several => format!("the nearest of {}", join_with_and(several)),
     };
     let message =
-        format!("`{}` has no addresses there for clients {}", service.owner, join_with_and(&unanswered));
-    let hint = format!("whether a name has addresses never depends on the client: they get {outcome}");
+        format!("`{}` has no addresses in the source configuration for clients {}", service.owner, join_with_and(&unanswered));
+    let hint = format!("steerdns returns addresses to every client, so these clients get {outcome}");
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
 }
 
@@ -106,7 +106,7 @@ fn describe_site(site: &ImportedSite) -> String {
     first.map_or_else(|| site.name.clone(), |first| format!("`{first}`"))
 }
 
-const ELSEWHERE: &str = "elsewhere";
+const ELSEWHERE: &str = "outside the configured locations";
 
 /// Describes a client match as a phrase that follows the word "clients".
 fn describe_clients(clients: &ClientMatch) -> String {
@@ -147,11 +147,12 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     let is_larger = |site: &ImportedSite| site.max_answers == 0 && size(site) > min_limit;
     if service.sites.iter().any(is_larger) {
         let message = format!(
-            "some sites of `{}` answer with all of their addresses, others with fewer",
+            "`{}` returns all addresses at some sites, but only a subset at others",
             service.owner
         );
         let hint = format!(
-            "here each answer has up to {largest}: `answers` holds for all clusters of a service, turn it down where weights matter"
+            "imported as `answers = {largest}`, which applies to all clusters of the service; lower it if \
+             weights matter"
         );
         warn(message, hint);
         return largest;
@@ -162,8 +163,8 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         counts.any(|counts| counts.into_iter().any(|count| count > 1))
     };
     if service.sites.iter().any(is_several) {
-        let message = format!("`{}` answers several addresses that share one weight together", service.owner);
-        warn(message, "here a client gets one of them: each answer has one address, by weight".into());
+        let message = format!("`{}` returns several addresses together as one weighted group", service.owner);
+        warn(message, "steerdns returns one address per answer, chosen by weight".into());
     }
     min_limit
 }
@@ -191,14 +192,17 @@ pub(super) fn choose_ipv6_setting(
     if is_explicit {
         return Some("far");
     }
-    let message = format!("`{}` has IPv6 addresses in some places alone", service.owner);
+    let message = format!("`{}` has IPv6 addresses at only some sites", service.owner);
     let (setting, hint) = match count_without(IpFamily::V4) {
         0 => (
             "off",
-            "AAAA is left out, so that nobody is sent far away for it; give all clusters IPv6, or write `ipv6 = \"far\"`",
+            "imported as `ipv6 = \"off\"` (no AAAA records), so that IPv6 clients are not sent to a distant \
+             cluster; add IPv6 addresses to all clusters, or set `ipv6 = \"far\"`",
         ),
         // Some sites have only IPv6.
-        _ => ("far", "who had none gets them, too; `ipv6 = \"off\"` answers nobody an AAAA"),
+        _ => ("far",
+            "imported as `ipv6 = \"far\"`, so all clients get AAAA records; set `ipv6 = \"off\"` to serve \
+             none"),
     };
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     Some(setting)

@@ -17,9 +17,12 @@ use steerdns_core::dns::zone::record::Record;
 const FORMAT_RAW: u32 = 2;
 const FORMAT_MAP: u32 = 3;
 
-const CORRUPT_MESSAGE: &str = "is in BIND's raw format, and cut off or of a later version: try `named-compilezone -f raw -F text -o OUT ZONE FILE`";
+const CORRUPT_MESSAGE: &str =
+    "is in BIND's raw format, but is truncated or has an unsupported version; try converting it with \
+     `named-compilezone -f raw -F text -o OUT ZONE FILE`";
 const MAP_FORMAT_MESSAGE: &str =
-    "is in BIND's map format: `named-compilezone -f map -F text -o OUT ZONE FILE` makes a master file of it";
+    "is in BIND's map format; convert it to a text zone file with `named-compilezone -f map -F text -o OUT \
+     ZONE FILE`";
 
 /// Reads from the front of a byte slice. Integers are big-endian.
 pub(super) struct BindByteReader<'a>(pub(super) &'a [u8]);
@@ -65,7 +68,7 @@ pub(super) fn format_records(records: &[Record]) -> String {
     for record in records {
         let (record_type, data) = zonefile::format_record(record);
         writeln!(text, "{} {} {record_type} {data}", record.owner, record.ttl_secs)
-            .expect("a String takes all");
+            .expect("writing to a String cannot fail");
     }
     text
 }

@@ -65,10 +65,10 @@ impl OutputChecks {
         let unchecked =
             services.iter().find(|service| service.sites.iter().any(|site| site.probes.is_empty()));
         if let Some(service) = unchecked {
-            let message = format!("nothing probes the addresses of `{}`", service.owner);
+            let message = format!("`{}` has addresses without a health check", service.owner);
             diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(format!(
-                "here they, and others like them, are probed by a TCP connection to port {default_port}: say in zones/clusters.toml what \
-                 they serve, or import again with `--port`"
+                "all addresses without a health check get a TCP check on port {default_port}; edit the check \
+                 in zones/clusters.toml, or import again with `--port`"
             )));
         }
         let mut unique_probes: Vec<(ImportedProbe, u32)> = Vec::new();
@@ -97,7 +97,7 @@ impl OutputChecks {
                 let key = unique_key(&sanitize_key(&member_keys.join("-and-"), "all"), |key| {
                     checks.is_key_taken(key)
                 });
-                let comment = "All of them must succeed.".into();
+                let comment = "Passes only if all of these checks pass.".into();
                 checks.combined.push(OutputCheck { key, comment, body: OutputCheckBody::All(member_keys) });
             }
         }
@@ -145,20 +145,20 @@ impl OutputChecks {
         }
         let new_detection_time = format_duration(DetectionBound::worst_case(&check).total());
         let comment = match probe.detection_time {
-            Duration::ZERO => format!("A silent death is seen within {new_detection_time}."),
+            Duration::ZERO => format!("Detects an unresponsive node within {new_detection_time}."),
             detection_time => format!(
-                "A silent death is seen within {new_detection_time}; it was {} before.",
+                "Detects an unresponsive node within {new_detection_time} (previously {}).",
                 format_duration(detection_time)
             ),
         };
         if probe.detection_time > ttl {
             let message = format!(
-                "check `{key}` lets a death go unseen for {}, longer than the TTL of {} that answers have",
+                "worst-case failure detection for health check `{key}` is {}, longer than the TTL of {}",
                 format_duration(probe.detection_time),
                 format_duration(ttl)
             );
             diagnostics.push(Diagnostic::warning(probe.span.clone(), message).with_hint(format!(
-                "here it probes every {}, and sees it within {new_detection_time}",
+                "imported with a probe interval of {}, which detects failures within {new_detection_time}",
                 format_duration(check.interval)
             )));
         }

@@ -182,22 +182,22 @@ impl FlatteningIndex {
                     Err(error) => {
                         let (reason, hint) = match error {
                             FlattenError::NoAddresses(reason) => {
-                                (reason.to_owned(), "left out: write addresses instead".to_owned())
+                                (reason.to_owned(), "not imported; replace the target with IP addresses".to_owned())
                             }
                             FlattenError::External if service.owner == *origin => (
-                                "but is the apex of its zone, where no CNAME can stand (RFC 1034 §3.6.2)"
+                                "but a CNAME is not allowed at the zone apex (RFC 1034 §3.6.2)"
                                     .into(),
                                 format!(
-                                    "left out: give clients a name below it, such as `www.{origin}`, and the apex the address of a server \
-                                     that redirects them there"
+                                    "not imported; use a subdomain such as `www.{origin}`, and point the \
+                                     apex to a server that redirects to it"
                                 ),
                             ),
                             FlattenError::External => (
-                                "to which no client can go".into(),
-                                "left out: write addresses instead".into(),
+                                "which is not a valid CNAME target".into(),
+                                "not imported; replace the target with IP addresses".into(),
                             ),
                         };
-                        let message = format!("`{}` leads to `{name}`, {reason}", service.owner);
+                        let message = format!("`{}` points to `{name}`, {reason}", service.owner);
                         diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
                     }
                 }

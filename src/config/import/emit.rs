@@ -24,15 +24,17 @@ const MAX_LINE_LEN: usize = 110;
 /// Renders zones/clusters.toml, with `banner` in its header comment.
 pub(super) fn render_clusters_toml(config: &OutputConfig, banner: &str) -> String {
     let mut out = format!(
-        "# Clusters, their nodes, checks and policies: shared by all zones of this directory.\n# {banner}\n\n\
-         # --- Checks: how a node is probed -------------------------------------------------------------------\n\n"
+        "# Clusters, nodes, health checks and policies, shared by all zones in this directory.\n# {banner}\n\n\
+         # --- Health checks ----------------------------------------------------------------------------------\n\n"
     );
     config.checks.iter().for_each(|check| out += &render_check(check));
-    out += "# --- Clusters: one place each, [latitude, longitude] ------------------------------------------------\n\n";
+    out += "# --- Clusters (`place` is [latitude, longitude]) ----------------------------------------------------\n\n";
     config.clusters.iter().for_each(|cluster| out += &render_cluster(cluster));
-    out += "# --- Policies: which clusters, in which order, for whom ---------------------------------------------\n\
-            # Who meets no rule gets the nearest. `prefer`: these first, the rest by nearness; `only`: no others. Of a list within a\n\
-            # list the nearest comes first. `share`: what percentage of the clients gets each of these first.\n\n";
+    out += "# --- Routing policies -------------------------------------------------------------------------------\n\
+            # Clients that match no rule get the nearest cluster. Within a nested list, the nearest comes first.\n\
+            #   prefer: use these clusters first, then the rest by distance\n\
+            #   only:   use these clusters and no others\n\
+            #   share:  percentage of clients that get each cluster as their first choice\n\n";
     config.policies.iter().for_each(|policy| out += &render_policy(policy, &config.clusters));
     out.trim_end().to_owned() + "\n"
 }
@@ -44,10 +46,10 @@ pub(super) fn render_zone_toml(
     services: &[OutputService],
     config: &OutputConfig,
 ) -> String {
-    let mut out = format!("# What is steered in {file_stem}; its other names are in {file_stem}.zone.\n");
+    let mut out = format!("# Services (steered names) of {file_stem}. Static records are in {file_stem}.zone.\n");
     for service in services {
         write!(out, "\n[service.{}]\n", render_key(&format_relative_name(&service.owner, origin)))
-            .expect("a String takes all");
+            .expect("writing to a String cannot fail");
         write_key_value(&mut out, "policy", &render_string(&config.policies[service.policy].key));
         if let Some(clusters) = &service.clusters {
             let keys = clusters.iter().map(|index| render_string(&config.clusters[*index].key));
@@ -74,8 +76,8 @@ pub(super) fn render_zone_toml(
 /// Renders steerdns.toml. `databases` holds each GeoIP database and whether it exists on this machine.
 pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) -> String {
     let mut out = format!(
-        "# The server itself. {banner}\n# `steerdns check` reads it all and says what is wrong.\n\n\
-         listen = [\"127.0.0.1:5300\", \"[::1]:5300\"]   # beside what answers today; then the server's own addresses, port 53\n\
+        "# Server configuration. {banner}\n# Run `steerdns check` to validate it.\n\n\
+         listen = [\"127.0.0.1:5300\", \"[::1]:5300\"]   # for testing; in production, use public addresses and port 53\n\
          zones = \"zones\"\nstate = \"state\"\n\n"
     );
     let paths = |wanted: bool| {
@@ -86,17 +88,17 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
         )
     };
     if databases.iter().any(|(_, exists)| *exists) {
-        write!(out, "[geoip]\ndatabases = {}\n\n", paths(true)).expect("a String takes all");
+        write!(out, "[geoip]\ndatabases = {}\n\n", paths(true)).expect("writing to a String cannot fail");
     } else if !databases.is_empty() {
         let missing = paths(false).replace('\n', "\n# ");
         write!(
             out,
-            "# Where addresses are. The source's database is not on this machine; without one, the embedded country table serves.\n\
+            "# The source's GeoIP database was not found on this machine, so the built-in country table is used.\n\
              # [geoip]\n# databases = {missing}\n\n"
         )
-        .expect("a String takes all");
+        .expect("writing to a String cannot fail");
     }
-    out + "# /metrics for Prometheus, /status for people and scripts.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
+    out + "# Serves /metrics (Prometheus) and /status.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
 }
 
 /// Renders a `[check.…]` table as TOML, preceded by its comment.
@@ -209,7 +211,7 @@ fn render_cluster(cluster: &OutputCluster) -> String {
             .into_iter()
             .for_each(|override_state| write_key_value(&mut out, "override", &override_state)),
         nodes => {
-            writeln!(out, "[cluster.{key}.node]").expect("a String takes all");
+            writeln!(out, "[cluster.{key}.node]").expect("writing to a String cannot fail");
             nodes.iter().for_each(|node| out += &render_node(node));
         }
     }
@@ -247,11 +249,11 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
     };
     let mut out = format!("[policy.{}]\n", policy.key);
     match policy.is_shared {
-        true => out += "# Its rules name regions: each service says which clusters are its own.\n",
+        true => out += "# The rules refer to regions; each service lists its own clusters.\n",
         false => write_key_value(&mut out, "clusters", &keys(&policy.clusters, "clusters = ".len())),
     }
     if !policy.ecs {
-        out += "ecs = false                 # as it was; true: viewers behind public resolvers get their own nearest\n";
+        out += "ecs = false                 # as in the source; set to true to locate clients by EDNS Client Subnet\n";
     }
     let share = |share: &[(usize, u16)]| {
         let shares = share
@@ -272,7 +274,7 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
         rules = &[];
     }
     for OutputRule { clients, is_exclusive, clusters, share: rule_share } in rules {
-        writeln!(out, "[[policy.{}.rule]]", policy.key).expect("a String takes all");
+        writeln!(out, "[[policy.{}.rule]]", policy.key).expect("writing to a String cannot fail");
         if *clients != ClientMatch::default() {
             write_key_value(&mut out, "from", &render_client_match(clients));
         }
@@ -321,14 +323,14 @@ fn render_list(values: Vec<String>, column: usize) -> String {
             width = 3;
         }
         width += value.len() + 2;
-        write!(out, " {value},").expect("a String takes all");
+        write!(out, " {value},").expect("writing to a String cannot fail");
     }
     out + "\n]"
 }
 
 /// Appends the line `key = value` to `out`. `value` must already be formatted as TOML.
 fn write_key_value(out: &mut String, key: &str, value: &str) {
-    writeln!(out, "{key} = {value}").expect("a String takes all");
+    writeln!(out, "{key} = {value}").expect("writing to a String cannot fail");
 }
 
 /// Renders a TOML key, quoting it if necessary.
@@ -341,7 +343,7 @@ fn render_key(text: &str) -> String {
 /// Renders a TOML string using JSON encoding. The escapes are the same, except that TOML also requires DEL to
 /// be escaped.
 fn render_string(text: &str) -> String {
-    serde_json::to_string(text).expect("a text is JSON").replace('\u{7f}', "\\u007f")
+    serde_json::to_string(text).expect("a string always serializes to JSON").replace('\u{7f}', "\\u007f")
 }
 
 /// Rounds a coordinate to about 10 m, which is precise enough for a cluster.
@@ -363,5 +365,5 @@ pub(super) fn format_relative_name(owner: &Name, origin: &Name) -> String {
 pub(super) fn format_banner(format_name: &str, source_path: &Path) -> String {
     let source_path: String =
         source_path.to_string_lossy().chars().map(|c| if c.is_control() { '?' } else { c }).collect();
-    format!("Made by `steerdns import {format_name}` from {source_path}.")
+    format!("Generated by `steerdns import {format_name}` from {source_path}.")
 }

@@ -70,8 +70,10 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
         let Some(first) = first.filter(|_| !site.has_family(IpFamily::V4)) else { continue };
         let message =
-            format!("`{}` leads some clients to names, and others to `{first}`, without IPv4", service.owner);
-        let hint = "left out: one CNAME holds for both families; add a cluster with both";
+            format!("`{}` sends some clients to hostnames and others to the IPv6-only site at `{first}`", service.owner);
+        let hint =
+            "the site's addresses are not imported, because a CNAME applies to both IPv4 and IPv6; add a \
+             dual-stack cluster instead";
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
         site.nodes.retain(|node| node.target.is_some());
     }
@@ -91,24 +93,27 @@ fn find_cname_conflict<'a>(
     let (record_type, data) = render::format_record(record);
     if let Some(service) = aliases.get(owner) {
         let message = format!(
-            "`{owner}` leads clients to names by a CNAME, beside which its {record_type} `{}` cannot stand (RFC 2181 §10.1)",
+            "`{owner}` is served as a CNAME, which cannot coexist with its {record_type} record `{}` (RFC \
+             2181 §10.1)",
             format_value(&data)
         );
-        return Some((message, "left out: move the record to another name", service));
+        return Some((message, "not imported; move the record to another name", service));
     }
     if let Some((target, service)) =
         non_alias_target(record).and_then(|target| aliases.get_key_value(&target))
     {
         let message = format!(
-            "the {record_type} of `{owner}` leads to `{target}`, which answers CNAME (RFC 2181 §10.3)"
+            "the {record_type} record for `{owner}` points to `{target}`, which is served as a CNAME (RFC \
+             2181 §10.3)"
         );
-        return Some((message, "left out: name a host with addresses", service));
+        return Some((message, "not imported; point the record to a name that has address records", service));
     }
     let (generated, service) = generated.filter(|(generated, _)| owner.is_within(generated))?;
     let message = format!(
-        "the {record_type} of `{owner}` is below `{generated}`, where steerdns makes names for clusters"
+        "the {record_type} record for `{owner}` is under `{generated}`, which is reserved for generated \
+         cluster names"
     );
-    Some((message, "left out: move the record to another name", service))
+    Some((message, "not imported; move the record to another name", service))
 }
 
 /// Moves each external host name of `service`, such as a CDN's, into its own site (a future cluster), because
@@ -156,12 +161,13 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     };
     if has_raised_shares {
-        warn("has names that get less than 0.1 % of its clients", "here they get 0.1 %, the smallest share");
+        warn("has targets that get less than 0.1% of its clients", "imported as 0.1%, the minimum share");
     }
     if has_lost_weights {
         warn(
-            "has weights between names that only take over, or that are chosen by distance",
-            "here the heaviest of them comes first: where the others matter, give them a `share` in a rule of their own",
+            "has weighted targets that are used only for failover or are chosen by distance",
+            "imported as a failover order, highest weight first; to split traffic between the targets, add a \
+             rule with `share`",
         );
     }
 }

@@ -80,23 +80,23 @@ pub(super) fn guess_site_location(
         return guess((location, comment), false);
     }
     if let Some(city) = cities::find_hub_in_name(&site.name) {
-        return guess((city.point(), format!("{}, by its name", city.name)), true);
+        return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
     let candidate = preferred_area
-        .map(|(code, point)| (point, format!("a guess: {code}, whose clients it is the first for")));
+        .map(|(code, point)| (point, format!("guessed: {code}, whose clients prefer this cluster")));
     let candidate = candidate.or_else(|| {
         let country = registered?;
         Some((
             countries::country_point(country)?,
-            format!("a guess: {country}, where its addresses are registered"),
+            format!("guessed: {country}, where the addresses are registered"),
         ))
     });
     let candidate = candidate.or_else(|| {
         let continent = continent?;
-        Some((population_center(continent), format!("a guess: the middle of {}", continent.code())))
+        Some((population_center(continent), format!("guessed: the center of {}", continent.code())))
     });
     guess(
-        candidate.unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: write where it stands".into())),
+        candidate.unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: set the cluster's location".into())),
         true,
     )
 }
@@ -116,5 +116,5 @@ fn population_center(continent: Continent) -> GeoPoint {
 
 /// Creates a point from a latitude and longitude. Panics if either is out of range.
 fn point_from_degrees(lat: f64, lon: f64) -> GeoPoint {
-    GeoPoint::new(lat, lon).expect("on the globe")
+    GeoPoint::new(lat, lon).expect("the coordinates should be in range")
 }

@@ -83,11 +83,11 @@ impl<'a> ImportFileLoader<'a> {
     pub(super) fn read_bytes(&self, path: &Path) -> Result<(Vec<u8>, PathBuf), String> {
         self.read_count.set(self.read_count.get() + 1);
         if self.read_count.get() > MAX_FILES {
-            return Err(format!("more than {MAX_FILES} files are read: do they include one another?"));
+            return Err(format!("too many files to read (more than {MAX_FILES}); check for circular includes"));
         }
         let found = self.resolve_file(path);
         let bytes = (self.fs.read_file)(&found).map_err(|error| {
-            format!("`{}` cannot be read: {error}", format_value(&found.to_string_lossy()))
+            format!("cannot read `{}`: {error}", format_value(&found.to_string_lossy()))
         })?;
         let mut relocator = self.relocator.borrow_mut();
         relocator.record_read(path, &found);
@@ -145,7 +145,7 @@ impl<'a> ImportFileLoader<'a> {
             });
         }
         if !self.is_directory(parent_directory(&path)) {
-            return Err(format!("no file is like `{}`: its directory cannot be read", format_value(pattern)));
+            return Err(format!("cannot expand `{}`: the directory is not readable", format_value(pattern)));
         }
         let names = self.file_names(parent_directory(&path));
         Ok(names

@@ -62,7 +62,7 @@ use crate::text::wording::{format_list, format_value};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
-const NO_ZONE_MESSAGE: &str = "these files hold no zone that could be carried over";
+const NO_ZONE_MESSAGE: &str = "no importable zones found in the input files";
 
 /// The server or tool whose configuration is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,10 +187,12 @@ pub fn import_config(
     model.databases.iter_mut().for_each(|(path, _)| *path = current_dir.join(&*path));
     if let Some((path, _)) = model.databases.iter().find(|(_, exists)| !exists) {
         let message = format!(
-            "`{}` is not here: rules by region or network of a provider are for nobody",
+            "GeoIP database `{}` not found, so subdivision and ASN rules will not match any clients",
             format_value(&path.to_string_lossy())
         );
-        let hint = "copy it here, and name it in steerdns.toml: [geoip] databases; the embedded table knows countries alone";
+        let hint =
+            "copy the database to this machine and add it to `databases` under `[geoip]` in steerdns.toml; \
+             the built-in table only has countries";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
     let mut config =
@@ -208,7 +210,7 @@ pub fn import_config(
         let text = match zonefile::render_zone_file(zone, &banner) {
             Ok(text) => text,
             Err(diagnostic) => {
-                let message = format!("the zone `{}` is left out: {}", zone.origin, diagnostic.message);
+                let message = format!("zone `{}` is not imported: {}", zone.origin, diagnostic.message);
                 diagnostics.push(Diagnostic { severity: Severity::Warning, message, ..diagnostic });
                 continue;
             }
@@ -250,11 +252,11 @@ fn reject_duplicate_zones(zones: &[ImportedZone], diagnostics: &mut Vec<Diagnost
     let mut seen: HashMap<&Name, &SourceSpan> = HashMap::new();
     for zone in zones {
         let Some(other) = seen.insert(&zone.origin, &zone.span) else { continue };
-        let message = format!("`{}` is in `{}`, too", zone.origin, format_value(&other.source.path));
+        let message = format!("zone `{}` is also defined in `{}`", zone.origin, format_value(&other.source.path));
         let diagnostic =
-            Diagnostic::error(zone.span.clone(), message).with_related(other.clone(), "the same zone");
+            Diagnostic::error(zone.span.clone(), message).with_related(other.clone(), "also defined here");
         diagnostics.push(
-            diagnostic.with_hint("import one of them; the other into a directory of its own, with `--into`"),
+            diagnostic.with_hint("import the two zones separately, into different directories (`--into`)"),
         );
     }
 }
@@ -271,10 +273,11 @@ fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagno
         let addresses: Vec<String> = addresses.chain(aliases).collect();
         if !addresses.is_empty() {
             let message =
-                format!("`{owner}` has {}, too, the same for all clients", format_list(&addresses, "and"));
+                format!("`{owner}` is steered, but also has static records for {}", format_list(&addresses, "and"));
             let diagnostic = Diagnostic::warning(span, message);
             diagnostics.push(diagnostic.with_hint(
-                "left out: a name that is steered is so in both families; add them to nodes of its clusters",
+                "the static records are not imported, because a service handles both IPv4 and IPv6; add the \
+                 addresses to the nodes of its clusters",
             ));
         }
     }

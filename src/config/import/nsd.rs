@@ -56,15 +56,15 @@ pub(super) fn import_file(
         let lookup = |key: &str| scopes.iter().find_map(|scope| scope.get(key));
         let loaded =
             Name::parse(name, Some(&Name::root())).map_err(|reason| reason.to_string()).and_then(|origin| {
-                let file = lookup("zonefile").and_then(SourceValue::as_str).ok_or("it has no `zonefile`")?;
+                let file = lookup("zonefile").and_then(SourceValue::as_str).ok_or("`zonefile` is not set")?;
                 Ok((origin, loader.read_text(&directory.join(expand_zonefile_pattern(file, name)))?))
             });
         let (origin, source) = match loaded {
             Ok(loaded) => loaded,
             Err(reason) => {
-                let message = format!("the zone `{}` is left out: {reason}", format_value(name));
+                let message = format!("zone `{}` is not imported: {reason}", format_value(name));
                 diagnostics
-                    .push(zone_config.warning(message, "`nsd-control write` writes the file of a secondary"));
+                    .push(zone_config.warning(message, "for a secondary zone, run `nsd-control write` to create the zone file"));
                 continue;
             }
         };
@@ -149,11 +149,11 @@ fn load_with_includes(
                 continue;
             }
             if depth == MAX_NESTING_DEPTH {
-                return Err(Diagnostic::error(span, "files include one another"));
+                return Err(Diagnostic::error(span, "includes are circular or nested too deeply"));
             }
             let include_warning = |reason| {
                 Diagnostic::warning(span.clone(), reason)
-                    .with_hint("if it has zones, copy it beside the configuration")
+                    .with_hint("if the included files define zones, copy them next to the configuration file")
             };
             for path in loader
                 .expand_glob(&source.path, value)

@@ -7,7 +7,7 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::cluster::WEIGHT_MAX;
 
 /// The reason for draining a node with weight 0. The minimum weight in steerdns is 1.
-const ZERO_WEIGHT_REASON: &str = "its weight was 0";
+const ZERO_WEIGHT_REASON: &str = "weight was 0 in the imported configuration";
 
 /// Simplifies an imported service: removes empty and unused sites (address groups), merges rules, and scales
 /// node weights down to the allowed range.

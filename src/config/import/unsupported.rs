@@ -25,13 +25,13 @@ pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec
         let cuts: HashMap<Name, u16> = cuts.map(|record| (record.owner.clone(), record.rtype)).collect();
         let mut owners = HashSet::new();
         zone.retain_services(|service| {
-            let duplicate = (!owners.insert(service.owner.clone())).then(|| "is steered twice".into());
+            let duplicate = (!owners.insert(service.owner.clone())).then(|| "has more than one steering configuration".into());
             if let Some(reason) =
                 duplicate.or_else(|| not_served_reason(&service.owner, &origin, &origins, &cuts))
             {
                 let message = format!("`{}` {reason}", service.owner);
                 diagnostics.push(
-                    Diagnostic::warning(service.span.clone(), message).with_hint("this service is left out"),
+                    Diagnostic::warning(service.span.clone(), message).with_hint("this service is not imported"),
                 );
                 return false;
             }
@@ -63,14 +63,14 @@ fn not_served_reason(
     cuts: &HashMap<Name, u16>,
 ) -> Option<String> {
     if !owner.is_within(origin) {
-        return Some(format!("lies outside the zone `{origin}`"));
+        return Some(format!("is outside zone `{origin}`"));
     }
     let mut ancestors =
         std::iter::successors(Some(owner.clone()), Name::parent).take_while(|name| name.is_within(origin));
     ancestors.find_map(|name| match cuts.get(&name) {
-        _ if name != *origin && origins.contains(&name) => Some(format!("belongs to the zone `{name}`")),
-        Some(&rtype::NS) => Some(format!("is below the delegation of `{name}`")),
-        Some(_) if name != *owner => Some(format!("is below the DNAME of `{name}`")),
+        _ if name != *origin && origins.contains(&name) => Some(format!("belongs to zone `{name}`")),
+        Some(&rtype::NS) => Some(format!("is hidden by the delegation at `{name}`")),
+        Some(_) if name != *owner => Some(format!("is hidden by the DNAME record at `{name}`")),
         _ => None,
     })
 }
@@ -84,10 +84,10 @@ fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<D
     for site in &mut service.sites {
         for node in &mut site.nodes {
             for address in node.addresses.extract_if(.., |address| !is_usable(address)) {
-                let message = format!("`{}` answers `{address}`, which no node can have", service.owner);
+                let message = format!("`{}` returns `{address}`, which is not a valid node address", service.owner);
                 diagnostics.push(
                     Diagnostic::warning(service.span.clone(), message)
-                        .with_hint("left out: its clients get other addresses"),
+                        .with_hint("the address is not imported; its clients get other addresses"),
                 );
             }
         }
@@ -101,7 +101,7 @@ fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagno
     let (CheckKind::Http(http) | CheckKind::Https(http, _)) = &mut probe.check.kind else { return };
     let mut warn = |message: String| {
         diagnostics.push(
-            Diagnostic::warning(probe.span.clone(), message).with_hint("the check is imported without it"),
+            Diagnostic::warning(probe.span.clone(), message).with_hint("the health check is imported without this setting"),
         )
     };
     let is_valid = |text: &str, extra_chars: &[u8]| {
@@ -109,16 +109,16 @@ fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagno
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || extra_chars.contains(&byte))
     };
     if let Some(host) = http.host.take_if(|host| !is_valid(host, b"-._:[]")) {
-        warn(format!("`{}` is no host name", format_value(&host)));
+        warn(format!("invalid hostname `{}` in health check", format_value(&host)));
     }
     if http.body.take_if(|body| body.contains(char::is_control)).is_some() {
-        warn("the text that this check expects has control characters".into());
+        warn("the health check's expected response body contains control characters".into());
     }
     // A header may contain a secret, so the warning does not quote it.
     let count = http.headers.len();
     http.headers
         .retain(|(name, value)| is_valid(name, b"!#$%&'*+-.^_`|~") && !value.contains(char::is_control));
     if http.headers.len() < count {
-        warn("a header of this check has characters that HTTP does not allow".into());
+        warn("a health check header contains characters that are not allowed in HTTP".into());
     }
 }

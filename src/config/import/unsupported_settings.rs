@@ -10,12 +10,13 @@ use steerdns_core::dns::wire::name::Name;
 
 /// The hint for a zone that the old server transferred from a primary.
 pub(super) const SECONDARY_HINT: &str =
-    "steerdns is a primary: it serves the zone as it is in the file now, and follows no other server";
+    "steerdns runs only as a primary; it serves the zone as currently stored in the file and does not \
+     transfer it from another server";
 /// The hint for secondaries and their keys.
-pub(super) const TRANSFERS_HINT: &str = "name the secondaries in steerdns.toml: see docs/secondaries.md";
+pub(super) const TRANSFERS_HINT: &str = "configure the secondaries in steerdns.toml; see docs/secondaries.md";
 /// The hint for a zone that only some clients were allowed to query.
 pub(super) const QUERY_ACL_HINT: &str =
-    "steerdns answers everybody: delete the files of zones that are not for the public";
+    "steerdns answers queries from any client; delete the files of zones that must not be public";
 
 /// The unsupported settings found so far, by key: the first occurrence, the hint, and the affected zones.
 #[derive(Default)]
@@ -35,7 +36,7 @@ impl UnsupportedSettings {
     pub(super) fn report(self, diagnostics: &mut Vec<Diagnostic>) {
         for (key, (span, hint, zones)) in self.0 {
             let message =
-                format!("`{}` of {} is not carried over", format_value(&key), format_truncated_list(zones));
+                format!("`{}` is not imported for {}", format_value(&key), format_truncated_list(zones));
             diagnostics.push(Diagnostic::warning(span, message).with_hint(hint));
         }
     }

@@ -98,9 +98,9 @@ impl SourceValue {
                 && keys.contains(&key.as_str())
                 && value.parse_number::<u32>().is_none()
             {
-                let message = format!("`{key}` is {}, which is no whole number", value.describe());
+                let message = format!("invalid `{key}`: expected a non-negative integer, found {}", value.describe());
                 diagnostics
-                    .push(value.warning(message, "the default is taken: correct it, and import again"));
+                    .push(value.warning(message, "the default is used instead; fix the value and import again"));
             }
             value.warn_non_integers(keys, diagnostics);
         }
@@ -153,7 +153,7 @@ impl SourceValue {
     /// Describes the value for a message: its text in backticks, or its kind.
     pub(super) fn describe(&self) -> String {
         match &self.content {
-            SourceContent::Null => "nothing".into(),
+            SourceContent::Null => "an empty value".into(),
             SourceContent::Scalar(text) => format!("`{}`", format_value(text)),
             SourceContent::List(_) => "a list".into(),
             SourceContent::Table(_) => "a table".into(),

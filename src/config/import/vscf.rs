@@ -36,7 +36,7 @@ fn parse_file(
     match parser.peek() {
         None => Ok(SourceValue { span: parser.span_at_cursor(0), content }),
         Some(_) => {
-            Err(Diagnostic::error(parser.span_at_cursor(1), "something stands behind the end of the array"))
+            Err(Diagnostic::error(parser.span_at_cursor(1), "unexpected text after the end of the array"))
         }
     }
 }
@@ -86,8 +86,8 @@ impl VscfParser<'_> {
             match (self.peek(), &open_brace) {
                 (None, None) => return Ok(entries),
                 (None, Some(open_brace)) => {
-                    return Err(Diagnostic::error(open_brace.clone(), "a `{` that nothing closes")
-                        .with_hint("the file may have been cut off"));
+                    return Err(Diagnostic::error(open_brace.clone(), "unclosed `{`")
+                        .with_hint("the file may be truncated"));
                 }
                 (Some(b'}'), Some(_)) => {
                     self.pos += 1;
@@ -102,8 +102,8 @@ impl VscfParser<'_> {
             for entry in merged {
                 if let Some(first) = entries.iter().find(|first| first.key == entry.key) {
                     let diagnostic =
-                        Diagnostic::error(entry.key_span, format!("`{}` is written twice", entry.key));
-                    return Err(diagnostic.with_related(first.key_span.clone(), "first written here"));
+                        Diagnostic::error(entry.key_span, format!("duplicate key `{}`", entry.key));
+                    return Err(diagnostic.with_related(first.key_span.clone(), "first defined here"));
                 }
                 entries.push(entry);
             }
@@ -116,8 +116,8 @@ impl VscfParser<'_> {
         let key = self.parse_scalar()?;
         self.skip_whitespace();
         if self.peek() != Some(b'=') {
-            let message = format!("`{}` is a key without a value", key.0);
-            return Err(Diagnostic::error(key.1, message).with_hint("between them stands `=>` or `=`"));
+            let message = format!("missing value for key `{}`", key.0);
+            return Err(Diagnostic::error(key.1, message).with_hint("separate the key and its value with `=>` or `=`"));
         }
         self.pos += 1;
         if self.peek() == Some(b'>') {
@@ -143,18 +143,18 @@ impl VscfParser<'_> {
         if depth > MAX_NESTING_DEPTH {
             return Err(Diagnostic::error(
                 start,
-                format!("hashes and arrays nest more than {MAX_NESTING_DEPTH} deep"),
+                format!("hashes and arrays are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
         if let Some(included) = self.parse_include(depth)? {
             let mut included = included.into_iter();
             return match (included.next(), included.next()) {
                 (Some(value), None) => Ok(value),
-                _ => Err(Diagnostic::error(start, "a value is one file, no more and no less")),
+                _ => Err(Diagnostic::error(start, "an `$include` used as a value must match exactly one file")),
             };
         }
         let content = match self.peek() {
-            None => return Err(Diagnostic::error(start, "the file ends where a value ought to stand")),
+            None => return Err(Diagnostic::error(start, "unexpected end of file: expected a value")),
             Some(b'{') => {
                 self.pos += 1;
                 SourceContent::Table(self.parse_entries(Some(start.clone()), depth)?)
@@ -167,8 +167,8 @@ impl VscfParser<'_> {
                     match self.peek() {
                         Some(b']') => break self.pos += 1,
                         None => {
-                            return Err(Diagnostic::error(start, "a `[` that nothing closes")
-                                .with_hint("the file may have been cut off"));
+                            return Err(Diagnostic::error(start, "unclosed `[`")
+                                .with_hint("the file may be truncated"));
                         }
                         Some(_) => list.push(self.parse_value(depth + 1)?),
                     }
@@ -195,7 +195,9 @@ impl VscfParser<'_> {
             match byte {
                 b'\\' => {
                     let Some((byte, rest)) = parse_escape(&bytes[self.pos + 1..]) else {
-                        let message = "a `\\` must be followed by a character or by three digits up to 255";
+                        let message =
+                            "invalid escape: `\\` must be followed by a character or a three-digit number up \
+                             to 255";
                         return Err(Diagnostic::error(self.span_at_cursor(1), message));
                     };
                     text.push(byte);
@@ -212,11 +214,11 @@ impl VscfParser<'_> {
         if is_quoted {
             if self.peek().is_none() {
                 let span = SourceSpan { source: self.source.clone(), range: start..start + 1 };
-                return Err(Diagnostic::error(span, "a `\"` that nothing closes"));
+                return Err(Diagnostic::error(span, "unterminated string"));
             }
             self.pos += 1;
         } else if self.pos == start {
-            return Err(Diagnostic::error(self.span_at_cursor(1), "a text ought to stand here"));
+            return Err(Diagnostic::error(self.span_at_cursor(1), "expected a string"));
         }
         let span = SourceSpan { source: self.source.clone(), range: start..self.pos };
         Ok((String::from_utf8_lossy(&text).into_owned(), span))
@@ -233,7 +235,7 @@ impl VscfParser<'_> {
         if depth > MAX_NESTING_DEPTH {
             return Err(Diagnostic::error(
                 start,
-                format!("files include one another more than {MAX_NESTING_DEPTH} deep"),
+                format!("includes are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
         self.pos += DIRECTIVE.len();
@@ -241,7 +243,7 @@ impl VscfParser<'_> {
         let (path, span) = self.parse_scalar()?;
         self.skip_whitespace();
         if self.peek() != Some(b'}') {
-            return Err(Diagnostic::error(start, "an `$include{` that nothing closes"));
+            return Err(Diagnostic::error(start, "unclosed `$include{`"));
         }
         self.pos += 1;
         let paths = self.loader.expand_glob(&self.source.path, &path);

@@ -30,9 +30,9 @@ pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceVa
         if end < source.text.len() {
             let diagnostic = Diagnostic::error(
                 SourceSpan { source: source.clone(), range: end..end },
-                "a second value follows the first",
+                "unexpected data after the first JSON value",
             );
-            return Err(diagnostic.with_hint("a file holds one value: `jq --slurp` makes a list of several"));
+            return Err(diagnostic.with_hint("each file must contain one JSON value; combine several into a list with `jq --slurp`"));
         }
     }
     parse_first_document(source)
@@ -100,13 +100,13 @@ impl<'s> YamlParser<'s> {
         if depth > MAX_NESTING_DEPTH {
             return Err(Diagnostic::error(
                 span,
-                format!("lists and tables nest more than {MAX_NESTING_DEPTH} deep"),
+                format!("lists and tables are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
         let before = self.value_count;
         self.value_count += 1;
         if self.value_count > MAX_VALUES {
-            return Err(Diagnostic::error(span, format!("the file holds more than {MAX_VALUES} values")));
+            return Err(Diagnostic::error(span, format!("the file contains more than {MAX_VALUES} values")));
         }
         let (content, anchor) = match event {
             Event::Scalar(path, _, anchor, Some(tag)) if tag.suffix == "include" && self.loader.is_some() => {
@@ -122,13 +122,13 @@ impl<'s> YamlParser<'s> {
             Event::Alias(anchor) => {
                 let anchored = self.anchors.iter().rev().find(|(number, ..)| *number == anchor);
                 let Some((_, value, count)) = anchored else {
-                    return Err(Diagnostic::error(span, "an alias of what was not named before"));
+                    return Err(Diagnostic::error(span, "alias refers to an undefined anchor"));
                 };
                 self.value_count += count;
                 if self.value_count > MAX_VALUES {
                     return Err(Diagnostic::error(
                         span,
-                        format!("the file holds more than {MAX_VALUES} values"),
+                        format!("the file contains more than {MAX_VALUES} values"),
                     ));
                 }
                 return Ok(value.clone());
@@ -148,7 +148,7 @@ impl<'s> YamlParser<'s> {
             Event::MappingStart(anchor, _) => {
                 (SourceContent::Table(self.parse_mapping(events, depth)?), anchor)
             }
-            _ => return Err(Diagnostic::error(span, "the file ends within a value")),
+            _ => return Err(Diagnostic::error(span, "unexpected end of file")),
         };
         let value = SourceValue { span, content };
         if anchor != 0 {
@@ -167,7 +167,7 @@ impl<'s> YamlParser<'s> {
         if self.include_depth == MAX_NESTING_DEPTH {
             return Err(Diagnostic::error(
                 span.clone(),
-                format!("files include one another more than {MAX_NESTING_DEPTH} deep"),
+                format!("includes are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
         parse_document(&loaded, self.loader, self.include_depth + 1)
@@ -192,7 +192,7 @@ impl<'s> YamlParser<'s> {
             let text = match key.content {
                 SourceContent::Scalar(text) => text,
                 SourceContent::Null => String::new(),
-                _ => return Err(Diagnostic::error(key.span, "a key that is no text")),
+                _ => return Err(Diagnostic::error(key.span, "invalid key: expected a string")),
             };
             // The YAML 1.1 merge key, which octoDNS and others support.
             if text == "<<" {
@@ -214,7 +214,7 @@ impl<'s> YamlParser<'s> {
     fn next_event(&mut self, events: &mut YamlEvents<'s>) -> Result<(Event<'s>, Span), Diagnostic> {
         match events.next_event() {
             Some(event) => event.map_err(|error| self.spans.convert_error(&error)),
-            None => Err(Diagnostic::error(self.spans.end_span(), "the file ends within a value")),
+            None => Err(Diagnostic::error(self.spans.end_span(), "unexpected end of file")),
         }
     }
 }
@@ -271,7 +271,7 @@ impl<'s> YamlSpanMapper<'s> {
     /// Converts a YAML syntax error to a diagnostic at the same position.
     fn convert_error(&self, error: &ScanError) -> Diagnostic {
         let offset = self.byte_offset(error.marker().index());
-        let message = format!("this is neither YAML nor JSON: {}", format_value(error.info()));
+        let message = format!("invalid YAML or JSON: {}", format_value(error.info()));
         Diagnostic::error(SourceSpan { source: self.source.clone(), range: offset..offset }, message)
     }
 }

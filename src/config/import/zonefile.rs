@@ -23,11 +23,11 @@ use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// The comments after the numeric fields of a SOA.
 const SOA_FIELD_COMMENTS: [&str; 5] = [
-    "serial: raise it with every change",
+    "serial (increment on every change)",
     "refresh",
     "retry",
     "expire",
-    "how long \"no such name\" may be kept",
+    "negative caching TTL",
 ];
 
 /// Apex record types that are valid only for the zone as the old server signed it: DNSKEY, CDS, CDNSKEY,
@@ -100,16 +100,16 @@ pub(super) fn infer_origin(
     let name = Path::new(&*source.path).file_name().unwrap_or_default().to_string_lossy();
     let inferred = ZoneGuess::from_file(&name, &source.text);
     if let Some(ZoneGuess { stem, network: Some(network) }) = &inferred {
-        let message = format!("this file is taken for `{stem}`, the reverse zone of {network}");
+        let message = format!("assuming that this file is `{stem}`, the reverse zone for {network}");
         let diagnostic = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
         diagnostics
-            .push(diagnostic.with_hint("if it is another zone, write `$ORIGIN` with its name at the top"));
+            .push(diagnostic.with_hint("if it is a different zone, add `$ORIGIN` with the zone name at the top of the file"));
     }
     let bare_name = name.trim_end_matches(".zone").trim_start_matches("db.");
     Name::parse(inferred.as_ref().map_or(bare_name, |inferred| &inferred.stem), Some(&Name::root())).map_err(
         |reason| {
             Diagnostic::global_error(format!(
-                "`{}` is not named after its zone: {reason}",
+                "cannot infer the zone from the file name `{}`: {reason}",
                 format_value(&name)
             ))
         },
@@ -195,13 +195,15 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
     for (record_type, (type_name, span)) in removed {
         let hint = match record_type {
             ZONEMD => {
-                "its digest covers the zone as it was (RFC 8976 §3): secondaries that verify it would refuse the zone"
+                "the digest covers the original zone (RFC 8976 §3), so secondaries that verify it would \
+                 reject the imported zone"
             }
             _ => {
-                "steerdns makes it itself: see \"Moving a signed zone to steerdns\" in docs/dnssec.md before the delegation changes"
+                "steerdns generates its own DNSSEC records; read how to migrate a signed zone in \
+                 docs/dnssec.md before you change the delegation"
             }
         };
-        let message = format!("the {type_name} of `{}` is left out", zone.origin);
+        let message = format!("the {type_name} record for `{}` is not imported", zone.origin);
         diagnostics
             .push(Diagnostic::warning(span.unwrap_or_else(|| zone.span.clone()), message).with_hint(hint));
     }
@@ -261,7 +263,7 @@ pub(super) fn parse_record_lines(
     let file = parse_zone_file(
         &source,
         origin,
-        &mut |_, _| Err("nothing is included here".into()),
+        &mut |_, _| Err("includes are not supported here".into()),
         &mut zone_diagnostics,
     );
     let line_index = LineIndex::new(&source.text);
@@ -307,8 +309,8 @@ fn filter_valid_records(
     for diagnostic in errors {
         let span = diagnostic.span.as_ref().map(&map_span);
         let message = match has_soa {
-            true => format!("left out: {}", diagnostic.message),
-            false => format!("the zone `{}` is left out: {}", file.origin, diagnostic.message),
+            true => format!("not imported: {}", diagnostic.message),
+            false => format!("zone `{}` is not imported: {}", file.origin, diagnostic.message),
         };
         diagnostics.push(Diagnostic {
             severity: Severity::Warning,
@@ -334,7 +336,7 @@ fn render_original(zone: &ImportedZone) -> Option<String> {
         for line in source.text.get(lines.clone())?.split_inclusive('\n') {
             text += match reason {
                 CommentReason::Steered => "; steered: ",
-                CommentReason::Skipped => "; LEFT OUT: ",
+                CommentReason::Skipped => "; NOT IMPORTED: ",
             };
             text += line;
         }
@@ -348,7 +350,7 @@ fn render_original(zone: &ImportedZone) -> Option<String> {
         let reparsed = parse_zone_file(
             &source,
             &zone.origin,
-            &mut |_, _| Err("it would be another file".into()),
+            &mut |_, _| Err("includes are not supported here".into()),
             &mut zone_diagnostics,
         );
         !has_errors(&zone_diagnostics) && reparsed.records == zone.records
@@ -367,7 +369,7 @@ pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<Stri
     parse_zone_file(
         &source,
         &zone.origin,
-        &mut |_, _| Err("nothing is included here".into()),
+        &mut |_, _| Err("includes are not supported here".into()),
         &mut zone_diagnostics,
     );
     match zone_diagnostics.into_iter().find(|diagnostic| diagnostic.severity == Severity::Error) {
@@ -406,7 +408,7 @@ fn render_records(zone: &ImportedZone, banner: &str) -> String {
             }
             _ => data,
         };
-        writeln!(out, "{owner:width$} {ttl:>6} {record_type:<6} {data}").expect("a String takes all");
+        writeln!(out, "{owner:width$} {ttl:>6} {record_type:<6} {data}").expect("writing to a String cannot fail");
     }
     out
 }

@@ -22,7 +22,7 @@ pub(super) fn parse_zones(
 ) -> Result<Vec<(ImportedZoneBuilder, Vec<DnsControlRecord>)>, Diagnostic> {
     if !source.text.lines().any(|line| line.starts_with("$TTL ") || line.starts_with("$ORIGIN ")) {
         return Err(Diagnostic::global_error(format!(
-            "`{}` is neither JSON nor a zone",
+            "`{}` is neither JSON nor a zone file",
             format_value(&source.path)
         ))
         .with_hint(FORMATS_HINT));
@@ -32,11 +32,11 @@ pub(super) fn parse_zones(
     for (line, span) in zonefile::lines_with_spans(source) {
         let skipped_warning = |message: &str| {
             Diagnostic::warning(span.clone(), message)
-                .with_hint("left out; `steerdns import bind` reads any master file")
+                .with_hint("not imported; use `steerdns import bind` for standard zone files")
         };
         if let Some(raw) = line.strip_prefix("$TTL ") {
             ttl_secs =
-                parse_seconds(raw.trim()).map_err(|_| Diagnostic::error(span, "`$TTL` has no time"))?;
+                parse_seconds(raw.trim()).map_err(|_| Diagnostic::error(span, "invalid `$TTL` value"))?;
             continue;
         }
         if let Some(raw) = line.strip_prefix("$ORIGIN ") {
@@ -59,7 +59,7 @@ pub(super) fn parse_zones(
         match parse_record_line(line.trim_start_matches(';'), &zone.origin, records.last(), ttl_secs, &span) {
             Some(record) => records.push(record),
             None if line.starts_with(';') => {}
-            None => diagnostics.push(skipped_warning("this line is not a record as DNSControl writes them")),
+            None => diagnostics.push(skipped_warning("cannot parse this line as a DNSControl record")),
         }
     }
     Ok(zones)

@@ -12,7 +12,8 @@ use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones with records that DNSControl does not manage.
 const UNMANAGED_HINT: &str =
-    "the zone may have records that are not in this file: `dnscontrol get-zones --format=zone` lists all";
+    "the zone may have records that are not in this file; export all of them with `dnscontrol get-zones \
+     --format=zone`";
 
 /// Parses the zones and their records from DNSControl's `print-ir` JSON. Returns those with the split-horizon
 /// `tag` (as in `example.com!inside`), and the untagged ones that have no counterpart with that tag.
@@ -23,7 +24,7 @@ pub(super) fn parse_zones(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<(ImportedZoneBuilder, Vec<DnsControlRecord>)>, Diagnostic> {
     let domains = root.get("domains").ok_or_else(|| {
-        Diagnostic::error(root.span.clone(), "no `domains` are here").with_hint(FORMATS_HINT)
+        Diagnostic::error(root.span.clone(), "missing required key `domains`").with_hint(FORMATS_HINT)
     })?;
     root.warn_non_integers(&["ttl"], diagnostics);
     let split_tag = |domain: &SourceValue| {
@@ -42,18 +43,18 @@ pub(super) fn parse_zones(
             || tagged_names.iter().any(|(name, zone_tag)| name == zone_name && Some(&**zone_tag) == tag);
         if Some(&**zone_tag) != tag && (!zone_tag.is_empty() || has_requested_tag()) {
             let message = format!(
-                "the zone `{}` with the tag `{}` is left out",
+                "zone `{}` with tag `{}` is not imported",
                 format_value(zone_name),
                 format_value(zone_tag)
             );
             diagnostics.push(
-                domain.warning(message, "`--view` chooses a tag: import each into a directory of its own"),
+                domain.warning(message, "select a tag with `--view`, and import each tag into a separate directory"),
             );
             continue;
         }
         let Ok(origin) = Name::parse(zone_name, Some(&Name::root())) else {
             diagnostics
-                .push(domain.warning(format!("`{}` is not a name", format_value(zone_name)), "left out"));
+                .push(domain.warning(format!("invalid zone name `{}`", format_value(zone_name)), "not imported"));
             continue;
         };
         let list = |key: &str| domain.get(key).map(SourceValue::elements).unwrap_or_default();
@@ -69,7 +70,7 @@ pub(super) fn parse_zones(
         );
         report_if(
             "AUTODNSSEC_ON",
-            "remove the DS record from the parent zone before the delegation changes",
+            "remove the DS record from the parent zone before you change the delegation",
             domain.is_enabled("auto_dnssec"),
         );
         report_if("rawrecords", "run `dnscontrol print-ir` without `--raw`", !list("rawrecords").is_empty());
@@ -79,7 +80,7 @@ pub(super) fn parse_zones(
             .any(|entry| entry.key == "cloudflare_proxy_default" && entry.value.as_str() == Some("on"));
         report_if(
             "cloudflare_proxy_default",
-            "clients get the addresses of the origins, which are public then",
+            "steerdns does not proxy traffic; clients get the origin addresses, which makes them public",
             is_proxied,
         );
         let mut zone = ImportedZoneBuilder::new(origin.clone(), domain.span.clone());
@@ -100,8 +101,8 @@ pub(super) fn parse_zones(
                 let [record_type, name] =
                     ["type", "name"].map(|key| format_value(record.get_str(key).unwrap_or_default()));
                 diagnostics.push(record.warning(
-                    format!("the {record_type} of `{name}` cannot be read"),
-                    "left out: write it into the zone",
+                    format!("cannot parse the {record_type} record for `{name}`"),
+                    "not imported; add the record to the zone file manually",
                 ));
             }
             parsed

@@ -35,7 +35,7 @@ const KNOWN_META_KEYS: [&str; 9] = [
 ];
 /// The hint that lists the supported input formats.
 const FORMATS_HINT: &str =
-    "`dnscontrol print-ir --out ir.json` and `dnscontrol get-zones --format=zone` write what can be imported";
+    "export the zones with `dnscontrol print-ir --out ir.json` or `dnscontrol get-zones --format=zone`";
 
 /// A record from either input format.
 struct DnsControlRecord {
@@ -98,7 +98,7 @@ fn add_records(
         let ttl_secs = if ttl_secs == 1 && !record_type.contains('_') {
             settings.record_setting(
                 "TTL(1)",
-                "Cloudflare means \"automatic\" by it: here it is 5 minutes",
+                "Cloudflare treats a TTL of 1 as \"automatic\"; the TTL is set to 5 minutes instead",
                 &owner,
                 &span,
             );
@@ -114,7 +114,7 @@ fn add_records(
         {
             settings.record_setting(
                 key,
-                "all clients get the record as it stands, without what its provider did",
+                "the record is served as is to all clients, without this provider feature",
                 &owner,
                 &span,
             );
@@ -137,12 +137,12 @@ fn add_records(
             || ["URL", "URL301", "FRAME", "LUA", "AKAMAICDN", "AKAMAITLC"].contains(&&*record_type)
         {
             let message = format!(
-                "the {} of `{owner}` is no record of DNS, but a service of its provider",
+                "the {} record for `{owner}` is a provider-specific feature, not a DNS record type",
                 format_value(&record_type)
             );
             diagnostics.push(
                 Diagnostic::warning(span, message)
-                    .with_hint("left out: write a service or a record in its place"),
+                    .with_hint("not imported; replace it with a service or a standard record"),
             );
         } else {
             zone.add_record(&owner, ttl_secs, &record_type, &data, &span);

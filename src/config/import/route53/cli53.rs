@@ -64,8 +64,8 @@ pub(super) fn import_zone(
                 None => records.push((record, span)),
             }
         } else {
-            let message = format!("`{}` is not a record as cli53 writes them", format_value(line));
-            diagnostics.push(Diagnostic::warning(span, message).with_hint("left out"));
+            let message = format!("cannot parse `{}` as a cli53 record", format_value(line));
+            diagnostics.push(Diagnostic::warning(span, message).with_hint("not imported"));
         }
         standard.push('\n');
     }

@@ -55,11 +55,11 @@ pub(super) fn parse_geoproximity(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<GeoPoint> {
     if location.get_number::<i32>("Bias").is_some_and(|bias| bias != 0) {
-        let message = "a bias that makes its region larger or smaller";
+        let message = "geoproximity bias is not supported";
         diagnostics.push(
             location.warning(
                 message,
-                "clusters get who is nearest: write a rule for those who are to go elsewhere",
+                "clients get the nearest cluster; add a rule for clients that should go elsewhere",
             ),
         );
     }
@@ -96,8 +96,8 @@ pub(super) fn parse_geolocation(
         }
     }
     if clients == ClientMatch::default() && (continent.is_some() || code != "*") {
-        let message = format!("`{}` is no place", format_value(continent.unwrap_or(code)));
-        diagnostics.push(location.warning(message, "left out: no client is there"));
+        let message = format!("unknown location `{}`", format_value(continent.unwrap_or(code)));
+        diagnostics.push(location.warning(message, "not imported, because it matches no clients"));
         return None;
     }
     Some(clients)

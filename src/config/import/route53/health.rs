@@ -23,9 +23,9 @@ impl Route53Converter<'_> {
     ) {
         let Some(id) = record.get_str("HealthCheckId") else { return };
         let Some(check) = self.checks.iter().find(|check| check.get_str("Id") == Some(id)) else {
-            let message = format!("health check `{}` is in no list", format_value(id));
+            let message = format!("health check `{}` not found in the input files", format_value(id));
             diagnostics.push(
-                record.warning(message, "give the file that `aws route53 list-health-checks` writes, too"),
+                record.warning(message, "also pass the output of `aws route53 list-health-checks`"),
             );
             return;
         };
@@ -37,17 +37,19 @@ impl Route53Converter<'_> {
             (true, false) => Some(("up", "disabled")),
             (false, true) => {
                 let message = format!(
-                    "health check `{}` is inverted: it is up where the probe fails",
+                    "health check `{}` is inverted (healthy when the probe fails), which is not supported",
                     format_value(id)
                 );
-                let hint = "here its nodes are held up: write a check of kind `exec` that says the opposite, and take out `override`";
+                let hint =
+                    "imported with the nodes forced up; add an `exec` check that inverts the result, then \
+                     remove `override`";
                 diagnostics.push(config.warning(message, hint));
                 Some(("up", "inverted"))
             }
             (false, false) => None,
         };
         if let Some((verdict, reason)) = override_state {
-            let override_state = Some((verdict, format!("its health check was {reason} in Route 53")));
+            let override_state = Some((verdict, format!("health check was {reason} in Route 53")));
             site.nodes.iter_mut().for_each(|node| node.override_state.clone_from(&override_state));
             return;
         }
@@ -55,10 +57,10 @@ impl Route53Converter<'_> {
         let probed = config.get_str("IPAddress").and_then(|address| address.parse::<IpAddr>().ok());
         if let Some(probed) = probed.filter(|probed| addresses().all(|address| address != probed)) {
             let message = format!(
-                "health check `{}` probes `{probed}`, which its record does not answer with",
+                "health check `{}` probes `{probed}`, which is not one of the record's addresses",
                 format_value(id)
             );
-            diagnostics.push(record.warning(message, "here the nodes themselves are probed"));
+            diagnostics.push(record.warning(message, "steerdns probes the record's addresses instead"));
         }
         site.probes = self.convert_health_check(config, diagnostics).into_iter().collect();
     }
@@ -85,10 +87,11 @@ impl Route53Converter<'_> {
                 )
             }
             _ => {
-                let message = format!("a health check of type `{}`", format_value(kind));
+                let message = format!("unsupported health check type `{}`", format_value(kind));
                 diagnostics.push(config.warning(
                     message,
-                    "steerdns probes nodes itself: write a check, or one of kind `exec` that asks there",
+                    "not imported; add a health check that probes the nodes directly, or an `exec` check \
+                     that queries AWS",
                 ));
                 return None;
             }

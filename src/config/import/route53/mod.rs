@@ -106,9 +106,11 @@ pub(super) fn import_files(
     for root in &roots {
         // SDKs list 300 records at a time, and the CLI stops at `--max-items`.
         if root.is_enabled("IsTruncated") || root.get_str("NextToken").is_some() {
-            let next = root.get_str("NextRecordName").map(|name| format!(" at `{}`", format_value(name)));
-            let message = format!("this list is cut off: it goes on{}", next.unwrap_or_default());
-            let hint = "`aws route53 list-resource-record-sets --hosted-zone-id ID`, without `--max-items`, writes it whole";
+            let next = root.get_str("NextRecordName").map(|name| format!(" (the next record is `{}`)", format_value(name)));
+            let message = format!("the list is truncated{}", next.unwrap_or_default());
+            let hint =
+                "export the full list with `aws route53 list-resource-record-sets --hosted-zone-id ID`, \
+                 without `--max-items`";
             diagnostics.push(Diagnostic::error(root.span.clone(), message).with_hint(hint));
             continue;
         }
@@ -120,17 +122,19 @@ pub(super) fn import_files(
             {
                 let diagnostic = Diagnostic::error(
                     root.span.clone(),
-                    "no zone is here: a list of `ResourceRecordSets` has a SOA",
+                    "no zone found: expected a `ResourceRecordSets` list with an SOA record",
                 );
                 diagnostics.push(
                     diagnostic
-                        .with_hint("`aws route53 list-resource-record-sets --hosted-zone-id ID` writes one"),
+                        .with_hint(
+                            "export the zone with `aws route53 list-resource-record-sets --hosted-zone-id \
+                             ID`"),
                 );
             }
             continue;
         };
         let Some(origin) = record_owner(soa) else {
-            diagnostics.push(soa.warning("the `Name` of this SOA is no name", "the zone is left out"));
+            diagnostics.push(soa.warning("the SOA record has a missing or invalid `Name`", "the zone is not imported"));
             continue;
         };
         let mut builder = ImportedZoneBuilder::new(origin, soa.span.clone());
@@ -142,8 +146,8 @@ pub(super) fn import_files(
     );
     if model.zones.is_empty() && !has_errors(diagnostics) {
         diagnostics.push(
-            Diagnostic::global_error("no list of records was given")
-                .with_hint("`aws route53 list-resource-record-sets` writes one"),
+            Diagnostic::global_error("no record sets found in the input files")
+                .with_hint("export them with `aws route53 list-resource-record-sets`"),
         );
     }
     model
@@ -251,7 +255,7 @@ pub(super) fn add_record_sets(
     for record in records {
         let (Some(owner), Some(record_type)) = (record_owner(record), record.get_str("Type")) else {
             diagnostics
-                .push(record.warning("this record has no `Name` or no `Type` that can be read", "left out"));
+                .push(record.warning("the record has a missing or invalid `Name` or `Type`", "not imported"));
             continue;
         };
         report_record_problems(record, &owner, record_type, diagnostics);
@@ -264,9 +268,11 @@ pub(super) fn add_record_sets(
             continue;
         }
         if is_steered(&record) {
-            let message = format!("the {record_type} of `{owner}` depends on the client, or leads elsewhere");
+            let message = format!(
+                "the {record_type} record for `{owner}` has a routing policy or is an alias, which is not \
+                 supported for this type");
             diagnostics
-                .push(record.warning(message, "left out: write the record into the zone, the same for all"));
+                .push(record.warning(message, "not imported; add a static record to the zone file"));
             continue;
         }
         let ttl_secs = record.get_number("TTL").unwrap_or(DEFAULT_TTL_SECS);
@@ -281,8 +287,8 @@ pub(super) fn add_record_sets(
         }
         if record_type == "NS" && owner == zone.origin {
             diagnostics.push(record.warning(
-                format!("the nameservers of `{owner}` are those of Route 53"),
-                "write your own into the zone before it is delegated to them",
+                format!("the NS records for `{owner}` point to the Route 53 nameservers"),
+                "replace them with your own nameservers before you change the delegation",
             ));
         }
     }
@@ -305,39 +311,40 @@ fn report_record_problems(
     let has_data = has_values || record.get("AliasTarget").is_some();
     if let Some(id) = record.get_str("TrafficPolicyInstanceId") {
         let message = format!(
-            "a traffic policy steers the {record_type} of `{owner}`, and its rules are not in this list"
+            "the {record_type} record for `{owner}` is managed by a traffic policy, whose rules are not in \
+             the export"
         );
-        let outcome = if has_data { "all clients get what the list has" } else { "left out" };
+        let outcome = if has_data { "all clients get the exported values" } else { "not imported" };
         let hint = format!(
-            "{outcome}: write a service by hand; `aws route53 get-traffic-policy-instance --id {}` names the policy, and \
-             `get-traffic-policy` shows it",
+            "{outcome}; add a service manually (find the policy with `aws route53 \
+             get-traffic-policy-instance --id {}`, and view it with `get-traffic-policy`)",
             format_value(id)
         );
         diagnostics.push(record.warning(message, hint));
     } else if !has_data {
-        diagnostics.push(record.warning(format!("the {record_type} of `{owner}` has no values"), "left out"));
+        diagnostics.push(record.warning(format!("the {record_type} record for `{owner}` has no values"), "not imported"));
     }
     if has_values && record.get("TTL").is_none() {
         diagnostics.push(record.warning(
-            format!("the {record_type} of `{owner}` has no `TTL`"),
-            "correct the one that it has here",
+            format!("the {record_type} record for `{owner}` has no `TTL`"),
+            "imported with a default TTL; review it in the generated files",
         ));
     }
     if record.get("HealthCheckId").is_some()
         && !has_routing_policy(record)
         && record.get("AliasTarget").is_none()
     {
-        let message = format!("the {record_type} of `{owner}` has a health check, but no routing policy");
+        let message = format!("the {record_type} record for `{owner}` has a health check, but no routing policy");
         diagnostics
-            .push(record.warning(message, "the record is answered whatever its health, there and here"));
+            .push(record.warning(message, "as in Route 53, the record is served regardless of its health"));
     }
     let is_unknown = |key: &&str| !KNOWN_KEYS.contains(key) && !ROUTING_POLICY_KEYS.contains(key);
     let unknown_keys: Vec<&str> =
         record.entries().iter().map(|entry| &*entry.key).filter(is_unknown).collect();
     if !unknown_keys.is_empty() {
         diagnostics.push(record.warning(
-            format!("{} of `{owner}` is not read", format_truncated_list(unknown_keys)),
-            "the record is imported without it",
+            format!("ignoring {} in the record for `{owner}`", format_truncated_list(unknown_keys)),
+            "the rest of the record is imported",
         ));
     }
 }

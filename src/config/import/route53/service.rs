@@ -152,10 +152,10 @@ impl Route53Converter<'_> {
             }
             let name = alias.get_str("DNSName").unwrap_or_default();
             let message = format!(
-                "`{owner}` is an alias of `{}`, which has no {record_type} in this zone",
+                "`{owner}` is an alias for `{}`, which has no {record_type} record in this zone",
                 format_value(name)
             );
-            diagnostics.push(alias.warning(message, "left out: write addresses instead"));
+            diagnostics.push(alias.warning(message, "not imported; replace the alias with IP addresses"));
             return SiteRouting::default();
         }
         let mut routing = self.convert_record_set(owner, &target_records, depth + 1, diagnostics);
@@ -226,11 +226,12 @@ impl Route53Converter<'_> {
             let mut weights = site.nodes.iter().map(|node| node.weight).filter(|weight| *weight > 0);
             let first = weights.next();
             if weights.any(|weight| Some(weight) != first) {
-                let message = format!("`{owner}` gives a weight to addresses that have weights of their own");
+                let message = format!("`{owner}` has nested weights, which are not supported");
                 diagnostics.push(
                     record.warning(
                         message,
-                        "they share it evenly: correct each `weight` in zones/clusters.toml",
+                        "the outer weight is split evenly between the addresses; review each `weight` in \
+                         zones/clusters.toml",
                     ),
                 );
             }
@@ -279,9 +280,9 @@ impl Route53Converter<'_> {
             .map(|probe| &probe.check)
             .ne(site.probes.iter().map(|probe| &probe.check))
         {
-            let message = format!("the health checks of `{owner}` differ from record to record");
+            let message = format!("the records for `{owner}` have different health checks");
             diagnostics.push(
-                record.warning(message, "here one check judges all nodes of a cluster: the first record's"),
+                record.warning(message, "all nodes of a cluster share one health check, so the first record's check is used"),
             );
         }
     }
@@ -296,10 +297,11 @@ impl Route53Converter<'_> {
         diagnostics: &mut Vec<Diagnostic>,
     ) {
         if is_nested {
-            let message = format!("`{owner}` chooses among names that choose again");
+            let message = format!("`{owner}` has nested routing policies that cannot be converted");
             diagnostics.push(record.warning(
                 message,
-                "left out: write a service for it by hand; its clients get its other records",
+                "this record is not imported, so its clients get the other records; add a service for it \
+                 manually",
             ));
         }
     }
@@ -319,9 +321,9 @@ impl Route53Converter<'_> {
         let prefixes: Vec<Prefix> =
             blocks.filter_map(|block| Prefix::parse(block.get_str("CidrBlock")?)).collect();
         if prefixes.is_empty() && location != "*" {
-            let message = format!("the networks of `{}` are in no list", format_value(location));
+            let message = format!("CIDR blocks for location `{}` not found in the input files", format_value(location));
             diagnostics.push(
-                config.warning(message, "give the file that `aws route53 list-cidr-blocks` writes, too"),
+                config.warning(message, "also pass the output of `aws route53 list-cidr-blocks`"),
             );
             return None;
         }
@@ -349,7 +351,7 @@ impl Route53Converter<'_> {
                 add_node(&mut nodes, ImportedNode::from_hostname(name, target, value.span.clone()));
             } else {
                 diagnostics
-                    .push(value.warning(format!("`{}` is no address", format_value(text)), "left out"));
+                    .push(value.warning(format!("invalid address `{}`", format_value(text)), "not imported"));
             }
         }
         nodes

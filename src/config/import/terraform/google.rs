@@ -30,7 +30,7 @@ pub(super) fn import_record_set(
     let Some(policy) = nested_blocks(value, "routing_policy").first() else {
         let rrdatas = string_list_attr(value, "rrdatas");
         if rrdatas.is_empty() && resource.pending.is_empty() {
-            diagnostics.push(value.warning(format!("`{owner}` has no `rrdatas`"), "left out"));
+            diagnostics.push(value.warning(format!("`{owner}` has no `rrdatas`"), "not imported"));
         }
         for data in rrdatas {
             // In Cloud DNS, `;` does not start a comment.
@@ -48,9 +48,11 @@ pub(super) fn import_record_set(
         return;
     };
     if !["A", "AAAA", "CNAME"].contains(&record_type) {
-        let message = format!("the {record_type} of `{owner}` has a `routing_policy`");
+        let message = format!(
+            "the {record_type} record for `{owner}` has a `routing_policy`, which is not supported for this \
+             type");
         diagnostics
-            .push(value.warning(message, "left out: write the record into the zone, the same for all"));
+            .push(value.warning(message, "not imported; add a static record to the zone file"));
         return;
     }
     let service =
@@ -72,7 +74,7 @@ fn apply_routing_policy(
         diagnostics,
     );
     let check = string_attr(policy, "health_check")
-        .and_then(|id| state.resolve_reference(id, policy, "its check is left out", diagnostics));
+        .and_then(|id| state.resolve_reference(id, policy, "the health check is not imported", diagnostics));
     let probe = check.and_then(|check| convert_health_check(&check.value, diagnostics));
     let failover = nested_blocks(policy, "primary_backup").first();
     let mut groups = Vec::new();
@@ -130,10 +132,12 @@ fn apply_routing_policy(
         || failover.is_some_and(|block| block.is_enabled("enable_geo_fencing_for_backups"))
     {
         let message =
-            format!("`enable_geo_fencing` keeps the clients of `{}` in a region that is down", service.owner);
+            format!("`enable_geo_fencing` is not imported for `{}`", service.owner);
         diagnostics.push(
             policy
-                .warning(message, "here they get the next region: write rules with `only` if they must not"),
+                .warning(message,
+                    "clients fail over to the next region when theirs is down; add rules with `only` to \
+                     prevent this"),
         );
     }
     service
@@ -162,10 +166,13 @@ fn build_site(
             .get_number("port")
             .filter(|port| *port > 0 && string_attr(balancer, "ip_protocol") != Some("udp"));
         site.probes.extend(port.map(|port| pools::build_probe(CheckKind::Tcp, port, (5, 5, 2), balancer)));
-        let message = "Cloud DNS knows the health of the backends of `internal_load_balancers`";
+        let message =
+            "Cloud DNS uses the backend health of `internal_load_balancers`, which is not available to \
+             steerdns";
         diagnostics.push(balancer.warning(
             message,
-            "here their addresses are probed: write the backends' check in zones/clusters.toml",
+            "steerdns probes the load balancer addresses instead; add the backends' health check to \
+             zones/clusters.toml",
         ));
     }
     site
@@ -178,8 +185,8 @@ fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) 
         kinds.into_iter().find_map(|(key, port)| Some((key, port, nested_blocks(check, key).first()?)))
     else {
         diagnostics.push(check.warning(
-            "a health check that is not of HTTP, HTTPS or TCP",
-            "left out: write a check in zones/clusters.toml",
+            "unsupported health check type: expected HTTP, HTTPS or TCP",
+            "not imported; add a health check to zones/clusters.toml",
         ));
         return None;
     };
@@ -187,8 +194,8 @@ fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) 
         "tcp_health_check" => {
             if ["request", "response"].iter().any(|key| block.get(key).is_some_and(is_set)) {
                 diagnostics.push(block.warning(
-                    "`request` and `response` of a TCP check are not carried over",
-                    "here it only connects",
+                    "the TCP health check's `request` and `response` are not imported",
+                    "the imported check only opens a connection",
                 ));
             }
             CheckKind::Tcp

@@ -104,11 +104,13 @@ fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diag
             RECORD_TYPES.iter().chain(&RELATED_TYPES).any(|types| types.contains(&&*resource.resource_type));
         if is_supported && !resource.pending.is_empty() {
             let message =
-                format!("the plan knows {} only after `apply`", format_truncated_list(&resource.pending));
+                format!("the plan has values that are known only after apply: {}", format_truncated_list(&resource.pending));
             diagnostics.push(
                 resource
                     .value
-                    .warning(message, "what depends on that is left out: import the state after `apply`"),
+                    .warning(message,
+                        "anything that depends on them is not imported; import the state after `terraform \
+                         apply`"),
             );
         } else if !is_supported && DNS_TYPE_FRAGMENTS.iter().any(|part| resource.resource_type.contains(part))
         {
@@ -117,8 +119,8 @@ fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diag
     }
     for (kind, resources) in unsupported {
         let addresses = format_truncated_list(resources.iter().map(|resource| &resource.address));
-        let message = format!("resources of the type `{}` are not read: {addresses}", format_value(kind));
+        let message = format!("unsupported resource type `{}` (used by {addresses})", format_value(kind));
         diagnostics
-            .push(resources[0].value.warning(message, "left out: write their records or services by hand"));
+            .push(resources[0].value.warning(message, "not imported; add the records or services manually"));
     }
 }

@@ -87,10 +87,12 @@ pub(super) fn fill_unknown_values(
     }
     if is_filled {
         let message = format!(
-            "`{}` creates resources: which of them belong together is read from their references",
+            "plan `{}` creates new resources, so their relationships are inferred from references",
             format_value(path)
         );
-        diagnostics.push(global_warning(message).with_hint("a plan does not show conditions and functions: compare the answers, or import the state after `apply`"));
+        diagnostics.push(global_warning(message).with_hint(
+            "plans do not show conditionals or function calls; verify the answers, or import the state after \
+             `terraform apply`"));
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn parse_node(
         node.or_else(|| Some(ImportedNode::from_hostname(name, parse_fqdn(raw)?, context.span.clone())));
     if node.is_none() {
         diagnostics.push(
-            context.warning(format!("`{}` is neither an address nor a name", format_value(raw)), "left out"),
+            context.warning(format!("invalid address or hostname `{}`", format_value(raw)), "not imported"),
         );
     }
     node
@@ -67,11 +67,11 @@ pub(super) fn merge_weighted_sites(
         }
         if site.max_answers == 0 && site.nodes.len() > 1 || site.min_nodes > 1 {
             let message = format!(
-                "the addresses of `{}` have one weight, and are answered or fail together",
+                "the addresses of `{}` share one weight, and are returned or fail as a group",
                 format_value(&site.name)
             );
             diagnostics
-                .push(context.warning(message, "here a client gets one of them, and each fails alone"));
+                .push(context.warning(message, "steerdns returns one address per answer and fails over each address separately"));
         }
         let is_only_node = site.nodes.len() == 1;
         for mut node in site.nodes {
@@ -88,8 +88,8 @@ pub(super) fn merge_weighted_sites(
         pair[0].iter().map(|probe| &probe.check).eq(pair[1].iter().map(|probe| &probe.check))
     };
     if !probes.windows(2).all(is_same) {
-        let message = "addresses that share clients by weight have different health checks";
-        diagnostics.push(context.warning(message, "here one check judges all nodes of a cluster: the first"));
+        let message = "addresses in the same weighted set have different health checks";
+        diagnostics.push(context.warning(message, "all nodes of a cluster share one health check, so the first check is used"));
     }
     let mut merged = ImportedSite {
         max_answers: 1,
@@ -163,8 +163,8 @@ pub(super) fn set_expected_statuses(
         Some(ranges) if ranges.is_empty() => {}
         Some(ranges) => http.status = ranges,
         None => diagnostics.push(context.warning(
-            format!("`{}` is no status of HTTP", format_value(&patterns.join(","))),
-            "here 200 is expected",
+            format!("invalid HTTP status `{}`", format_value(&patterns.join(","))),
+            "the imported check expects status 200",
         )),
     }
 }

@@ -19,7 +19,8 @@ use crate::zonefile::encoding;
 
 /// The hint on how to export a supported file.
 const EXPORT_HINT: &str =
-    "`terraform show -json >state.json` writes the state, and `terraform show -json PLAN >plan.json` a plan";
+    "export the state with `terraform show -json >state.json`, or a plan with `terraform show -json PLAN \
+     >plan.json`";
 /// Attributes of any resource that do not affect answers.
 const IGNORED_ATTRIBUTES: &str = "id arn name tags tags_all timeouts description comment project account_id resource_group_name created_on \
                         modified_on deletion_policy self_link creation_timestamp fqdn";
@@ -112,12 +113,12 @@ impl TerraformState {
         let found = self.find_by_id(id);
         if found.is_none() {
             let message = format!(
-                "it refers to `{}`, which is in no file",
+                "referenced resource `{}` not found in the input files",
                 format_value(id.rsplit('/').next().unwrap_or(id))
             );
             diagnostics.push(
                 referrer
-                    .warning(message, format!("{consequence}: give the state that has that resource, too")),
+                    .warning(message, format!("{consequence}; also pass the state file that contains the referenced resource")),
             );
         }
         found
@@ -169,9 +170,9 @@ pub(super) fn warn_unsupported_attributes(
     let unsupported = value.entries().iter().filter(|entry| !is_known(&entry.key) && is_set(&entry.value));
     let unsupported: Vec<&str> = unsupported.map(|entry| &*entry.key).collect();
     if !unsupported.is_empty() {
-        let message = format!("{} cannot be carried over", format_truncated_list(unsupported));
+        let message = format!("cannot import {}", format_truncated_list(unsupported));
         diagnostics
-            .push(value.warning(message, "the resource is imported without that: see docs/migration.md"));
+            .push(value.warning(message, "the rest of the resource is imported; see docs/migration.md"));
     }
 }
 
@@ -188,18 +189,18 @@ fn load_instances(
     };
     // A zip archive.
     if bytes.starts_with(b"PK") {
-        return Err(reject("is a plan in Terraform's own format"));
+        return Err(reject("is a binary Terraform plan, not JSON"));
     }
     let (source, _) = encoding::decode_zone_file(&path, bytes).map_err(reject)?;
     let text = source.text.trim_start_matches('\u{feff}');
     let root: Json = serde_json::from_str(text).map_err(|error| match text {
         _ if text.starts_with("{\"@level\"") => {
-            reject("is the log of `terraform plan -json`, which has no attributes")
+            reject("is the log output of `terraform plan -json`, which has no resource attributes")
         }
         _ if !text.trim_start().starts_with('{') => {
-            reject("is not JSON: only Terraform can evaluate its configuration")
+            reject("is not JSON; Terraform configuration files cannot be imported directly")
         }
-        _ => reject(&format!("is not JSON: {error}")),
+        _ => reject(&format!("is not valid JSON: {error}")),
     })?;
     let mut found = Vec::new();
     if let Some(planned) = root.get("planned_values") {
@@ -219,7 +220,7 @@ fn load_instances(
             .iter()
             .for_each(|resource| collect_tfstate_instances(resource, &mut found));
     } else {
-        return Err(reject("is neither a state nor a plan of Terraform 0.12 or later"));
+        return Err(reject("is not a state or plan from Terraform 0.12 or later"));
     }
     Ok(found)
 }

@@ -93,10 +93,10 @@ impl<'s> TerraformZones<'s> {
             if !is_wanted {
                 let (visibility, preposition) =
                     if is_private { ("private", "with") } else { ("public", "without") };
-                let message = format!("the {visibility} zone `{origin}` is left out, with its records");
+                let message = format!("{visibility} zone `{origin}` and its records are not imported");
                 diagnostics.push(value.warning(
                     message,
-                    format!("import it {preposition} `--view private` into another directory"),
+                    format!("import the zone into a separate directory, {preposition} `--view private`"),
                 ));
                 continue;
             }
@@ -104,9 +104,9 @@ impl<'s> TerraformZones<'s> {
                 .iter()
                 .any(|dnssec| dnssec.get_str("state").is_some_and(|state| state != "off"))
             {
-                let hint = "remove its DS record from the parent zone before the delegation changes";
+                let hint = "remove the DS record from the parent zone before you change the delegation";
                 diagnostics.push(
-                    value.warning(format!("`{origin}` is signed there, and its keys are not imported"), hint),
+                    value.warning(format!("zone `{origin}` is signed, but its DNSSEC keys are not imported"), hint),
                 );
             }
             for key in ["forwarding_config", "peering_config"]
@@ -114,7 +114,7 @@ impl<'s> TerraformZones<'s> {
                 .filter(|key| value.get(key).is_some_and(is_set))
             {
                 diagnostics
-                    .push(value.warning(format!("`{key}` of `{origin}` is for resolvers"), "left out"));
+                    .push(value.warning(format!("zone `{origin}` sets `{key}`, which applies only to resolvers"), "the setting is not imported"));
             }
             zones.known.push(origin.clone());
             if *is_data {
@@ -136,11 +136,11 @@ impl<'s> TerraformZones<'s> {
     fn add_unmanaged_zone(&mut self, origin: Name, span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
         if !self.builders.contains_key(&origin) {
             let message = format!(
-                "the zone `{origin}` is managed elsewhere, and may have more records than these files"
+                "zone `{origin}` is managed elsewhere and may have records that are not in the input files"
             );
             diagnostics.push(
                 Diagnostic::warning(span.clone(), message)
-                    .with_hint("compare it with the provider's list of its records"),
+                    .with_hint("compare the imported zone with the provider's record list"),
             );
             self.get_or_create(&origin, span);
         }
@@ -167,10 +167,10 @@ impl<'s> TerraformZones<'s> {
         let Some(origin) = declared.clone().or_else(|| common_ancestor(&names)) else { return };
         if declared.is_none() {
             let message =
-                format!("the zone of {} is in no file: `{origin}` is a guess", format_truncated_list(&names));
+                format!("no zone for {} found in the input files; assuming `{origin}`", format_truncated_list(&names));
             diagnostics.push(
                 Diagnostic::warning(span.clone(), message)
-                    .with_hint("name it by `--zone`, or give the state that has it, too"),
+                    .with_hint("set the zone with `--zone`, or also pass the state file that contains it"),
             );
         }
         self.origins.insert(zone_ref, Some(origin.clone()));
@@ -211,14 +211,14 @@ impl<'s> TerraformZones<'s> {
             }
         };
         let Some(origin) = origin else {
-            let message = format!("the zone of `{}` is in no file", format_value(raw));
+            let message = format!("no zone for `{}` found in the input files", format_value(raw));
             diagnostics.push(
-                value.warning(message, "left out: name it by `--zone`, or give the state that has it, too"),
+                value.warning(message, "not imported; set the zone with `--zone`, or also pass the state file that contains it"),
             );
             return None;
         };
         let Some(owner) = parse_owner(raw, &origin) else {
-            diagnostics.push(value.warning(format!("`{}` is not a name", format_value(raw)), "left out"));
+            diagnostics.push(value.warning(format!("invalid record name `{}`", format_value(raw)), "not imported"));
             return None;
         };
         Some((owner, self.get_or_create(&origin, &value.span)))

@@ -26,7 +26,7 @@ pub(super) fn convert_geographic_routing(
         if string_list_attr(endpoint, "geo_mappings").is_empty() {
             diagnostics.push(
                 endpoint
-                    .warning("the endpoint has no `geo_mappings`", "left out: nobody gets it there, either"),
+                    .warning("the endpoint has no `geo_mappings`", "not imported; Traffic Manager does not serve it either"),
             );
         }
         for code in string_list_attr(endpoint, "geo_mappings") {
@@ -45,8 +45,8 @@ pub(super) fn convert_geographic_routing(
                 ranks[0].get_or_insert_default().subdivisions.push(subdivision);
             } else {
                 diagnostics.push(endpoint.warning(
-                    format!("`{}` is no place", format_value(code)),
-                    "left out: no client is there",
+                    format!("unknown location `{}`", format_value(code)),
+                    "not imported, because it matches no clients",
                 ));
             }
         }
@@ -78,8 +78,8 @@ pub(super) fn convert_subnet_routing(
             ),
             None => {
                 diagnostics.push(endpoint.warning(
-                    "a `subnet` of this endpoint is no range of addresses",
-                    "the endpoint is left out",
+                    "the endpoint has a `subnet` that is not a valid address range",
+                    "the endpoint is not imported",
                 ))
             }
         }

@@ -54,7 +54,7 @@ pub(super) fn import_record_set(
         if traffic_managers.try_add_service(zone, &owner, id, value, diagnostics) {
             return;
         }
-        let Some(target) = state.resolve_reference(id, value, "the alias is left out", diagnostics) else {
+        let Some(target) = state.resolve_reference(id, value, "the alias is not imported", diagnostics) else {
             return;
         };
         rdatas = format_rdatas(&record_type, &target.value);
@@ -65,7 +65,7 @@ pub(super) fn import_record_set(
     }
     if rdatas.is_empty() && resource.pending.is_empty() {
         diagnostics.push(
-            value.warning(format!("the {record_type} of `{owner}` has no data in these files"), "left out"),
+            value.warning(format!("the {record_type} record for `{owner}` has no data in the input files"), "not imported"),
         );
     }
     for data in rdatas {

@@ -123,7 +123,7 @@ impl<'s> TrafficManagers<'s> {
             diagnostics.push(
                 endpoint
                     .value
-                    .warning("its profile is in no file", "left out: give the state that has it, too"),
+                    .warning("the endpoint's profile was not found in the input files", "not imported; also pass the state file that contains the profile"),
             );
         }
         let state = self.state;
@@ -147,16 +147,18 @@ impl<'s> TrafficManagers<'s> {
             .ok();
             let Some((origin, owner)) = origin.zip(owner).filter(|_| !name.is_empty()) else {
                 diagnostics
-                    .push(value.warning("the profile has no `relative_name` that can be read", "left out"));
+                    .push(value.warning("the profile has a missing or invalid `relative_name`", "not imported"));
                 continue;
             };
             let message = format!(
-                "no record of these files leads to `{}`: its service is `{owner}`",
+                "no record in the input files points to `{}`, so the profile is imported as service \
+                 `{owner}`",
                 format_value(&name)
             );
             diagnostics.push(value.warning(
                 message,
-                "give it the name that clients ask for; `--zone` puts it into a zone of yours",
+                "rename the service to the name that clients query; use `--zone` to put it in one of your \
+                 zones",
             ));
             self.try_add_service(
                 zones.get_or_create(&origin, &value.span),
@@ -189,14 +191,14 @@ impl<'s> TrafficManagers<'s> {
         warn_unsupported_attributes(value, PROFILE_ATTRIBUTES, diagnostics);
         if depth > MAX_PROFILE_DEPTH || self.profiles_followed > MAX_PROFILES_FOLLOWED {
             diagnostics.push(
-                value.warning("profiles are nested in a circle, or too deep", "the innermost is left out"),
+                value.warning("profiles are circular or nested too deeply", "the innermost profile is not imported"),
             );
             return SiteRouting::default();
         }
         if string_attr(value, "profile_status").is_some_and(|status| status.eq_ignore_ascii_case("disabled"))
         {
             diagnostics
-                .push(value.warning("the profile is disabled", "left out: it has no answers there, either"));
+                .push(value.warning("the profile is disabled", "not imported; Traffic Manager does not serve it either"));
             return SiteRouting::default();
         }
         let method = string_attr(value, "traffic_routing_method").unwrap_or_default();
@@ -219,10 +221,10 @@ impl<'s> TrafficManagers<'s> {
                     > 1
                 {
                     let message =
-                        "several endpoints have no `priority`: Azure orders them as it creates them";
+                        "several endpoints have no `priority`, so Azure orders them by creation time";
                     diagnostics.push(value.warning(
                         message,
-                        "here they come last, in the order of the file: correct the policy",
+                        "imported with the lowest priority, in file order; review the generated policy",
                     ));
                 }
                 routings.into_iter().for_each(|(_, routing)| combined.append_fallback(routing));
@@ -238,8 +240,8 @@ impl<'s> TrafficManagers<'s> {
                     });
                     if !routing.is_client_independent() {
                         diagnostics.push(endpoint.warning(
-                            "its nested profile depends on the client, too",
-                            "left out: write rules for it",
+                            "the endpoint's nested profile also routes by client, which cannot be converted",
+                            "not imported; add rules for the endpoint manually",
                         ));
                     }
                     routing.is_client_independent().then_some(routing)
@@ -249,10 +251,10 @@ impl<'s> TrafficManagers<'s> {
             "Weighted" | "MultiValue" => {
                 let sites = routings.into_iter().map(|(endpoint, mut routing)| {
                     if routing.sites.len() > 1 {
-                        let message = "its nested profile chooses among several places, within a weight";
+                        let message = "the weighted endpoint has a nested profile that routes between several sites";
                         diagnostics.push(endpoint.warning(
                             message,
-                            "only the first of them is carried over: write a `share` and rules",
+                            "only the first site is imported; add the others with `share` and rules",
                         ));
                     }
                     let weight =
@@ -268,8 +270,8 @@ impl<'s> TrafficManagers<'s> {
             "Geographic" => combined = convert_geographic_routing(routings, diagnostics),
             "Subnet" => combined = convert_subnet_routing(routings, diagnostics),
             _ => diagnostics.push(value.warning(
-                format!("the routing method `{}` is not known here", format_value(method)),
-                "left out",
+                format!("unknown routing method `{}`", format_value(method)),
+                "not imported",
             )),
         }
         combined
@@ -289,8 +291,8 @@ impl<'s> TrafficManagers<'s> {
         warn_unsupported_attributes(value, ENDPOINT_ATTRIBUTES, diagnostics);
         if matches!(string_attr(value, "enabled endpoint_status"), Some("false" | "Disabled")) {
             diagnostics.push(value.warning(
-                format!("the endpoint `{}` is disabled", format_value(name)),
-                "left out: nobody gets it there, either",
+                format!("endpoint `{}` is disabled", format_value(name)),
+                "not imported; Traffic Manager does not serve it either",
             ));
             return SiteRouting::default();
         }
@@ -302,8 +304,8 @@ impl<'s> TrafficManagers<'s> {
                 [site] => (site.name, site.min_nodes) = (name.into(), min_children.unwrap_or(1)),
                 [_, _, ..] if min_children > Some(1) => {
                     diagnostics.push(value.warning(
-                        "`minimum_child_endpoints` is not carried over",
-                        "here one that is up is enough",
+                        "`minimum_child_endpoints` is not imported",
+                        "steerdns uses the nested profile as long as one of its endpoints is up",
                     ));
                 }
                 _ => {}
@@ -314,18 +316,18 @@ impl<'s> TrafficManagers<'s> {
             let target = self.state.resolve_reference(
                 string_attr(value, "target_resource_id")?,
                 value,
-                "the endpoint is left out",
+                "the endpoint is not imported",
                 diagnostics,
             )?;
             string_attr(&target.value, "ip_address default_hostname default_site_hostname fqdn")
         });
         let Some(target) = target else {
             let message =
-                format!("the endpoint `{}` has no address and no name in these files", format_value(name));
+                format!("endpoint `{}` has no address or hostname in the input files", format_value(name));
             diagnostics.push(
                 value.warning(
                     message,
-                    "left out: import the state after `apply`, or write its cluster by hand",
+                    "not imported; import the state after `terraform apply`, or add the cluster manually",
                 ),
             );
             return SiteRouting::default();
@@ -341,7 +343,7 @@ impl<'s> TrafficManagers<'s> {
         );
         if value.is_enabled("always_serve_enabled") {
             site.nodes.iter_mut().for_each(|node| {
-                node.override_state = Some(("up", "`always_serve_enabled` in Traffic Manager".into()))
+                node.override_state = Some(("up", "`always_serve_enabled` was set in Traffic Manager".into()))
             });
         }
         SiteRouting::from_failover_order(vec![site])

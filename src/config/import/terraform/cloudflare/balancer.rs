@@ -35,7 +35,7 @@ impl<'a> BalancerPools<'a> {
         let site = |id: &&'a str| {
             self.ids.iter().position(|known| known == id).or_else(|| {
                 let pool =
-                    self.state.resolve_reference(id, self.balancer, "the pool is left out", diagnostics)?;
+                    self.state.resolve_reference(id, self.balancer, "the pool is not imported", diagnostics)?;
                 self.ids.push(id);
                 self.sites.push(pool::convert_pool(&pool.value, self.state, diagnostics));
                 Some(self.sites.len() - 1)
@@ -55,8 +55,8 @@ pub(super) fn build_service(
 ) -> Option<ImportedService> {
     if string_attr(balancer, "enabled") == Some("false") {
         diagnostics.push(balancer.warning(
-            format!("the load balancer of `{owner}` is disabled"),
-            "left out: it has no answers there, either",
+            format!("the load balancer for `{owner}` is disabled"),
+            "not imported; Cloudflare does not serve it either",
         ));
         return None;
     }
@@ -75,25 +75,22 @@ pub(super) fn build_service(
         if policy == "geo" { build_geo_rules(&mut pools, &default_sites, diagnostics) } else { Vec::new() };
     if has_geo_pools && policy != "geo" {
         let message = format!(
-            "`region_pools` and `country_pools` are left out beside the `steering_policy` `{}`",
+            "`region_pools` and `country_pools` are not imported, because `steering_policy` is `{}`",
             format_value(policy)
         );
         diagnostics.push(
             balancer
-                .warning(message, "all clients get the default pools: write rules if some are to get others"),
+                .warning(message, "all clients get the default pools; add rules to send some clients to other pools"),
         );
     }
     if !["off", "geo", "proximity", "random"].contains(&policy) {
         let outcome = if policy == "dynamic_latency" {
-            "the nearest pool answers"
+            "clients get the nearest pool"
         } else {
-            "the weights alone divide clients"
+            "clients are distributed by weight only"
         };
         diagnostics.push(
-            balancer.warning(
-                format!("`steering_policy` is `{}`", format_value(policy)),
-                format!("here {outcome}"),
-            ),
+            balancer.warning(format!("unsupported `steering_policy` value `{}`", format_value(policy)), outcome),
         );
     }
     let is_weighted = !["off", "geo", "proximity", "dynamic_latency"].contains(&policy);
@@ -163,7 +160,7 @@ fn build_geo_rules(
 ) -> Vec<ImportedRule> {
     let (balancer, mut rules) = (pools.balancer, Vec::new());
     let unknown_location = |code: &str| {
-        balancer.warning(format!("`{}` is no place", format_value(code)), "left out: no client is there")
+        balancer.warning(format!("unknown location `{}`", format_value(code)), "not imported, because it matches no clients")
     };
     for (code, ids) in pool_lists(balancer, "country_pools", "country") {
         match Country::parse(code).filter(countries::is_known_country) {
@@ -202,10 +199,12 @@ fn build_geo_rules(
     }
     if !region_pools.is_empty() {
         let message = format!(
-            "the regions {} are sets of Cloudflare's data centres",
+            "Cloudflare regions ({}) are groups of data centers and can only be approximated",
             format_truncated_list(region_pools.iter().map(|(code, _)| code))
         );
-        let hint = "here they are the countries near those: check the rules; `WNAM` needs a GeoIP database with subdivisions";
+        let hint =
+            "imported as the countries near those data centers; review the rules (`WNAM` requires a GeoIP \
+             database with subdivisions)";
         diagnostics.push(balancer.warning(message, hint));
     }
     rules

@@ -33,10 +33,11 @@ pub(super) fn import_resource(
     let RecordInZone { resource, owner, zone } = record;
     let value = &resource.value;
     if value.is_enabled("proxied") {
-        let message = format!("`{owner}` is `proxied`: its clients get the addresses of Cloudflare");
+        let message = format!("`{owner}` is proxied by Cloudflare (`proxied`), which is not supported");
         diagnostics.push(value.warning(
             message,
-            "here they get those of the origin, which are public then, and must take all traffic",
+            "clients get the origin addresses instead, so the origins become public and must handle all \
+             traffic",
         ));
     }
     if resource.resource_type == BALANCER_TYPES[0] {
@@ -58,8 +59,8 @@ pub(super) fn import_resource(
         Some(data) => zone.add_record(&owner, ttl_secs, record_type, &data, &value.span),
         None if !resource.pending.is_empty() => {}
         None => diagnostics.push(value.warning(
-            format!("the `data` of the {record_type} of `{owner}` is not read"),
-            "left out: write it into the zone",
+            format!("cannot convert the `data` of the {record_type} record for `{owner}`"),
+            "not imported; add the record to the zone file manually",
         )),
     }
 }

@@ -34,8 +34,8 @@ pub(super) fn convert_pool(
         nested_blocks(pool, "origin_steering").first().and_then(|block| string_attr(block, "policy"));
     if let Some(policy) = steering.filter(|policy| policy.starts_with("least")) {
         diagnostics.push(pool.warning(
-            format!("`origin_steering` is `{}`", format_value(policy)),
-            "here the weights alone divide clients",
+            format!("unsupported `origin_steering` policy `{}`", format_value(policy)),
+            "clients are distributed by weight only",
         ));
     }
     let point =
@@ -61,21 +61,21 @@ pub(super) fn convert_pool(
             continue;
         };
         let is_disabled = [pool, origin].iter().any(|scope| string_attr(scope, "enabled") == Some("false"));
-        let override_state = is_disabled.then(|| ("down", "it was disabled in Cloudflare".into()));
+        let override_state = is_disabled.then(|| ("down", "disabled in Cloudflare".into()));
         add_node(
             &mut site.nodes,
             ImportedNode { weight: if site.max_answers == 1 { weight } else { 1 }, override_state, ..node },
         );
     }
     let monitor = string_attr(pool, "monitor")
-        .and_then(|id| state.resolve_reference(id, pool, "its check is left out", diagnostics));
+        .and_then(|id| state.resolve_reference(id, pool, "the monitor is not imported", diagnostics));
     let mut hosts: Vec<Option<&str>> =
         origins.iter().map(|origin| parse_headers(origin).first().map(|(_, host)| *host)).collect();
     hosts.dedup();
     if hosts.len() > 1 && monitor.is_some() {
         diagnostics.push(pool.warning(
-            "its origins differ in their `header`",
-            "here one check judges all nodes of a cluster: the first one's",
+            "the pool's origins have different `header` values",
+            "all nodes of a cluster share one health check, so the first origin's header is used",
         ));
     }
     site.probes.extend(
@@ -127,15 +127,17 @@ fn convert_monitor(
         ("icmp_ping", _) => (CheckKind::Icmp(IcmpCheck { loss: None }), 0),
         (kind, _) => {
             diagnostics.push(monitor.warning(
-                format!("a monitor of type `{}`", format_value(kind)),
-                "left out: write a check in zones/clusters.toml",
+                format!("unsupported monitor type `{}`", format_value(kind)),
+                "not imported; add a health check to zones/clusters.toml",
             ));
             return None;
         }
     };
     if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
-        let hint = "here it does not, since only Cloudflare trusts its origin certificates: remove `verify = false` if yours are public";
-        diagnostics.push(monitor.warning("the monitor verifies certificates", hint));
+        let hint =
+            "imported with `verify = false`, because only Cloudflare trusts its origin certificates; remove \
+             it if your certificates are publicly trusted";
+        diagnostics.push(monitor.warning("the monitor verifies TLS certificates, but the imported health check does not", hint));
     }
     if let Some(http) = pools::http_settings_mut(&mut kind) {
         let codes: Vec<&str> =
@@ -147,7 +149,7 @@ fn convert_monitor(
             "GET" => {}
             "HEAD" if body.is_none() => http.method = HttpMethod::Head,
             other => diagnostics.push(
-                monitor.warning(format!("the `method` is `{}`", format_value(other)), "here it is GET"),
+                monitor.warning(format!("cannot import monitor method `{}`", format_value(other)), "the health check uses GET instead"),
             ),
         }
     }
