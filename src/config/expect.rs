@@ -77,7 +77,7 @@ fn parse_expectation(
             text,
             &value.span,
             origin,
-            "an expectation stands in the file of its zone",
+            "move this expectation to the `.expect.toml` file of the zone that contains the name",
             diagnostics,
         )
     });
@@ -92,7 +92,7 @@ fn parse_expectation(
     let span = expected.as_ref().map(|(_, value)| value.span.clone());
     if let (Some(("addresses", _)), Some(share)) = (&expected, table.peek("share")) {
         diagnostics
-            .push(Diagnostic::error(share.key_span, "`share` is of clients who get clusters, not addresses"));
+            .push(Diagnostic::error(share.key_span, "`share` applies only to `gets`, not to `addresses`"));
     }
     let share = table.take_number("share", diagnostics);
     let mut clusters = Vec::new();
@@ -129,10 +129,9 @@ fn take_exactly_one<'d>(
         [Some(value), None] => Some((keys[0], value)),
         [None, Some(value)] => Some((keys[1], value)),
         [Some(first), Some(second)] => {
-            let message = format!("an expectation has `{}` or `{}`, not both", keys[0], keys[1]);
-            diagnostics.push(
-                Diagnostic::error(second.key_span, message).with_related(first.key_span, "the other one"),
-            );
+            let message = format!("`{}` and `{}` are mutually exclusive", keys[0], keys[1]);
+            let label = format!("`{}` is set here", keys[0]);
+            diagnostics.push(Diagnostic::error(second.key_span, message).with_related(first.key_span, label));
             None
         }
         [None, None] => {
@@ -187,8 +186,8 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
 /// Builds the error for an expectation whose `gets` list names a node, where only clusters and regions are
 /// allowed.
 pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
-    let message = format!("`{node}` is a node: `gets` names clusters and regions");
-    Diagnostic::error(span, message).with_hint("`addresses` names all that is answered")
+    let message = format!("`{node}` is a node, but `gets` only accepts clusters and regions");
+    Diagnostic::error(span, message).with_hint("to expect specific nodes, use `addresses` and list every address that may be returned")
 }
 
 /// Parses a list of IP addresses, which must all be of `family`.
@@ -204,7 +203,7 @@ fn parse_addresses(
             text.parse::<IpAddr>().ok().filter(|address| IpFamily::from_address(*address) == family);
         if address.is_none() {
             let diagnostic = element.invalid_value_error(&format!("an {} address", family.name()));
-            let hint = text.parse::<IpAddr>().is_ok().then(|| "`type` selects A or AAAA".into());
+            let hint = text.parse::<IpAddr>().is_ok().then(|| "`type` selects the address family; use \"A\" for IPv4 or \"AAAA\" for IPv6".into());
             diagnostics.push(Diagnostic { hint, ..diagnostic });
         }
         address
@@ -233,7 +232,7 @@ mod tests {
              [[expect]]\nname = \"@\"\ntype = \"AAAA\"\nresolver = \"192.0.2.7\"\naddresses = [\"2001:db8::1\"]\n",
         );
         assert_eq!(output, "");
-        let [first, second] = &expectations[..] else { panic!("two") };
+        let [first, second] = &expectations[..] else { panic!("expected two expectations") };
         let (first, selector_counts) = (&first.expectation, [first.down.len(), first.gets.len()]);
         assert_eq!(
             (first.name.to_string(), first.family, first.min_share),

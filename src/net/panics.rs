@@ -74,7 +74,7 @@ impl CapturedPanic {
             .downcast_ref::<&str>()
             .copied()
             .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-        let message = text.unwrap_or("without a message");
+        let message = text.unwrap_or("(no message)");
         CapturedPanic { description: format!("{location}: {message}"), location: Some(location) }
     }
 }
@@ -93,7 +93,7 @@ impl HandlerPanicLog {
     pub(crate) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
         let CapturedPanic { location, description } = LAST_PANIC.take().unwrap_or_else(|| CapturedPanic {
             location: None,
-            description: "at a place that was not noted".into(),
+            description: "an unknown location".into(),
         });
         let mut logged = lock_ignore_poison(&self.0);
         // Deduplicate by location only. A message may contain values from the packet, and a flood of variants
@@ -102,7 +102,8 @@ impl HandlerPanicLog {
             let packet = packet.reconstruct_hex(buf);
             tracing::error!(
                 target: "steerdns::net::panics",
-                %packet, "an answer panicked, this is a bug, and SERVFAIL was sent: {description}; packet {packet}"
+                %packet, "the query handler panicked at {description}; this is a bug; responded with \
+                          SERVFAIL to packet {packet}"
             );
         }
     }

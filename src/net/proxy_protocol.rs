@@ -155,7 +155,7 @@ mod tests {
             parse_v2_bytes(&encode_v2_header(0x21, 0x21, &v6)).await,
             Ok(Some("0.0.0.9:53".parse().unwrap()))
         );
-        assert_eq!(parse_v2_bytes(&encode_v2_header(0x20, 0, &[])).await, Ok(None), "its own health check");
+        assert_eq!(parse_v2_bytes(&encode_v2_header(0x20, 0, &[])).await, Ok(None), "the proxy's own health check");
         for invalid in [
             encode_v2_header(0x11, 0x11, &v4),
             encode_v2_header(0x21, 0x11, &v4[..3]),
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(
             client_from(&["for=198.51.100.7, for=unknown"]),
             None,
-            "what stands before it is not to be trusted"
+            "entries before `unknown` are not trusted"
         );
         assert_eq!(client_from(&["by=10.0.0.1"]), None);
         assert_eq!(

@@ -56,12 +56,12 @@ impl QuicCounters {
             |field: fn(&QuicCounters) -> &Counter| threads.iter().map(|c| field(c).count()).sum::<u64>();
         let closed = sum(|c| &c.closed);
         let open = sum(|c| &c.accepted).saturating_sub(closed);
-        text.family("steerdns_quic_connections", MetricKind::Gauge, "Connections open now.")
+        text.family("steerdns_quic_connections", MetricKind::Gauge, "Currently open QUIC connections.")
             .add_sample(&[], open);
-        let help = "Connections accepted.";
+        let help = "QUIC connections accepted.";
         text.family("steerdns_quic_accepted_total", MetricKind::Counter, help)
             .add_sample(&[], sum(|c| &c.accepted));
-        let help = "Connections refused, since there were too many, or too many of one client.";
+        let help = "QUIC connections rejected because the total or per-client connection limit was reached.";
         text.family("steerdns_quic_refused_total", MetricKind::Counter, help)
             .add_sample(&[], sum(|c| &c.rejected));
     }
@@ -243,7 +243,7 @@ async fn serve_stream(
     match answer_single_query(&state.responder, &state.query_counters, query, endpoints).await {
         Some(answer) => {
             let len =
-                u16::try_from(answer.len()).expect("`respond` writes no further than its buffer of 65,535");
+                u16::try_from(answer.len()).expect("a response is at most 65,535 bytes");
             let framed = [&len.to_be_bytes()[..], &answer].concat();
             if send.write_all(&framed).await.is_ok() && send.finish().is_ok() {
                 let _ = timeout(state.limits.write_timeout, send.stopped()).await;

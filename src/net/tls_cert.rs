@@ -107,7 +107,7 @@ impl fmt::Debug for CertResolver {
 /// names the file that could not be read.
 fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
     let read = |path: &PathBuf| {
-        fs::read(path).map_err(|error| format!("`{}` cannot be read: {error}", path.display()))
+        fs::read(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))
     };
     Ok([read(&paths[0])?, read(&paths[1])?])
 }
@@ -118,16 +118,16 @@ fn parse_certified_key(
     [certificate, key]: &[PathBuf; 2],
     contents: &[Vec<u8>; 2],
 ) -> Result<CertifiedKey, String> {
-    let file_error = |path: &PathBuf, reason: &dyn fmt::Display| format!("`{}`: {reason}", path.display());
+    let file_error = |path: &PathBuf, reason: &dyn fmt::Display| format!("cannot load `{}`: {reason}", path.display());
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
     let chain = chain.map_err(|error| file_error(certificate, &error))?;
     if chain.is_empty() {
-        return Err(file_error(certificate, &"holds no certificate"));
+        return Err(file_error(certificate, &"no PEM certificate found"));
     }
     let private = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|error| file_error(key, &error))?;
     CertifiedKey::from_der(chain, private, &ring::default_provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            format!("`{}` is not the key of the certificate in `{}`", key.display(), certificate.display())
+            format!("private key `{}` does not match certificate `{}`", key.display(), certificate.display())
         }
         error => file_error(key, &error),
     })
@@ -161,8 +161,8 @@ mod tests {
         // The certificate is replaced before its key.
         write("certificate", other.cert.pem());
         let message = resolver.reload_if_changed().unwrap_err();
-        assert!(message.contains("is not the key of the certificate"), "{message}");
-        assert_eq!(resolver.reload_if_changed(), Ok(false), "it is said once");
+        assert!(message.contains("does not match certificate"), "{message}");
+        assert_eq!(resolver.reload_if_changed(), Ok(false), "the error is reported only once");
         assert_eq!(current_cert(), *one.cert.der());
         write_pair(&other);
         assert_eq!(resolver.reload_if_changed(), Ok(true));

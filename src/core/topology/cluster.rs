@@ -299,7 +299,7 @@ impl Inventory {
 
     /// Iterates over the IDs of all clusters.
     pub fn ids(&self) -> impl Iterator<Item = ClusterId> + use<> {
-        (0..self.clusters.len()).map(|index| ClusterId(u16::try_from(index).expect("at most CLUSTERS_MAX")))
+        (0..self.clusters.len()).map(|index| ClusterId(u16::try_from(index).expect("there are at most CLUSTERS_MAX clusters")))
     }
 
     /// Looks up a cluster's ID by its key.

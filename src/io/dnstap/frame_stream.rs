@@ -73,7 +73,7 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
                 if short_lived < MAX_LOGGED_SHORT_CONNECTIONS {
                     tracing::info!(
                         target: "steerdns::dnstap::stream",
-                        %reader, "the dnstap reader {reader} is connected"
+                        %reader, "connected to dnstap reader {reader}"
                     );
                 }
                 let connected_at = Instant::now();
@@ -87,7 +87,8 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
         if failures == 0 && short_lived <= MAX_LOGGED_SHORT_CONNECTIONS {
             tracing::warn!(
                 target: "steerdns::dnstap::stream",
-                %reader, "the dnstap reader {reader} is unavailable, messages are dropped until it is back: {error}"
+                %reader, "dnstap reader {reader} is unavailable: {error}; dropping messages until the \
+                          connection is restored"
             );
         }
         let delay = RECONNECT_DELAYS[failures.max(short_lived).min(RECONNECT_DELAYS.len() - 1)];
@@ -108,7 +109,7 @@ async fn discard_frames(queue: &FrameQueue, counters: &DnstapCounters) {
 
 /// Returns the timeout error for a dnstap reader that has stopped reading.
 fn stalled_reader_error() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "it reads nothing")
+    io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the reader")
 }
 
 /// Connects to the reader and negotiates the content type.
@@ -120,7 +121,7 @@ async fn connect_and_handshake(reader: &DnstapEndpoint) -> io::Result<Box<dyn Re
     stream.write_all(&encode_control_frame(ControlFrameType::Ready)).await?;
     let fields = read_control_frame(&mut *stream, ControlFrameType::Accept).await?;
     if !accepts_content_type(&fields) {
-        return Err(io::Error::other("it does not accept dnstap"));
+        return Err(io::Error::other("the reader does not accept the dnstap content type"));
     }
     stream.write_all(&encode_control_frame(ControlFrameType::Start)).await?;
     Ok(stream)
@@ -187,7 +188,7 @@ async fn read_control_frame(
     stream: &mut dyn ReaderStream,
     expected: ControlFrameType,
 ) -> io::Result<Vec<u8>> {
-    let protocol_error = || io::Error::new(io::ErrorKind::InvalidData, "it does not speak Frame Streams");
+    let protocol_error = || io::Error::new(io::ErrorKind::InvalidData, "invalid Frame Streams control frame");
     let (escape, len) = (stream.read_u32().await?, stream.read_u32().await? as usize);
     if escape != 0 || !(4..=MAX_CONTROL_FRAME_LEN).contains(&len) {
         return Err(protocol_error());

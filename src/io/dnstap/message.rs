@@ -133,9 +133,9 @@ impl DnstapSender {
         let (identity, version) = (Some(self.identity.clone()), Some(self.version.clone()));
         let frame = DnstapFrame { identity, version, message: Some(message), kind: 1 };
         let is_queued = self.queue.try_push(|frames| {
-            let len = u32::try_from(frame.encoded_len()).expect("a DNS message has at most 65,535 octets");
+            let len = u32::try_from(frame.encoded_len()).expect("a DNS message is at most 65,535 bytes");
             frames.extend(len.to_be_bytes());
-            frame.encode(frames).expect("a Vec takes all that is written");
+            frame.encode(frames).expect("writing to a Vec cannot fail");
         });
         if !is_queued {
             self.counters.dropped.increment();

@@ -70,14 +70,14 @@ pub enum GitError {
 impl std::fmt::Display for GitError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            GitError::NotInstalled => f.write_str("there is no `git` on this machine"),
-            GitError::TimedOut(timeout) => write!(f, "git did not end within {} s", timeout.as_secs()),
-            GitError::Canceled => f.write_str("git was interrupted"),
-            GitError::Exited { stderr: None, status } => write!(f, "git ends with {status}"),
+            GitError::NotInstalled => f.write_str("`git` is not installed or not in PATH"),
+            GitError::TimedOut(timeout) => write!(f, "git timed out after {}s", timeout.as_secs()),
+            GitError::Canceled => f.write_str("the git command was canceled"),
+            GitError::Exited { stderr: None, status } => write!(f, "git failed ({status})"),
             GitError::Exited { stderr: Some(message), .. }
             | GitError::InvalidCommitId(message)
             | GitError::UnverifiedSignature(message) => f.write_str(message),
-            GitError::Io(error) => write!(f, "git cannot be run: {error}"),
+            GitError::Io(error) => write!(f, "git operation failed: {error}"),
         }
     }
 }
@@ -297,7 +297,7 @@ mod tests {
             git.run(GitLimits { timeout, cancel: &cancel })
         };
         let error = git(Duration::from_secs(4)).unwrap_err();
-        assert_eq!(error.to_string(), "git did not end within 4 s");
+        assert_eq!(error.to_string(), "git timed out after 4s");
         let pid = std::fs::read_to_string(&pid_file).unwrap();
         let state = || std::fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
         // The killed process remains a zombie until its new parent, such as init, reaps it.
@@ -307,7 +307,7 @@ mod tests {
             thread::yield_now();
         }
         cancel.store(true, Ordering::Relaxed);
-        assert_eq!(git(Duration::from_secs(600)).unwrap_err().to_string(), "git was interrupted");
+        assert!(matches!(git(Duration::from_secs(600)), Err(GitError::Canceled)));
     }
 
     #[test]

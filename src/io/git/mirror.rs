@@ -89,7 +89,7 @@ impl GitMirror {
         {
             let directory = self.settings.directory.display();
             return Err(io::Error::other(format!(
-                "`{directory}` leads to what uid {} does not own",
+                "`{directory}` resolves to a directory that is not owned by uid {}",
                 user.uid
             )));
         }
@@ -98,7 +98,7 @@ impl GitMirror {
             .iter()
             .find(|directory| directory.is_symlink())
         {
-            Some(link) => Err(io::Error::other(format!("`{}` is a link, not a directory", link.display()))),
+            Some(link) => Err(io::Error::other(format!("`{}` must be a directory, but is a symlink", link.display()))),
             None => Ok(()),
         }
     }
@@ -162,7 +162,7 @@ impl GitMirror {
     pub fn resolve_commit(&self, id_prefix: &str, limits: GitLimits<'_>) -> Result<String, GitError> {
         let is_id = id_prefix.len() >= 4 && id_prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_id {
-            let message = format!("`{id_prefix}` is no commit ID: write at least 4 hexadecimal digits");
+            let message = format!("invalid commit ID `{id_prefix}`: expected at least 4 hexadecimal digits");
             return Err(GitError::InvalidCommitId(message));
         }
         let found = self
@@ -173,7 +173,7 @@ impl GitMirror {
             GitError::Exited { .. } => {
                 let branch = &self.settings.branch;
                 GitError::InvalidCommitId(format!(
-                    "`{id_prefix}` matches no commit of branch `{branch}`, or several"
+                    "commit ID `{id_prefix}` is ambiguous or not found on branch `{branch}`"
                 ))
             }
             error => error,
@@ -192,7 +192,7 @@ impl GitMirror {
         if let Some(file) = &self.settings.allowed_signers {
             if let Err(error) = File::open(file) {
                 return Err(GitError::UnverifiedSignature(format!(
-                    "`{}` cannot be read: {error}",
+                    "cannot read allowed signers file `{}`: {error}",
                     file.display()
                 )));
             }
@@ -213,7 +213,7 @@ impl GitMirror {
             GitError::Exited { stderr, .. } => {
                 // Git prints nothing for an unsigned commit.
                 let detail = stderr.map(|stderr| format!(": {stderr}")).unwrap_or_default();
-                GitError::UnverifiedSignature(format!("it has no signature of a trusted signer{detail}"))
+                GitError::UnverifiedSignature(format!("no valid signature from a trusted signer{detail}"))
             }
             error => error,
         })

@@ -22,7 +22,7 @@ pub fn head_commit<'r>(
 ) -> Result<Option<GitCommit>, String> {
     let Some(root) = find_root(directory) else { return Ok(None) };
     let describe_error =
-        |error: GitError| format!("the commit of `{}` is not known: {error}", root.display());
+        |error: GitError| format!("cannot determine the current commit of `{}`: {error}", root.display());
     let git = || GitCommand::new_trusted(&root, &root).with_user(user);
     let id = match git().args(["rev-parse", "--verify", "--quiet", "HEAD^{commit}"]).run_for_line(limits) {
         // There is no commit yet.

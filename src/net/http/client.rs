@@ -65,7 +65,9 @@ impl RequestClient {
             tracing::warn!(
                 target: "steerdns::net::http::client",
                 %proxy,
-                "this proxy of `[https]` names no client: all of them get the answers for its address. Let it write X-Forwarded-For"
+                "`[https]` proxy {proxy} does not forward client addresses, so all of its clients are \
+                 routed by the proxy's address; configure the proxy to send X-Forwarded-For (or the header \
+                 set in `client_header`)"
             );
         }
     }

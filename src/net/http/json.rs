@@ -35,7 +35,7 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
         }
         None => text_response(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "the answer has no form in JSON: ask by /dns-query?dns=",
+            "cannot convert the DNS response to JSON; use /dns-query?dns= instead",
         ),
     }
 }
@@ -43,17 +43,17 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
 /// Builds a question from the `name`, `type`, `edns_client_subnet` and `do` parameters. The error is a
 /// message for the client.
 fn parse_question(request: &HttpRequestInfo) -> Result<HttpDnsQuestion, String> {
-    let name = parse_domain_name(request.param("name").ok_or("`name` is missing")?)?;
+    let name = parse_domain_name(request.param("name").ok_or("missing parameter `name`")?)?;
     let qtype = request.non_empty_param("type").map_or(Ok(rtype::A), |text| {
         let upper = text.to_ascii_uppercase();
         let number = upper.strip_prefix("TYPE").unwrap_or(&upper).parse();
         number
             .or_else(|_| RecordType::from_str(&upper).map(u16::from))
-            .map_err(|_| format!("`{text}` is no type"))
+            .map_err(|_| format!("unknown record type `{text}`"))
     })?;
     let subnet_param = request.non_empty_param("edns_client_subnet");
     let client = select_client_subnet(subnet_param, request.client.endpoints.peer.ip())
-        .ok_or_else(|| format!("`{}` is no network", subnet_param.unwrap_or_default()))?;
+        .ok_or_else(|| format!("invalid `edns_client_subnet`: expected an IP address or CIDR prefix, found `{}`", subnet_param.unwrap_or_default()))?;
     let dnssec_ok = request.param("do").is_some_and(|value| matches!(value, "1" | "true" | ""));
     Ok(HttpDnsQuestion { name, qtype, dnssec_ok, client_subnet: client })
 }
@@ -66,7 +66,7 @@ pub(super) fn parse_domain_name(text: &str) -> Result<Name, String> {
     }
     let ascii = if text.is_ascii() { None } else { idn::to_ascii_name(text) };
     Name::parse(ascii.as_deref().unwrap_or(text), Some(&Name::root()))
-        .map_err(|error| format!("`{text}`: {error}"))
+        .map_err(|error| format!("invalid name `{text}`: {error}"))
 }
 
 /// Formats RDATA in zone file presentation format, except that text strings are not quoted.
@@ -113,7 +113,7 @@ fn response_to_json(question: Value, client_subnet: Option<&str>, message: &Mess
         body["edns_client_subnet"] = client_subnet.into();
     }
     if code == ResponseCode::Refused {
-        body["Comment"] = "this server has no such zone".into();
+        body["Comment"] = "this server is not authoritative for the requested name".into();
     }
     body
 }

@@ -124,7 +124,7 @@ pub(crate) async fn serve_http_connection(
             // The timeout also covers requests whose body never completes.
             let result = timeout(idle_timeout, context.handle_request(request)).await;
             let response = result.unwrap_or_else(|_| {
-                let mut response = text_response(StatusCode::REQUEST_TIMEOUT, "the request did not end");
+                let mut response = text_response(StatusCode::REQUEST_TIMEOUT, "request timed out");
                 add_cors_headers(response.headers_mut(), None, None);
                 response
             });
@@ -161,7 +161,7 @@ impl HttpConnectionContext {
         let (method, headers) = (request.method().clone(), request.headers());
         if request.version() == Version::HTTP_11 && !has_valid_host(headers) {
             // RFC 9112 §3.2.
-            return text_response(StatusCode::BAD_REQUEST, "a request of HTTP/1.1 has one valid Host");
+            return text_response(StatusCode::BAD_REQUEST, "an HTTP/1.1 request must have exactly one valid Host header");
         }
         let origin = headers.get(header::ORIGIN).filter(|origin| origin.len() <= MAX_ORIGIN_LEN).cloned();
         if method == Method::POST && request.uri().path().trim_matches('/') == "dns-query" {
@@ -183,7 +183,7 @@ impl HttpConnectionContext {
         let mut response = match *parts {
             _ if method == Method::OPTIONS => allowed_methods_response(StatusCode::NO_CONTENT, ""),
             _ if !is_get_or_head => {
-                allowed_methods_response(StatusCode::METHOD_NOT_ALLOWED, "GET, or POST to /dns-query")
+                allowed_methods_response(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET, or POST for /dns-query")
             }
             ["dns-query"] if info.param("name").is_none() => doh::handle_get(self, &info).await,
             ["dns-query" | "resolve"] => json::handle_get(self, &info).await,
@@ -192,7 +192,8 @@ impl HttpConnectionContext {
             ["healthz"] => text_response(StatusCode::OK, "ok"),
             _ => text_response(
                 StatusCode::NOT_FOUND,
-                "here are /dns-query, /resolve?name=, /<account>/d?host=, /steering/<service> and /healthz",
+                "not found; available endpoints: /dns-query, /resolve?name=, /<account>/d?host=, \
+                 /steering/<service>, /healthz",
             ),
         };
         add_cors_headers(response.headers_mut(), origin, requested_headers);
@@ -319,7 +320,7 @@ fn build_response(status: StatusCode, content_type: &'static str, body: Vec<u8>)
 fn privately_cacheable_response(content_type: &'static str, ttl_secs: u32, body: Vec<u8>) -> HttpResponse {
     let mut response = build_response(StatusCode::OK, content_type, body);
     let cache_control =
-        HeaderValue::try_from(format!("private, max-age={ttl_secs}")).expect("digits are visible ASCII");
+        HeaderValue::try_from(format!("private, max-age={ttl_secs}")).expect("the header value is printable ASCII");
     response.headers_mut().insert(header::CACHE_CONTROL, cache_control);
     response
 }

@@ -126,11 +126,12 @@ impl PlayerStats {
                 family.add_sample(&[("cluster", cluster), ("country", country)], value(&series.total));
             }
         };
-        let help = "Reports of players, by the cluster that they play from.";
+        let help = "Reports received from video players, by the cluster in use and the player's country.";
         write("steerdns_player_reports_total", help, &|sum| sum.reports as f64);
-        let help = "Reports with a throughput.";
+        let help = "Player reports that include a throughput measurement.";
         write("steerdns_player_measurements_total", help, &|sum| sum.measured as f64);
-        let help = "Sum of these throughputs, in bytes per second: divided by their number, the mean.";
+        let help = "Sum of the throughputs reported by players, in bytes per second. Divide by \
+                    steerdns_player_measurements_total to get the mean.";
         write("steerdns_player_throughput_bytes_total", help, &|sum| sum.bits_per_sec / 8.0);
     }
 }

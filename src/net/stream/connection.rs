@@ -123,7 +123,8 @@ impl ActiveTransfer {
         let kind = if transfer.qtype() == rtype::AXFR { "AXFR" } else { "IXFR" };
         tracing::info!(
             target: "steerdns::net::stream::connection",
-            %zone, serial, secondary = %peer, messages, octets, "{peer} has {zone} {serial} by {kind}"
+            %zone, serial, secondary = %peer, messages, octets,
+            "transferred zone {zone} (serial {serial}) to {peer} via {kind}"
         );
     }
 }
@@ -379,7 +380,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
                     }
                 };
             if let Some(len) = response_len {
-                let len = u16::try_from(len).expect("`respond` writes no further than its buffer of 65,535");
+                let len = u16::try_from(len).expect("a response is at most 65,535 bytes");
                 prefix.copy_from_slice(&len.to_be_bytes());
                 written += PREFIX_LEN + usize::from(len);
             }
@@ -432,7 +433,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         let len = next.ok_or(io::ErrorKind::InvalidData)?;
         active.messages_sent += 1;
         active.bytes_sent += len as u64;
-        prefix.copy_from_slice(&u16::try_from(len).expect("within a message").to_be_bytes());
+        prefix.copy_from_slice(&u16::try_from(len).expect("a message is at most 65,535 bytes").to_be_bytes());
         self.pending_output =
             PendingOutput::write_nonblocking(&mut self.stream, cx, &responder.output[..PREFIX_LEN + len])?;
         Ok(())

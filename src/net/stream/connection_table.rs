@@ -204,7 +204,7 @@ mod tests {
             remaining.retain(|id| Some(*id) != evicted);
             let mut actual: Vec<usize> = table.entries.keys().map(|id| *id as usize).collect();
             actual.sort_unstable();
-            assert_eq!(actual, remaining, "turn {round}");
+            assert_eq!(actual, remaining, "round {round}");
         }
         table.take_all_tasks();
         assert!(table.remove_longest_idle().is_none() && table.by_client.is_empty());

@@ -77,9 +77,9 @@ counters! {
         Accepted: "accepted_total", "Connections accepted.";
         Evicted {cause = "evicted"}, Idle {cause = "idle"}, Stalled {cause = "stalled"}, Failed {cause = "failed"}:
             "closed_total",
-            "Connections that we closed, by cause: their seat was given away, they sent no whole message for too long, \
-             did not read their answer, or began with no valid handshake.";
-        AcceptFailed: "accept_errors_total", "Times that the system refused to accept.";
+            "Connections closed by the server, by cause: evicted (to admit a new connection), idle (no \
+             complete message in time), stalled (the client stopped reading) or failed (invalid handshake).";
+        AcceptFailed: "accept_errors_total", "Failed attempts to accept a connection.";
     }
 }
 
@@ -103,7 +103,7 @@ impl ConnectionCounters {
 
     /// Writes the totals over all threads as Prometheus metrics whose names start with `prefix`.
     pub fn write_metrics(threads: &[Arc<ConnectionCounters>], prefix: &str, text: &mut Exposition) {
-        text.family(&format!("{prefix}connections"), MetricKind::Gauge, "Connections open now.")
+        text.family(&format!("{prefix}connections"), MetricKind::Gauge, "Currently open connections.")
             .add_sample(&[], ConnectionCounters::count_open(threads));
         ConnectionEvent::write(text, prefix, &[([], sum_counters(threads, |thread| &thread.events))]);
     }

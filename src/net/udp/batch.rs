@@ -143,7 +143,7 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
             )
         };
         self.received = usize::try_from(received).map_err(|_| io::Error::last_os_error())?;
-        assert!(self.received <= BATCH_SIZE, "recvmmsg fills the headers that it was given");
+        assert!(self.received <= BATCH_SIZE, "recvmmsg returned more datagrams than requested");
         Ok(self.received)
     }
 

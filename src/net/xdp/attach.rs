@@ -55,24 +55,26 @@ impl XdpError {
     /// Formats the error as a message about `interface`, with a hint if a fix is known.
     pub fn describe(&self, interface: &str) -> String {
         match self {
-            XdpError::NoInterface => format!("this machine has no interface `{interface}`"),
-            XdpError::NotEthernet => format!("`{interface}` is no Ethernet interface"),
+            XdpError::NoInterface => format!("interface `{interface}` not found"),
+            XdpError::NotEthernet => format!("`{interface}` is not an Ethernet interface"),
             XdpError::Bond => {
-                format!("`{interface}` is a bond, which AF_XDP does not support (name one of its members)")
+                format!("`{interface}` is a bond, which AF_XDP does not support (use one of its member interfaces)")
             }
             XdpError::StripsVlanTags => format!(
-                "`{interface}` removes VLAN tags, so answers would leave without them (`ethtool -K {interface} rxvlan off`)"
+                "interface `{interface}` strips VLAN tags, so responses would be sent untagged \
+                 (run `ethtool -K {interface} rxvlan off`)"
             ),
-            XdpError::NoEligibleAddress => "`listen` has only loopback and link-local addresses".into(),
-            XdpError::MissingCapabilities(names) => format!("the process lacks {}", names.join(", ")),
+            XdpError::NoEligibleAddress => "`listen` contains only loopback or link-local addresses".into(),
+            XdpError::MissingCapabilities(names) => format!("missing capabilities: {}", names.join(", ")),
             XdpError::MemlockLimit(bytes) => format!(
-                "the limit of locked memory has no room for {} MiB (raise LimitMEMLOCK= of the service, or `ulimit -l`)",
+                "the locked memory limit is too low to lock {} MiB (increase LimitMEMLOCK= in the systemd \
+                 unit, or `ulimit -l`)",
                 bytes >> 20
             ),
-            XdpError::Busy => format!("another program uses XDP on `{interface}`"),
+            XdpError::Busy => format!("another program is already using XDP on `{interface}`"),
             XdpError::Syscall(step, error) => format!("{step}: {error}"),
-            XdpError::InterfaceGone => format!("`{interface}` went away"),
-            XdpError::MacChanged => format!("`{interface}` got another hardware address"),
+            XdpError::InterfaceGone => format!("interface `{interface}` was removed or renamed"),
+            XdpError::MacChanged => format!("the MAC address of interface `{interface}` changed"),
         }
     }
 }
@@ -127,10 +129,10 @@ impl XdpAttachment {
             return Err(XdpError::MissingCapabilities(missing));
         }
         let memlock_limit = raise_memlock_limit();
-        let load_error = |error| XdpError::Syscall("the kernel refuses the filter", error);
+        let load_error = |error| XdpError::Syscall("failed to load the XDP filter", error);
         let map = BpfMap::new_hash_map(MAX_ADDRESSES as u32).map_err(load_error)?;
         let mut addresses = DestinationMap { listen: listen.to_vec(), map, entries: BTreeSet::new() };
-        let list_error = |error| XdpError::Syscall("the machine's addresses cannot be listed", error);
+        let list_error = |error| XdpError::Syscall("failed to list local IP addresses", error);
         addresses.replace_entries(list_destinations(listen).map_err(list_error)?)?;
         let socket_map = BpfMap::new_socket_map(interface.queue_count).map_err(load_error)?;
         let program = bpf::load_program(&filter::assemble_filter(
@@ -157,7 +159,7 @@ impl XdpAttachment {
             sockets.collect::<io::Result<Vec<_>>>().map_err(|error| match error.raw_os_error() {
                 Some(libc::EBUSY) => XdpError::Busy,
                 Some(libc::ENOBUFS) => XdpError::MemlockLimit(interface.locked_bytes()),
-                _ => XdpError::Syscall("the kernel refuses an AF_XDP socket", error),
+                _ => XdpError::Syscall("failed to create an AF_XDP socket", error),
             })?;
         let is_zero_copy = sockets.iter().any(XdpSocket::is_zero_copy);
 
@@ -174,7 +176,7 @@ impl XdpAttachment {
         };
         let attachment = attachment.map_err(|error| match is_already_attached(&error) {
             true => XdpError::Busy,
-            false => XdpError::Syscall("the kernel does not attach the filter", error),
+            false => XdpError::Syscall("failed to attach the XDP filter", error),
         })?;
         let link = Arc::new(LinkState {
             index: interface.index,
@@ -228,7 +230,7 @@ impl DestinationMap {
     /// exactly `destinations`.
     fn replace_entries(&mut self, destinations: BTreeSet<SocketAddr>) -> Result<(), XdpError> {
         let update_error =
-            |error| XdpError::Syscall("the filter cannot follow the machine's addresses", error);
+            |error| XdpError::Syscall("failed to update the XDP filter's address list", error);
         for removed in self.entries.difference(&destinations) {
             self.map.remove(&filter::destination_key(*removed)).map_err(update_error)?;
         }

@@ -31,7 +31,7 @@ impl XdpInterface {
     pub(crate) fn lookup(name: &str) -> Result<XdpInterface, XdpError> {
         let to_xdp_error = |error: io::Error| match error.raw_os_error() {
             Some(libc::ENODEV) => XdpError::NoInterface,
-            _ => XdpError::Syscall("the interface cannot be examined", error),
+            _ => XdpError::Syscall("failed to inspect the network interface", error),
         };
         let device = NetDevice::open(name).map_err(to_xdp_error)?;
         let mac = device.mac_address().map_err(to_xdp_error)?.ok_or(XdpError::NotEthernet)?;

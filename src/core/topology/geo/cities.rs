@@ -36,12 +36,12 @@ pub(super) const fn city(
 impl DataCenterCity {
     /// Returns the coordinates of the city center.
     pub fn point(&self) -> GeoPoint {
-        GeoPoint::new(self.lat, self.lon).expect("a test tries each row")
+        GeoPoint::new(self.lat, self.lon).expect("built-in cities have valid coordinates")
     }
 
     /// Returns the city's country, as GeoIP databases assign it.
     pub fn country(&self) -> Country {
-        Country::parse(self.country).expect("a test tries each row")
+        Country::parse(self.country).expect("built-in cities have valid country codes")
     }
 
     /// Returns the lowercase IATA code of the city's main airport.

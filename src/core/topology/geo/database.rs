@@ -68,11 +68,12 @@ impl fmt::Display for DatabaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DatabaseError::Corrupt { name, cause } => {
-                write!(f, "`{name}` is not a readable GeoIP database: {cause}")
+                write!(f, "invalid GeoIP database `{name}`: {cause}")
             }
             DatabaseError::NoUsableFields { name, kind } => write!(
                 f,
-                "`{name}` (`{kind}`) holds no country, subdivision, coordinates or AS number of any address"
+                "GeoIP database `{name}` (type `{kind}`) contains no country, subdivision, coordinate or \
+                 ASN data"
             ),
         }
     }
@@ -383,7 +384,7 @@ mod tests {
         assert_eq!(code("198.51.100.200"), Some(("JP".into(), "198.51.100.128/25".into())));
         assert_eq!(code("198.51.100.1"), None);
         assert_eq!(code("2001:db8::1"), Some(("BR".into(), "2001:db8::/32".into())));
-        assert_eq!(code("::c000:201"), None, "IPv4 in IPv6 is not looked up as IPv6");
+        assert_eq!(code("::c000:201"), None, "an IPv4-compatible IPv6 address does not match IPv4 data");
         let info = database.info();
         assert!(info.has_ipv4 && info.has_ipv6);
         assert_eq!((info.network_count, info.record_count), (3, 3));
@@ -418,7 +419,7 @@ mod tests {
             lookup(&database, address).map(|(location, _)| location.country.unwrap().to_string())
         };
         assert_eq!(code("2001:db8::1").as_deref(), Some("JP"));
-        assert_eq!(code("2001:db8:0:1:ffff::").as_deref(), Some("FR"), "of equal halves the known one");
+        assert_eq!(code("2001:db8:0:1:ffff::").as_deref(), Some("FR"), "a known location wins a tie");
         assert_eq!(code("2001:db8:0:2::7"), None);
     }
 

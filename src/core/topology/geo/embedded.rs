@@ -40,7 +40,7 @@ pub struct BuiltinTableInfo {
 
 impl fmt::Display for BuiltinTableInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}, {} ({})", self.source, self.date, self.license, self.copyright)
+        write!(f, "{} as of {}, {} ({})", self.source, self.date, self.license, self.copyright)
     }
 }
 
@@ -58,7 +58,7 @@ impl BuiltinTable {
     /// Returns the table's name for explanations and the output of `check`.
     pub fn name(self) -> &'static str {
         match self {
-            BuiltinTable::Countries => "embedded country table",
+            BuiltinTable::Countries => "built-in country table",
             BuiltinTable::Regions => "built-in region table",
         }
     }
@@ -76,12 +76,12 @@ impl BuiltinTable {
 
     /// Returns the table's provenance and license.
     pub fn info(self) -> BuiltinTableInfo {
-        parse_header(self.bytes()).expect("the table is compiled in, and a test reads it")
+        parse_header(self.bytes()).expect("the built-in table has a valid header")
     }
 
     /// Returns the location of every address, about 5 to 10 MB. Decompresses the table on every call.
     pub fn load_locations(self) -> LocationTable {
-        self.decode(self.bytes()).expect("the table is compiled in, and a test reads it")
+        self.decode(self.bytes()).expect("the built-in table is valid")
     }
 
     /// Returns this built-in GeoIP table in the same form as a loaded .mmdb file. Decompresses the table on
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn the_region_table_fits_its_budget_and_has_an_attribution_link() {
-        assert!(BuiltinTable::Regions.size() < 1450 << 10, "with its decoder, it must stay below 1.5 MiB");
+        assert!(BuiltinTable::Regions.size() < 1450 << 10, "the table and its decoder must stay below 1.5 MiB");
         assert!(BuiltinTable::Regions.info().link.is_some_and(|(_, url)| url.starts_with("https://")));
     }
 
@@ -217,7 +217,7 @@ mod tests {
             let located = ranges.windows(2).filter(|pair| pair[0].location_id != 0);
             located.map(|pair| pair[1].start - pair[0].start).sum::<u64>()
         });
-        assert!(regions < countries + countries / 10, "{regions} /64s, of {countries} that are allocated");
+        assert!(regions < countries + countries / 10, "{regions} /64s located, but only {countries} allocated");
     }
 
     #[test]

@@ -109,7 +109,7 @@ fn flatten_prefixes<A: TryFrom<u128>>(
             emit_up_to(&mut builder, &mut next, before, *outer);
         }
         next = next.map(|next| next.max(first));
-        enclosing.push((last, u32::try_from(id).expect("a text of 4 GB does not hold so many entries")));
+        enclosing.push((last, u32::try_from(id).expect("geofeeds have fewer than 2^32 entries")));
     }
     while let Some((end, id)) = enclosing.pop() {
         emit_up_to(&mut builder, &mut next, end, id);

@@ -354,8 +354,8 @@ mod tests {
                 .encode()
         };
         assert!(LocationTable::decode(&encode(&[(0, 0), (1, 1)])).is_some());
-        assert!(LocationTable::decode(&encode(&[(0, 0), (1, 2)])).is_none(), "a place that is none");
-        assert!(LocationTable::decode(&encode(&[(0, 1), (1, 1)])).is_none(), "neighbours of one place");
-        assert!(LocationTable::decode(&encode(&[])).is_none(), "no stretch");
+        assert!(LocationTable::decode(&encode(&[(0, 0), (1, 2)])).is_none(), "invalid location ID");
+        assert!(LocationTable::decode(&encode(&[(0, 1), (1, 1)])).is_none(), "adjacent ranges with the same location");
+        assert!(LocationTable::decode(&encode(&[])).is_none(), "no ranges");
     }
 }

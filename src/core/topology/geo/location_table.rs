@@ -195,7 +195,7 @@ impl LocationInterner {
             Entry::Occupied(occupied) => *occupied.get(),
             Entry::Vacant(vacant) => {
                 let id = u32::try_from(locations.len())
-                    .expect("fewer places than stretches, of which memory holds less");
+                    .expect("there are fewer than 2^32 distinct locations");
                 vacant.insert(id);
                 locations.push(location);
                 id
@@ -293,5 +293,5 @@ fn uniform_prefix_len(address: u64, first: u64, end: Option<u64>, width: u32) ->
     let len_excluding = |outside: u64| (address ^ outside).leading_zeros() + 1 - (64 - width);
     let before = first.checked_sub(1).map_or(0, len_excluding);
     let after = end.map_or(0, len_excluding);
-    u8::try_from(before.max(after)).expect("at most 64")
+    u8::try_from(before.max(after)).expect("the prefix length is at most 64")
 }

@@ -48,10 +48,10 @@ pub(super) enum SearchTreeError {
 impl std::fmt::Display for SearchTreeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            SearchTreeError::Truncated => "its search tree is longer than the file",
-            SearchTreeError::InvalidOffset => "its search tree points behind the data",
-            SearchTreeError::TooDeep => "its search tree is deeper than an address is long",
-            SearchTreeError::TooManyNetworks => "its search tree holds more networks than its size allows",
+            SearchTreeError::Truncated => "the search tree extends past the end of the file",
+            SearchTreeError::InvalidOffset => "the search tree points outside the data section",
+            SearchTreeError::TooDeep => "the search tree is deeper than the address length",
+            SearchTreeError::TooManyNetworks => "the search tree contains more networks than its size allows",
         })
     }
 }
@@ -420,7 +420,7 @@ mod tests {
                     IpAddr::V4(near) => u128::from(u32::from(near)) << 96,
                     IpAddr::V6(near) => near.into(),
                 };
-                prop_assert_eq!(find_leaf(&subnet, key), leaf, "{} alone", near);
+                prop_assert_eq!(find_leaf(&subnet, key), leaf, "subnet walk for {}", near);
                 let library = reader.lookup(near).unwrap().offset();
                 prop_assert_eq!(leaf, library.map_or(TreeLeaf::Empty, |offset| TreeLeaf::Record(offset as u32)), "{}", near);
             }
@@ -439,9 +439,9 @@ mod tests {
             SearchTree::new(bytes, count, 32, false).and_then(|tree| tree.walk_v4().map(drop))
         };
         assert_eq!(walk(&node(1, 1), 2), Err(SearchTreeError::Truncated));
-        assert_eq!(walk(&node(1, 2), 1), Err(SearchTreeError::InvalidOffset), "within the separator");
-        assert_eq!(walk(&node(1, 99), 1), Err(SearchTreeError::InvalidOffset), "behind the file");
-        assert_eq!(walk(&node(0, 1), 1), Err(SearchTreeError::TooDeep), "it leads to itself");
+        assert_eq!(walk(&node(1, 2), 1), Err(SearchTreeError::InvalidOffset), "offset inside the separator");
+        assert_eq!(walk(&node(1, 99), 1), Err(SearchTreeError::InvalidOffset), "offset past the end of the file");
+        assert_eq!(walk(&node(0, 1), 1), Err(SearchTreeError::TooDeep), "the node points to itself");
         assert_eq!(walk(&node(1, 1), 1), Ok(()));
         let empty_tree: Vec<u8> = (1..=32).flat_map(|next| node(next, next)).collect();
         assert_eq!(

@@ -47,10 +47,10 @@ pub fn is_within_km(a: GeoPoint, b: GeoPoint, max_km: f64) -> bool {
 pub fn typo_corrections(point: GeoPoint) -> impl Iterator<Item = (GeoPoint, &'static str)> {
     let (lat, lon) = (point.lat(), point.lon());
     let candidates = [
-        (lon, lat, "latitude comes first"),
-        (lat, -lon, "west is negative, east positive"),
-        (-lat, lon, "south is negative, north positive"),
-        (-lat, -lon, "south and west are negative"),
+        (lon, lat, "latitude must come before longitude"),
+        (lat, -lon, "west longitudes are negative and east longitudes are positive"),
+        (-lat, lon, "south latitudes are negative and north latitudes are positive"),
+        (-lat, -lon, "south latitudes and west longitudes are negative"),
     ];
     candidates.into_iter().filter_map(|(lat, lon, hint)| Some((GeoPoint::new(lat, lon)?, hint)))
 }

@@ -54,7 +54,7 @@ impl RootEntry {
     /// bit 7. Panics if `index` exceeds 31 bits.
     fn from_node_index(index: usize) -> RootEntry {
         let index = u32::try_from(index).ok().filter(|index| index >> 31 == 0);
-        let index = index.expect("fewer than 2^31 nodes: a map of 86 GB");
+        let index = index.expect("the map has fewer than 2^31 nodes (86 GB)");
         RootEntry(index >> 7 << 8 | 0x80 | index & 0x7f)
     }
 
@@ -195,16 +195,16 @@ impl PrefixMap {
     ///
     /// The key of an IPv4 address is `u64::from(address) << 32`.
     pub(crate) fn new(runs: impl IntoIterator<Item = (u64, u32)>, max_prefix_len: u8) -> PrefixMap {
-        assert!((16..=56).contains(&max_prefix_len), "a grain of {max_prefix_len} bits");
+        assert!((16..=56).contains(&max_prefix_len), "unsupported maximum prefix length {max_prefix_len}");
         let mut builder = PrefixMapBuilder::new();
         let mut open: Option<(u64, u32)> = None;
         for (start, value) in runs {
-            assert!(value < VALUES_MAX, "value {value}");
-            assert!(start << max_prefix_len == 0, "a start finer than the grain");
+            assert!(value < VALUES_MAX, "value {value} is out of range");
+            assert!(start << max_prefix_len == 0, "a run is not aligned to the maximum prefix length");
             match open {
                 Some((_, previous)) if previous == value => continue,
                 Some((from, previous)) => builder.add_run(from, start - 1, previous),
-                None => assert_eq!(start, 0, "the first run starts at 0"),
+                None => assert_eq!(start, 0, "the first run must start at 0"),
             }
             open = Some((start, value));
         }
@@ -332,7 +332,7 @@ impl PrefixMap {
 
 impl fmt::Debug for PrefixMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PrefixMap({} tiles)", self.prefix_count)
+        write!(f, "PrefixMap({} prefixes)", self.prefix_count)
     }
 }
 
@@ -403,7 +403,7 @@ impl PrefixMapBuilder {
         while self.open.len() < usize::from(depth) {
             self.open.push(self.spare.pop().unwrap_or_default());
         }
-        debug_assert_eq!(self.open.len(), usize::from(depth), "tiles come in order: key {key:#x}");
+        debug_assert_eq!(self.open.len(), usize::from(depth), "prefix {key:#x} is out of order");
         let count = 1 << (ROOT_BITS + NODE_BITS * depth - prefix_len);
         match self.open.last_mut() {
             Some(partial) => partial.fill_networks(RunEntry::Value(value), count),
@@ -417,7 +417,7 @@ impl PrefixMapBuilder {
     /// Stores a trie node whose subnetworks are all assigned, and links it as the next entry of its parent
     /// node or of the root table.
     fn close_node(&mut self, mut full: PartialNode) {
-        let to_index = |len: usize| u32::try_from(len).expect("fewer than 2^32 entries and nodes");
+        let to_index = |len: usize| u32::try_from(len).expect("the map has fewer than 2^32 entries and nodes");
         let (first_run, first_child) = (to_index(self.runs.len()), to_index(self.nodes.len()));
         let mut sum = 0;
         let runs_before = full.run_starts.map(|word| {
@@ -445,7 +445,7 @@ impl PrefixMapBuilder {
 
     /// Builds the map. Panics unless the address ranges added so far cover the entire address space.
     fn finish(self) -> PrefixMap {
-        assert!(self.open.is_empty() && self.root.len() == 1 << ROOT_BITS, "the runs cover the space");
+        assert!(self.open.is_empty() && self.root.len() == 1 << ROOT_BITS, "the runs must cover the entire address space");
         let entries = RunTable::new(&self.runs);
         PrefixMap {
             root: self.root.into(),
@@ -514,8 +514,8 @@ mod tests {
             for key in near.chain(keys) {
                 let (value, prefix_len) = map.get(key);
                 prop_assert_eq!(value, scan_value(&runs, key));
-                prop_assert!(prefix_len <= granularity && is_uniform(&runs, key, prefix_len), "true: {:#x}/{}", key, prefix_len);
-                prop_assert!(prefix_len == 0 || !is_uniform(&runs, key, prefix_len - 1), "least: {:#x}/{}", key, prefix_len);
+                prop_assert!(prefix_len <= granularity && is_uniform(&runs, key, prefix_len), "prefix too long or not uniform: {:#x}/{}", key, prefix_len);
+                prop_assert!(prefix_len == 0 || !is_uniform(&runs, key, prefix_len - 1), "not the shortest uniform prefix: {:#x}/{}", key, prefix_len);
             }
             let mut writer = BinaryWriter::default();
             map.encode(&mut writer);

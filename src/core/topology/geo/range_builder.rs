@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(
             builder.finish(),
             [LocationRange { start: 0, location_id: 0 }],
-            "one address is not most of its /64"
+            "a single address is not the majority of its /64"
         );
         let mut builder = RangeBuilder::new_v6();
         builder.assign_range(u128::MAX - (1 << 63), u128::MAX, 1);
@@ -181,7 +181,7 @@ mod tests {
                 let index = ranges.partition_point(|range| range.start <= unit as u64) - 1;
                 let location_id = ranges[index].location_id;
                 prop_assert!((0..3).all(|other| count(other) <= count(location_id)), "{unit}: {location_id}");
-                prop_assert!(location_id != 0 || (1..3).all(|other| count(other) < count(0)), "known before unknown");
+                prop_assert!(location_id != 0 || (1..3).all(|other| count(other) < count(0)), "a known location wins a tie");
             }
         }
     }

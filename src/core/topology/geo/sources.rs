@@ -167,19 +167,19 @@ mod tests {
         assert_eq!(
             describe_location(&locations, "192.0.2.64"),
             "CA CA-ON 43.70;-79.40 64500",
-            "finer coordinates stay"
+            "more precise coordinates are kept"
         );
         assert_eq!(
             describe_location(&locations, "192.0.2.1"),
             "FR - 46.50;2.46 64500",
-            "the longer prefix of a later file"
+            "a longer prefix in a later file wins"
         );
         assert_eq!(describe_location(&locations, "192.0.2.128"), "US US-TX 29.76;-95.37 64500");
         assert_eq!(describe_location(&locations, "192.0.2.129"), "DE - 50.98;10.36 64500");
         assert_eq!(
             describe_location(&locations, "192.0.3.1"),
             "- - - 64500",
-            "nothing is known there: RFC 8805 §2.1.2"
+            "an entry without a country marks the location as unknown (RFC 8805 §2.1.2)"
         );
         assert_eq!(describe_location(&locations, "192.0.4.1"), "CA CA-QC 45.50;-73.57 64500");
         assert_eq!(describe_location(&locations, "203.0.113.1"), "DE - 50.98;10.36 -");
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(describe_location(&locations, "1.1.1.1"), "AU - -33.45;144.98 -");
         assert_eq!(describe_location(&locations, "8.8.8.8"), "DE - 50.98;10.36 -");
         let lookups = lookup_in_each_source(&table, &[], "193.0.6.139".parse().unwrap());
-        assert_eq!(lookups[0].source, "embedded country table");
+        assert_eq!(lookups[0].source, "built-in country table");
         assert_eq!(lookups[0].result.unwrap().0.country, Country::parse("NL"));
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, mem, ptr, thread};
 
 use libc::{c_int, pid_t};
+use steerdns_config::text::wording::format_count;
 
 use super::check_syscall;
 
@@ -61,7 +62,8 @@ pub fn drop_in_all_threads<const DROPPED: u64>() -> io::Result<()> {
             return Ok(());
         }
         if start.elapsed() > SIGNAL_TIMEOUT {
-            return Err(io::Error::other(format!("{} threads keep them", holders.len())));
+            let threads = format_count(holders.len(), "thread");
+            return Err(io::Error::other(format!("timed out waiting for {threads}")));
         }
         for thread in holders {
             // SAFETY: the signal has a handler and reaches only this process. The call fails for a thread

@@ -26,7 +26,7 @@ pub(crate) const UMEM_SIZE: usize = RING_SIZE as usize * CHUNK_SIZE;
 
 /// A received frame. Its holder has exclusive access to its chunk until it returns the frame to the socket.
 #[derive(Debug)]
-#[must_use = "a frame that is not given back is lost to the socket"]
+#[must_use = "a frame must be sent or discarded, or its buffer leaks"]
 pub(crate) struct XdpFrame {
     offset: usize,
     /// The number of bytes received.
@@ -127,7 +127,7 @@ impl XdpSocket {
     /// response can be written in place.
     #[inline]
     pub(crate) fn frame_buffer_mut(&mut self, frame: &XdpFrame) -> &mut [u8] {
-        assert!(frame.offset < UMEM_SIZE, "the kernel returns the chunks that it was given");
+        assert!(frame.offset < UMEM_SIZE, "the kernel returned a frame outside the UMEM");
         // SAFETY: the range is within one chunk of the mapping. That chunk is in no ring while `frame`
         // exists, so the kernel does not touch it, and the borrow of `self` rules out a second slice.
         unsafe {
