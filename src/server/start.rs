@@ -149,7 +149,7 @@ pub fn start_with_early_server(
     let (snapshot, changes) = publisher.publish(now);
     snapshot_cell.replace(Arc::new(snapshot.unwrap_or_default()));
     let history_writer = HistoryWriter::new(&stats);
-    emit_start_events(&snapshot_cell, &stats, rejection_errors.is_empty());
+    emit_start_events(&snapshot_cell, &stats, &listener_state.describe(), rejection_errors.is_empty());
 
     let (control, probe_runtime) = (build_runtime("control")?, build_runtime("probes")?);
     let (shutdown_tx, shutdown) = watch::channel(false);
@@ -188,7 +188,7 @@ pub fn start_with_early_server(
     #[cfg(unix)]
     log_security_warnings(&config);
 
-    let DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker } =
+    let DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker, .. } =
         listener_state.ensure_serving(&config, snapshot_cell, stats)?;
     let config_tx = watch::Sender::new(Arc::clone(&config));
     let query_logger = taps.start_logger(config_tx.subscribe(), Arc::clone(stats))?;
@@ -298,7 +298,10 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
     let state_writer = StateWriter::start(stats, |body| Some(spawn_named("state", body)));
     let last_good_writer = StateWriter::start(stats, |body| {
         if let Err(error) = spawn_idle("last good", body) {
-            tracing::error!(target: "steerdns::server::start", "the last good files are not kept: no thread for it: {error}");
+            tracing::error!(
+                target: "steerdns::server::start",
+                "failed to start the thread that saves the last known good configuration: {error}"
+            );
         }
         None
     });
@@ -417,7 +420,11 @@ fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
     let failed = &loaded.expectations.failures;
     if !failed.is_empty() {
         let failed = render::render_diagnostics(failed, render::DiagnosticFormat::Short);
-        tracing::error!(target: "steerdns::server::start", "it serves, though not as it is expected to:\n{}", failed.trim_end());
+        tracing::error!(
+            target: "steerdns::server::start",
+            "serving a configuration that fails its expectations:\n{}",
+            failed.trim_end()
+        );
     }
     loaded.expectations.failures.is_empty()
 }
@@ -461,12 +468,13 @@ fn restore_publisher(
 
 /// Emits the start event, and a rejection event if the last good configuration is used instead of the files
 /// on disk.
-fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, is_accepted: bool) {
+fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, listeners: &str, is_accepted: bool) {
     let version = &snapshot_cell.load().plan.settings.version;
-    stats.events().publish(unix_now(), EventKind::Start, &format!("{version} answers"), json!({}));
+    let started = format!("{version} started: {listeners}");
+    stats.events().publish(unix_now(), EventKind::Start, &started, json!({}));
     if !is_accepted {
         stats.record_reload(false, Instant::now());
-        let message = "the files have mistakes, the last good ones serve";
+        let message = "the configuration was rejected at startup; running the last known good configuration";
         stats.events().publish(unix_now(), EventKind::Rejected, message, json!({}));
     }
 }
@@ -484,6 +492,6 @@ fn start_git_sync(
         drop(done_tx);
     };
     spawn_background("git", body)
-        .map_err(|error| StartError(format!("no thread that follows the repository: {error}")))?;
+        .map_err(|error| StartError(format!("cannot start the git sync thread: {error}")))?;
     Ok((Some(handle), done_rx))
 }

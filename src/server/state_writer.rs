@@ -199,14 +199,17 @@ fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStat
     match &result {
         Ok(()) => {
             if stats.write_errors().record_success(name, file.queued_at) {
-                tracing::info!(target: "steerdns::server::keeping", "`{name}` is written again");
+                tracing::info!(
+                    target: "steerdns::server::keeping",
+                    "wrote `{name}` successfully after earlier failures"
+                );
             }
         }
         Err(error) => {
             if stats.write_errors().record_failure(name, error, unix_now()) {
                 tracing::error!(
                     target: "steerdns::server::keeping",
-                    "`{name}` cannot be written: {error}; the server keeps trying, and a restart would forget the changes"
+                    "failed to write `{name}`: {error}; retrying (a restart would lose the unsaved changes)"
                 );
             }
         }

@@ -40,7 +40,7 @@ pub(crate) fn start_file_watcher(
     let (sender, loads) = std_mpsc::channel();
     let (requests, audit_log) = (requests.clone(), Arc::clone(audit_log));
     spawn_background("watch", move || watch_files(initial, &loads, &requests, &audit_log))
-        .map_err(|error| StartError(format!("no thread that looks at the files: {error}")))?;
+        .map_err(|error| StartError(format!("cannot start the file watcher thread: {error}")))?;
     Ok(sender)
 }
 
@@ -87,7 +87,11 @@ fn watch_files(
             continue;
         };
         let path = path.display();
-        tracing::info!(target: "steerdns::server::watching", %path, "`{path}` changed: the files are reloaded");
+        tracing::info!(
+            target: "steerdns::server::watching",
+            %path,
+            "`{path}` changed; reloading the configuration"
+        );
         // The reload logs its result and sends the files it saw through `loads`. If nothing arrives, either
         // the server is shutting down and `loads` closes, or the reload thread could not start and later
         // polls find the same change again.
@@ -165,7 +169,7 @@ mod tests {
         assert_eq!(rejected.rescan().first_changed_path(&rejected), Some(&*zones));
         let rejected = load_file_versions(&config_path);
         fs::write(zones.join(".live.zone.swp"), "").unwrap();
-        assert_eq!(rejected.rescan(), rejected, "an editor's file is none of ours");
+        assert_eq!(rejected.rescan(), rejected, "editor swap files must be ignored");
         fs::write(zones.join("x.test.zone"), "").unwrap();
         assert_eq!(rejected.rescan().first_changed_path(&rejected), Some(&*zones));
     }
@@ -183,6 +187,6 @@ mod tests {
         fs::write(directory.path().join(".git/index.lock"), "").unwrap();
         let now = SystemTime::now();
         assert!(file_versions.is_git_busy(now));
-        assert!(!file_versions.is_git_busy(now + Duration::from_secs(600)), "that git died");
+        assert!(!file_versions.is_git_busy(now + Duration::from_secs(600)), "a stale lock must be ignored");
     }
 }

@@ -30,7 +30,12 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
         .or_else(|| pin_from_fleet_commands(state_dir))
         .unwrap_or_else(|| active.filter(|_| is_damaged).and_then(|id| infer_pin_from_mirror(id, mirror)));
     if let Some(pin) = &pin {
-        tracing::error!(target: "steerdns::server::pinned", commit = %pin.id, "{COMMITS_FILE} is lost, but commit {} was pinned, and stays so", short_commit_id(&pin.id));
+        tracing::error!(
+            target: "steerdns::server::pinned",
+            commit = %pin.id,
+            "{COMMITS_FILE} was lost; commit {} remains pinned",
+            short_commit_id(&pin.id)
+        );
     }
     StoredCommits { known_good: state::recover_good_commits_from_audit(&audit_entries), pin }
 }
@@ -61,7 +66,7 @@ fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
 fn infer_pin_from_mirror(active: String, mirror: &GitMirror) -> Option<CommitPin> {
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let newest = mirror.branch_tip(limit).ok()?;
-    let reason: Arc<str> = format!("{COMMITS_FILE} was damaged, and may have had a pin").into();
+    let reason: Arc<str> = format!("{COMMITS_FILE} was corrupt and may have contained a pin").into();
     (newest != active).then(|| CommitPin {
         id: active.into(),
         operator: "steerdns".into(),

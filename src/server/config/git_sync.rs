@@ -259,7 +259,12 @@ impl GitSync {
             // After a restart the active commit may differ from the pinned one, for example if the disk
             // failed while it was being activated.
             if let Err(error) = self.apply_commit(&pin.id, ExpectationMode::ReportOnly) {
-                tracing::error!(target: "steerdns::server::following", "commit {} is pinned, and not taken: {}", pin.id, error.message);
+                tracing::error!(
+                    target: "steerdns::server::following",
+                    "failed to activate pinned commit {}: {}",
+                    pin.id,
+                    error.message
+                );
             }
         }
         let failures = self.status.fetch_failure.as_ref().map_or(0, |fetch_failure| fetch_failure.count);
@@ -290,17 +295,17 @@ impl GitSync {
             (_, _, Some(_)) => Ok(format!("commit {active_id} is pinned")),
             // The reload of this machine's files succeeded all the same.
             (Some(fetch_failure), ..) => {
-                Ok(format!("the repository cannot be fetched: {}", fetch_failure.message))
+                Ok(format!("cannot fetch the git repository: {}", fetch_failure.message))
             }
             (_, Some(rejected), _) => Err(AdminError {
                 kind: self.rejection_kind,
                 message: format!(
-                    "commit {} is refused: {}; {active_id} serves on",
+                    "commit {} was rejected: {}; commit {active_id} is still active",
                     short_commit_id(&rejected.id),
                     rejected.first_error
                 ),
             }),
-            _ => Ok(format!("commit {active_id} is in force{}", self.removal_notice)),
+            _ => Ok(format!("commit {active_id} is active{}", self.removal_notice)),
         }
     }
 
@@ -313,7 +318,10 @@ impl GitSync {
         match fetched {
             Ok(newest) => {
                 if self.status.fetch_failure.take().is_some() {
-                    tracing::info!(target: "steerdns::server::following", "the repository is fetched again");
+                    tracing::info!(
+                        target: "steerdns::server::following",
+                        "git fetch succeeded after earlier failures"
+                    );
                 }
                 let newest: Arc<str> = newest.into();
                 (self.status.newest_commit, self.status.fetched_at) =
@@ -325,7 +333,10 @@ impl GitSync {
                 let message: Arc<str> = error.to_string().into();
                 let previous = self.status.fetch_failure.take();
                 if previous.as_ref().is_none_or(|previous| previous.message != message) {
-                    tracing::warn!(target: "steerdns::server::following", "the repository cannot be fetched: {message}");
+                    tracing::warn!(
+                        target: "steerdns::server::following",
+                        "failed to fetch the git repository: {message}"
+                    );
                 }
                 self.status.fetch_failure = Some(FetchFailure {
                     since: previous.as_ref().map_or_else(unix_now, |previous| previous.since),
@@ -344,7 +355,7 @@ impl GitSync {
         match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce)) {
             Ok(_) => {
                 self.record_good_commit();
-                self.audit_commit(newest, Ok("in force".into()));
+                self.audit_commit(newest, Ok("applied".into()));
                 Ok(())
             }
             Err(CommitError { message, .. }) if self.interrupt.load(Ordering::Relaxed) => {
@@ -358,12 +369,12 @@ impl GitSync {
                 {
                     let (rejected_id, active_id) =
                         (short_commit_id(newest), short_commit_id(&self.status.active_commit));
-                    let log_line = format!("commit {rejected_id} is refused, {active_id} serves: {message}");
+                    let log_line = format!("commit {rejected_id} was rejected ({active_id} is still active): {message}");
                     tracing::error!(target: "steerdns::server::following", commit = %newest, "{log_line}");
                     self.emit_event(EventKind::Rejected, newest, &log_line);
                     self.audit_commit(newest, Err(message.clone()));
                 }
-                let reply = format!("commit {} is refused: {message}", short_commit_id(newest));
+                let reply = format!("commit {} was rejected: {message}", short_commit_id(newest));
                 self.status.rejected = Some(RejectedCommit {
                     id: newest.clone(),
                     since: previous.map_or_else(unix_now, |previous| previous.since),
@@ -406,9 +417,13 @@ impl GitSync {
         self.status.active_commit = id.clone();
         self.status.rejected = None;
         if let Err(error) = self.mirror.set_active_commit(id) {
-            tracing::error!(target: "steerdns::server::following", "a restart will serve the commit of before: {error}");
+            tracing::error!(
+                target: "steerdns::server::following",
+                "failed to record the active commit, so a restart would revert to the previous commit: \
+                 {error}"
+            );
         }
-        let message = format!("commit {} is in force", short_commit_id(id));
+        let message = format!("activated commit {}", short_commit_id(id));
         tracing::info!(target: "steerdns::server::following", commit = %id, "{message}");
         self.emit_event(EventKind::Commit, id, &message);
         self.removal_notice =
@@ -483,7 +498,7 @@ pub(crate) fn check_ancestry(
     }
     let (old, new) = (short_commit_id(active), short_commit_id(newest));
     let message = format!(
-        "it does not come after {old}, the one in force: if you want it, use `steerdns rollback {new}`"
+        "not a descendant of the active commit {old} (run `steerdns rollback {new}` to apply it anyway)"
     );
     Err(CommitError { kind: AdminErrorKind::Conflict, message, other_errors: 0, is_config_error: false })
 }

@@ -95,9 +95,13 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
         }
     };
     let reason =
-        if pending_removals.is_some() { "the files take much away" } else { "the files have mistakes" };
+        if pending_removals.is_some() { "the configuration contains an unconfirmed destructive change" } else { "the configuration has errors" };
     if let Some(loaded) = load_last_good(config_path, reason) {
-        tracing::error!(target: "steerdns::server::first", "of these files none is in force:\n{}", diagnostics_to_error(&rejection_errors).0.trim_end());
+        tracing::error!(
+            target: "steerdns::server::first",
+            "the configuration on disk was not applied:\n{}",
+            diagnostics_to_error(&rejection_errors).0.trim_end()
+        );
         return Ok(InitialConfig {
             loaded,
             file_versions: load_result.stamps,
@@ -164,11 +168,18 @@ fn load_last_good(config_path: &Path, reason: &str) -> Option<LoadedConfig> {
     let saved_at = format_rfc3339(found.created_at());
     match found.load() {
         Ok(loaded) => {
-            tracing::error!(target: "steerdns::server::first", "{reason}; those that served at {saved_at} serve in their place");
+            tracing::error!(
+                target: "steerdns::server::first",
+                "{reason}; falling back to the last known good configuration (saved at {saved_at})"
+            );
             Some(loaded)
         }
         Err(diagnostics) => {
-            tracing::error!(target: "steerdns::server::first", "nor do the files load that served at {saved_at}:\n{}", diagnostics_to_error(&diagnostics).0.trim_end());
+            tracing::error!(
+                target: "steerdns::server::first",
+                "the last known good configuration (saved at {saved_at}) also failed to load:\n{}",
+                diagnostics_to_error(&diagnostics).0.trim_end()
+            );
             None
         }
     }
@@ -191,16 +202,19 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
     {
         let chown_result =
             privileges::create_and_chown(&server_config.state, user.uid.into(), user.gid.into());
-        chown_result.map_err(|error| StartError(format!("`{}`: {error}", server_config.state.display())))?;
+        chown_result.map_err(|error| StartError(format!("cannot create or change the owner of `{}`: {error}", server_config.state.display())))?;
     }
     let limit = GitLimits { timeout: GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     if mirror.last_active_commit().is_some_and(|id| mirror.check_out(&id, limit).is_ok()) {
         return Ok(()); // The commit's working copy was missing and has been recreated from the mirror.
     }
-    tracing::info!(target: "steerdns::server::first", "no commit of the repository is here yet: it is fetched");
+    tracing::info!(
+        target: "steerdns::server::first",
+        "no commit is checked out yet; fetching the git repository"
+    );
     let pin = restore_commits(&server_config.state, &mirror).pin;
     let result = fetch_and_activate(&mirror, pin.as_ref(), None, loader, limit);
-    result.map_err(|message| StartError(format!("no commit of the repository is here yet, and {message}")))
+    result.map_err(|message| StartError(format!("no commit is checked out yet; {message}")))
 }
 
 /// Replaces an active commit that no longer loads (for example after an upgrade) with the newest commit, or
@@ -213,7 +227,10 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
         return false;
     }
     let active = mirror.active_commit();
-    tracing::error!(target: "steerdns::server::first", "the commit in force loads no more: the newest one is tried");
+    tracing::error!(
+        target: "steerdns::server::first",
+        "the active commit no longer loads; trying the newest commit"
+    );
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let result = fetch_and_activate(&mirror, None, active.as_deref(), loader, limit);
     if result.inspect_err(|message| tracing::error!(target: "steerdns::server::first", "{message}")).is_ok() {
@@ -225,7 +242,12 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     earlier.any(|id| {
         let result = activate_commit(&mirror, id, loader, limit);
         match &result {
-            Ok(()) => tracing::error!(target: "steerdns::server::first", commit = %id, "commit {} serves: it was good before", short_commit_id(id)),
+            Ok(()) => tracing::error!(
+                target: "steerdns::server::first",
+                commit = %id,
+                "fell back to known good commit {}",
+                short_commit_id(id)
+            ),
             Err(message) => tracing::error!(target: "steerdns::server::first", commit = %id, "{message}"),
         }
         result.is_ok()
@@ -244,11 +266,11 @@ fn fetch_and_activate(
     loader: &ConfigLoadFn,
     limit: GitLimits<'_>,
 ) -> Result<(), String> {
-    let newest = mirror.fetch(limit).map_err(|error| format!("it cannot be fetched: {error}"))?;
+    let newest = mirror.fetch(limit).map_err(|error| format!("cannot fetch the git repository: {error}"))?;
     let id = pin.and_then(|pin| mirror.resolve_commit(&pin.id, limit).ok()).unwrap_or(newest);
     active
         .map_or(Ok(()), |active| check_ancestry(mirror, &id, active, limit))
-        .map_err(|error| format!("commit {} cannot be taken: {}", short_commit_id(&id), error.message))?;
+        .map_err(|error| format!("cannot activate commit {}: {}", short_commit_id(&id), error.message))?;
     activate_commit(mirror, &id, loader, limit)
 }
 
@@ -262,7 +284,7 @@ fn activate_commit(
     loader: &ConfigLoadFn,
     limit: GitLimits<'_>,
 ) -> Result<(), String> {
-    let reject = |message: &dyn Display| format!("commit {} cannot be taken: {message}", short_commit_id(id));
+    let reject = |message: &dyn Display| format!("cannot activate commit {}: {message}", short_commit_id(id));
     mirror.verify_signature(id, limit).map_err(|error| reject(&error))?;
     let tree = mirror.check_out(id, limit).map_err(|error| reject(&error))?;
     let loaded = loader(Some(&tree)).result;

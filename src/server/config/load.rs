@@ -62,7 +62,7 @@ fn load_with_geoip_fallback(
     let faults: Vec<&Diagnostic> =
         diagnostics.iter().filter(|diagnostic| diagnostic.external_file.is_some()).collect();
     for diagnostic in faults {
-        let message = format!("{}; its last good version still serves", diagnostic.message);
+        let message = format!("{}; using the last known good version of the file", diagnostic.message);
         loaded.diagnostics.push(Diagnostic { severity: Severity::Warning, message, ..diagnostic.clone() });
         let file = diagnostic.external_file.clone().unwrap_or_default();
         loaded.unusable_files.push(FileFault {

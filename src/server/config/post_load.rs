@@ -64,7 +64,10 @@ pub(crate) fn spawn_post_load_work(
         release_free_memory();
     };
     if let Err(error) = spawn_idle("upkeep", body) {
-        tracing::warn!(target: "steerdns::server::upkeep", "compiled maps are not written: no thread for it: {error}");
+        tracing::warn!(
+            target: "steerdns::server::upkeep",
+            "failed to start the thread that caches compiled routing maps: {error}"
+        );
     }
 }
 
@@ -74,12 +77,16 @@ fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_l
     match work.run() {
         Ok(()) => {}
         Err(MapCacheError::WriteFailed(error)) => {
-            tracing::warn!(target: "steerdns::server::upkeep", "compiled maps cannot be written, so the next start compiles them again: {error}");
+            tracing::warn!(
+                target: "steerdns::server::upkeep",
+                "failed to cache the compiled routing maps, so the next start will recompile them: {error}"
+            );
         }
         Err(MapCacheError::DatabaseChanged(path)) => {
             tracing::warn!(
                 target: "steerdns::server::upkeep",
-                "`{}` changed, though its size, modification time and end are the same: it is read again",
+                "`{}` changed even though its size, modification time and final bytes are the same; \
+                 reloading it",
                 path.display()
             );
             let _ = audit_log.reload_and_record(requests, "files");

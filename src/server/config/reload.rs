@@ -121,7 +121,7 @@ impl ConfigReloader {
                 }
                 Err(error) => {
                     let message =
-                        format!("the files are not reloaded: no thread can be started to read them: {error}");
+                        format!("reload failed: cannot start the loader thread: {error}");
                     tracing::error!(target: "steerdns::server::reloading", "{message}");
                     let _ = reload.reply.send(Err(AdminError::internal(message).into()));
                 }
@@ -199,7 +199,7 @@ impl ConfigReloader {
             };
             // A panic in the loader is a bug, but it must not block later reloads.
             let (load_result, removal_check) = catch_unwind(AssertUnwindSafe(load)).unwrap_or_else(|_| {
-                let message = "reading the files failed: this is a bug";
+                let message = "internal error while loading the configuration; this is a bug";
                 let loaded = Err(vec![Diagnostic::global_error(message)]);
                 (TrackedLoad { result: loaded, stamps: FileStamps::default() }, RemovalCheck::default())
             });
@@ -371,7 +371,7 @@ impl ConfigReloader {
 fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     let found = last_good::find_last_good(Path::new(&*config.zones.span.source.path));
     let found =
-        found.and_then(|found| found.ok_or_else(|| "the state directory has no copy of good files".into()));
+        found.and_then(|found| found.ok_or_else(|| "no last known good configuration found in the state directory".into()));
     let loaded = found
         .map_err(|message: String| vec![Diagnostic::global_error(message)])
         .and_then(|found| found.load());
@@ -382,7 +382,7 @@ fn load_last_good(config: &ServerConfig) -> TrackedLoad {
 /// on disk: the services or addresses that those files removed, if known, or else a generic message.
 fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     let previous = inputs.applied_removals.as_ref().or(inputs.pending_removals.as_ref()).cloned();
-    let message = "an operator brought back the last good files".into();
+    let message = "an operator restored the last known good configuration".into();
     previous.unwrap_or_else(|| LargeRemoval {
         since: unix_now(),
         description: message,
@@ -411,7 +411,7 @@ fn report_reload(
     let mut message = String::from("reloaded");
     let removed_zones = zones_only_in(old_plan, &loaded.plan);
     for (zones, label) in
-        [(&removed_zones, "served no more"), (&zones_only_in(&loaded.plan, old_plan), "new")]
+        [(&removed_zones, "removed"), (&zones_only_in(&loaded.plan, old_plan), "added")]
     {
         let mut listed = zones[..zones.len().min(MAX_LISTED_ZONES)].join(", ");
         if zones.len() > MAX_LISTED_ZONES {
@@ -419,29 +419,29 @@ fn report_reload(
         }
         match zones.len() {
             0 => {}
-            1 => message += &format!("; {listed} is {label}"),
-            _ => message += &format!("; {listed} are {label}"),
+            1 => message += &format!("; {label} zone {listed}"),
+            _ => message += &format!("; {label} zones {listed}"),
         }
     }
     if !removals.services.is_empty() {
-        message += &format!("; {} answered no more", format_names_with_verb(removals.services));
+        message += &format!("; {} no longer served", format_names_with_verb(removals.services));
     }
     removals.records.iter().for_each(|text| message += &format!("; {text}"));
     let is_known =
         |signer: &ZoneSigner| old_plan.signing.zones.iter().flatten().any(|old| old.origin == signer.origin);
     for signer in loaded.plan.signing.zones.iter().flatten().filter(|signer| !is_known(signer)) {
         let zone = &signer.origin;
-        message += &format!("; {zone} is signed: `steerdns key ds {zone}` prints what its parent zone needs");
+        message += &format!("; {zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)");
     }
     if !removals.overrides.is_empty() {
         message += &format!(
-            "; {} overridden no more, since no node matches",
+            "; {} no longer overridden (no matching nodes)",
             format_names_with_verb(removals.overrides)
         );
     }
     let changed = startup_config.changes_requiring_restart(&loaded.server);
     if !changed.is_empty() {
-        message += &format!("; what changed of {} takes a restart", changed.join(", "));
+        message += &format!("; restart required to apply changes to {}", changed.join(", "));
     }
     if let Some(destructive) = removals.destructive {
         message += &format!("\n{}", destructive.format_warning());
@@ -494,7 +494,7 @@ fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.record_reload(false, Instant::now());
     let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
     let message =
-        format!("the reload is refused, the last good files stay in force:\n{}", diagnostics.trim_end());
+        format!("reload failed; still running the last known good configuration:\n{}", diagnostics.trim_end());
     tracing::error!(target: "steerdns::server::reloading", "{message}");
     stats.events().publish(unix_now(), EventKind::Rejected, &message, json!({}));
     diagnostics

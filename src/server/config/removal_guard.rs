@@ -84,8 +84,8 @@ impl RemovalCheck {
             is_from_repository: config.git.is_some(),
         });
         Err(vec![
-            Diagnostic::global_error(format!("with these files {summary}"))
-                .with_hint(format!("`{CONFIRM_COMMAND}` lets it pass")),
+            Diagnostic::global_error(format!("destructive change requires confirmation: with this configuration, {summary}"))
+                .with_hint(format!("run `{CONFIRM_COMMAND}` to apply it")),
         ])
     }
 }

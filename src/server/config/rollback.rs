@@ -18,7 +18,7 @@ impl GitSync {
     pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
-            return Err(AdminError::invalid("give a reason: --why \"c0ffee sends Asia to Europe\""));
+            return Err(AdminError::invalid("a reason is required, such as --why \"c0ffee routes Asia to Europe\""));
         }
         let who = if who.is_empty() { "unknown".into() } else { who };
         let id: Arc<str> = match &*request.commit {
@@ -32,11 +32,12 @@ impl GitSync {
                 let (rejected_id, active_id) =
                     (short_commit_id(&id), short_commit_id(&self.status.active_commit));
                 let message =
-                    format!("commit {rejected_id} is refused: {error}{more}; {active_id} serves on");
+                    format!("commit {rejected_id} was rejected: {error}{more}; commit {active_id} is still \
+                        active");
                 AdminError { kind, message }
             },
         )?;
-        let message = format!("commit {} is pinned", short_commit_id(&id));
+        let message = format!("commit {} pinned", short_commit_id(&id));
         tracing::warn!(target: "steerdns::server::rollback", commit = %id, %who, %why, "{message}");
         self.emit_event(EventKind::Commit, &id, &format!("{message} by {who}: {why}"));
         self.status.pin =
@@ -44,12 +45,13 @@ impl GitSync {
         let branch = &self.status.branch;
         // Keep the commit ID as the second word: `recover_pin_from_audit` parses it from the audit log.
         let reply = format!(
-            "commit {} is in force and pinned; `steerdns rollback --resume` follows branch {branch} again{warnings}",
+            "commit {} is active and pinned; run `steerdns rollback --resume` to follow branch {branch} \
+             again{warnings}",
             short_commit_id(&id)
         );
         self.persist_commits().map(|()| reply.clone()).map_err(|error| {
             AdminError::storage(format!(
-                "{reply}; but a restart will forget the pin until the disk takes it: {error}"
+                "{reply}; failed to save the pin, so a restart would lose it (retrying): {error}"
             ))
         })
     }
@@ -63,9 +65,9 @@ impl GitSync {
             let known: Vec<&str> =
                 good.iter().filter(|id| *id != active).map(|id| short_commit_id(id)).collect();
             AdminError::conflict(match known.is_empty() {
-                true => "no commit was in force before this one: say which".into(),
+                true => "no previous commit to roll back to: specify a commit ID".into(),
                 false => format!(
-                    "no commit is known to be good before this one: say which, e.g. {}",
+                    "no known good commit precedes the active one: specify a commit ID, such as {}",
                     known.join(", ")
                 ),
             })
@@ -89,22 +91,22 @@ impl GitSync {
     pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let Some(pin) = self.status.pin.take() else {
             return Err(AdminError::conflict(format!(
-                "no commit is pinned: branch {} is followed",
+                "no commit is pinned; already following branch {}",
                 self.status.branch
             )));
         };
         let write_error = self.persist_commits().err();
         let who = sanitize_line(&request.who);
-        let message = format!("commit {} is pinned no more", short_commit_id(&pin.id));
+        let message = format!("commit {} unpinned", short_commit_id(&pin.id));
         tracing::warn!(target: "steerdns::server::rollback", commit = %pin.id, %who, "{message}");
         self.emit_event(EventKind::Commit, &pin.id, &message);
-        let mut reply = format!("branch {} is followed again", self.status.branch);
+        let mut reply = format!("resumed following branch {}", self.status.branch);
         let newest = match self.fetch_branch(INTERACTIVE_GIT_TIMEOUT) {
             Some(newest) => newest,
             None => {
                 let reason = self.status.fetch_failure.as_ref().map(|failure| failure.message.to_string());
                 reply += &format!(
-                    ", as it was fetched last: it cannot be fetched now: {}",
+                    " as of the last successful fetch (cannot fetch it now: {})",
                     reason.unwrap_or_default()
                 );
                 match self.mirror.branch_tip(self.git_limit()) {
@@ -118,11 +120,11 @@ impl GitSync {
                 .map_err(|error| AdminError { message: format!("{reply}; {error}"), ..error })?;
         }
         self.record_good_commit();
-        reply += &format!(": commit {} is in force", short_commit_id(&newest));
+        reply += &format!("; commit {} is active", short_commit_id(&newest));
         match write_error {
             None => Ok(reply),
             Some(error) => Err(AdminError::storage(format!(
-                "{reply}; but a restart will pin it again until the disk takes that: {error}"
+                "{reply}; failed to save the change, so a restart would restore the pin (retrying): {error}"
             ))),
         }
     }

@@ -18,7 +18,10 @@ impl LocalCookieSecret {
         }
         let mut secret = [0; COOKIE_SECRET_LEN];
         if let Err(error) = getrandom::fill(&mut secret) {
-            tracing::error!(target: "steerdns::server::cookies", "DNS cookies are off: no random numbers: {error}");
+            tracing::error!(
+                target: "steerdns::server::cookies",
+                "DNS cookies are disabled because no random secret could be generated: {error}"
+            );
             return LocalCookieSecret(None);
         }
         let state_dir = config.state.clone();

@@ -43,6 +43,8 @@ const EARLY_SERVE_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct DnsThreads {
     pub(crate) addresses: Vec<SocketAddr>,
+    /// See [`BoundListeners::describe`].
+    description: String,
     pub(crate) threads: Vec<JoinHandle<()>>,
     /// Set to stop the threads.
     pub(crate) stop: Arc<AtomicBool>,
@@ -65,10 +67,10 @@ impl DnsThreads {
         let (snapshot_cell, panics) = (Arc::clone(snapshot_cell), Arc::default());
         let handler_context =
             HandlerContext { snapshot_cell, respond, slow_path, panic_log: panics, stop: Arc::clone(&stop) };
-        let addresses = listeners.addresses.clone();
+        let (addresses, description) = (listeners.addresses.clone(), listeners.describe());
         let threads = listeners.spawn_threads(config, &handler_context, stats, &mut taps)?;
         let slow_path_worker = taps.attach_tap(Worker::new(1, random_u64()?))?;
-        Ok(DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker })
+        Ok(DnsThreads { addresses, description, threads, stop, slow_path_queue, taps, slow_path_worker })
     }
 }
 
@@ -84,6 +86,14 @@ impl ListenerState {
         match self {
             ListenerState::Serving(dns_threads) => &dns_threads.addresses,
             ListenerState::Bound(listeners) => &listeners.addresses,
+        }
+    }
+
+    /// Lists the listeners. See [`BoundListeners::describe`].
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            ListenerState::Serving(dns_threads) => dns_threads.description.clone(),
+            ListenerState::Bound(listeners) => listeners.describe(),
         }
     }
 
@@ -133,7 +143,11 @@ impl EarlyServer {
         let listeners = BoundListeners::bind(&config).ok()?;
         let dns_threads = DnsThreads::start(listeners, &config, &snapshot_cell, &stats).ok()?;
         let addresses: Vec<String> = dns_threads.addresses.iter().map(ToString::to_string).collect();
-        tracing::info!(target: "steerdns::server::front", "static names are answered on {} while the rest loads", addresses.join(", "));
+        tracing::info!(
+            target: "steerdns::server::front",
+            "serving static names on {} while the rest of the configuration loads",
+            addresses.join(", ")
+        );
         Some(EarlyServer { config, snapshot_cell, stats, dns_threads })
     }
 
@@ -240,7 +254,7 @@ mod tests {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        panic!("30 s were not enough");
+        panic!("timed out after 30s");
     }
 
     /// Writes a configuration to a temporary directory, and returns the directory and the path of its
@@ -273,7 +287,7 @@ mod tests {
         };
         let address = poll_until_some(early_address);
         assert_eq!(poll_until_some(|| query_last_byte(address, "ns1")), 53);
-        assert_eq!(query_last_byte(address, "play"), None, "where clients go is not known yet");
+        assert_eq!(query_last_byte(address, "play"), None, "steered names must wait for the full load");
 
         let loader: ConfigLoadFn =
             Arc::new(move |_: Option<&Path>| ConfigLoader::new(&config_path).load_tracked());

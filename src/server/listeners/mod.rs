@@ -63,6 +63,16 @@ impl BoundListeners {
         Ok(result)
     }
 
+    /// Lists each listener as `KIND on ADDRESS`, a form that scripts search for.
+    pub(crate) fn describe(&self) -> String {
+        let mut listeners: Vec<String> =
+            self.addresses.iter().map(|address| format!("DNS on {address}")).collect();
+        if let Some(encrypted) = &self.encrypted {
+            listeners.extend(encrypted.describe());
+        }
+        listeners.join(", ")
+    }
+
     /// Starts one thread per UDP socket, one for all TCP listeners, and the threads for XDP and the encrypted
     /// listeners.
     pub(crate) fn spawn_threads(
@@ -113,7 +123,10 @@ impl BoundListeners {
                 threads.push(xdp.spawn_threads(&first_sockets, max_len, handler_context, stats, taps)?)
             }
             Some(Err(reason)) => {
-                tracing::warn!(target: "steerdns::server::listening", "sockets answer UDP, not XDP: {reason}");
+                tracing::warn!(
+                    target: "steerdns::server::listening",
+                    "serving UDP with sockets instead of XDP: {reason}"
+                );
                 stats.udp().set_xdp_failed(reason);
             }
             None => {}
@@ -151,25 +164,29 @@ fn udp_thread_count(config: &ServerConfig) -> usize {
 /// Describes why `address` could not be bound.
 pub(crate) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> String {
     match error.kind() {
-        std::io::ErrorKind::AddrInUse => format!("`{address}` is in use: another program listens there"),
+        std::io::ErrorKind::AddrInUse => format!("cannot bind `{address}`: address already in use by another process"),
         std::io::ErrorKind::PermissionDenied => {
-            format!("`{address}` may not be bound: a port below 1024 needs CAP_NET_BIND_SERVICE or root")
+            format!("cannot bind `{address}`: permission denied (ports below 1024 require \
+                CAP_NET_BIND_SERVICE or root)")
         }
-        std::io::ErrorKind::AddrNotAvailable => format!("`{address}` is no address of this machine"),
-        _ => format!("`{address}` cannot be bound: {error}"),
+        std::io::ErrorKind::AddrNotAvailable => format!("cannot bind `{address}`: the address is not assigned to this machine"),
+        _ => format!("cannot bind `{address}`: {error}"),
     }
 }
 
 /// Logs the error, if any, with which a DNS thread exited.
 pub(crate) fn log_thread_error(result: std::io::Result<()>) {
     if let Err(error) = result {
-        tracing::error!(target: "steerdns::server::listening", "an answering thread ended: {error}");
+        tracing::error!(
+            target: "steerdns::server::listening",
+            "a DNS listener thread exited with an error: {error}"
+        );
     }
 }
 
 /// Returns a random number from the OS.
 pub(crate) fn random_u64() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).map_err(|error| StartError(format!("no random numbers: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))?;
     Ok(u64::from_ne_bytes(bytes))
 }

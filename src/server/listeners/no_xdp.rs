@@ -12,7 +12,7 @@ use steerdns_config::server::udp::XdpConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_net::handler::HandlerContext;
 
-const UNSUPPORTED: &str = "only Linux has XDP";
+const UNSUPPORTED: &str = "XDP is only supported on Linux";
 
 /// An attached XDP filter, which cannot exist on this platform.
 pub(crate) enum XdpEngine {}

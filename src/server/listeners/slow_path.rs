@@ -44,7 +44,7 @@ const MAX_CONCURRENT_UPDATES: usize = 512;
 /// The response to an UPDATE that exceeds [`MAX_CONCURRENT_UPDATES`].
 const UPDATE_BUSY: UpdateResponse = UpdateResponse {
     rcode: rcode::SERVFAIL,
-    error: Some(&ExtendedError { code: EDE_OTHER, text: "too many UPDATEs are under way: try again" }),
+    error: Some(&ExtendedError { code: EDE_OTHER, text: "too many concurrent updates; try again" }),
 };
 /// Maximum size of a DNS message, in bytes.
 const MAX_MESSAGE_LEN: usize = 65_535;

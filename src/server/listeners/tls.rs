@@ -17,6 +17,7 @@ use crate::start::StartError;
 use crate::stats::ServerStats;
 use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
+use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::HandlerContext;
@@ -51,7 +52,11 @@ impl EncryptedListeners {
         let identity = settings.identity.clone();
         let identity = identity.map(|files| Arc::new(CertResolver::new(files.certificate, files.key)));
         if let Some(Err(message)) = identity.as_ref().map(|identity| identity.reload_if_changed()) {
-            tracing::error!(target: "steerdns::server::encrypted", "no certificate for `[https]`, so it answers nobody yet: {message}");
+            tracing::error!(
+                target: "steerdns::server::encrypted",
+                "failed to load the `[https]` certificate; TLS handshakes will fail until it is fixed: \
+                 {message}"
+            );
         }
         let mut bind_errors = Vec::new();
         let mut bind = |address: &SocketAddr, udp, tcp| {
@@ -62,13 +67,17 @@ impl EncryptedListeners {
                 let bound = listen::bind_nonlocal(*address, udp, tcp).map_err(|_| error)?;
                 tracing::warn!(
                     target: "steerdns::server::encrypted",
-                    "`{address}` is no address of this machine yet; once it is, `[https]` answers there"
+                    "`{address}` is not assigned to this machine yet; the `[https]` listener will serve it \
+                     as soon as it is assigned"
                 );
                 Ok(bound)
             });
             let bound = bound.map_err(|error| {
                 let message = format_bind_error(*address, &error);
-                tracing::error!(target: "steerdns::server::encrypted", "an address of `[https]` stays closed: {message}");
+                tracing::error!(
+                    target: "steerdns::server::encrypted",
+                    "skipped an `[https]` listener: {message}"
+                );
                 bind_errors.push(message.into());
             });
             bound.ok()
@@ -82,6 +91,14 @@ impl EncryptedListeners {
         let doq = settings.doq.iter().filter_map(|address| bind(address, 1, 0));
         let doq = doq.map(|bound| (bound.address, bound.udp)).collect();
         EncryptedListeners { settings: settings.clone(), identity, https, dot, doq, bind_errors }
+    }
+
+    /// Returns `KIND on ADDRESS` for each bound address.
+    pub(crate) fn describe(&self) -> Vec<String> {
+        let https = self.https.iter().map(|(address, _)| format!("HTTPS on {address}"));
+        let dot = self.dot.iter().map(|(address, _)| format!("DNS over TLS on {address}"));
+        let doq = self.doq.iter().map(|(address, _)| format!("DNS over QUIC on {address}"));
+        https.chain(dot).chain(doq).collect()
     }
 
     /// Starts one TLS and HTTP thread per core, one QUIC thread, and one thread that reloads a changed
@@ -218,11 +235,18 @@ async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
             Ok(true) => {
                 last_error.clear();
                 let days = identity.remaining_validity().as_secs() / 86_400;
-                tracing::info!(target: "steerdns::server::encrypted", "there is a new certificate, valid for {days} days");
+                let validity = format_count(days as usize, "day");
+                tracing::info!(
+                    target: "steerdns::server::encrypted",
+                    "loaded a new TLS certificate, valid for {validity}"
+                );
             }
             Err(message) if message == last_error => {}
             Err(message) => {
-                tracing::error!(target: "steerdns::server::encrypted", "the certificate stays as it was: {message}");
+                tracing::error!(
+                    target: "steerdns::server::encrypted",
+                    "failed to reload the TLS certificate, so it remains unchanged: {message}"
+                );
                 last_error = message;
             }
         }

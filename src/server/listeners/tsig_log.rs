@@ -28,7 +28,8 @@ pub(crate) async fn log_auth_failures(failures: Arc<AuthFailureTracker>) {
         if omitted > 0 {
             tracing::warn!(
                 target: "steerdns::server::writing",
-                "TSIG failures that were not logged in the last minute: {omitted}; see `steerdns_tsig_failures_total`"
+                "TSIG failures omitted from the log in the last minute: {omitted} (see \
+                 `steerdns_tsig_failures_total`)"
             );
             reported += omitted;
         }

@@ -74,7 +74,10 @@ impl XdpEngine {
             let (handler_context, seed) = (handler_context.clone(), random_u64()?);
             threads.push(spawn_named("dns-xdp", move || {
                 if let Err(error) = queue.serve(listeners, &handler_context, max_len, seed) {
-                    tracing::debug!(target: "steerdns::server::xdp", "a queue of XDP ended: {error}");
+                    tracing::debug!(
+                        target: "steerdns::server::xdp",
+                        "an XDP queue thread exited with an error: {error}"
+                    );
                 }
             }));
         }
@@ -83,9 +86,9 @@ impl XdpEngine {
             filter.interface.name,
             format_count(queue_count, "queue"),
             if filter.is_native { "native" } else { "generic" },
-            if filter.is_zero_copy { "zero copy" } else { "copying" },
+            if filter.is_zero_copy { "zero-copy" } else { "copy mode" },
         );
-        tracing::info!(target: "steerdns::server::xdp", "XDP answers UDP {description}");
+        tracing::info!(target: "steerdns::server::xdp", "serving UDP with XDP {description}");
         stats.udp().set_xdp_active(description);
         let (stop, stats) = (Arc::clone(&handler_context.stop), Arc::clone(stats.udp()));
         Ok(spawn_named("xdp", move || monitor_interface(filter, threads, &stop, &stats)))
@@ -123,8 +126,8 @@ fn monitor_interface(
     queues.into_iter().for_each(|queue| drop(queue.join()));
     if let Some(reason) = failure {
         // The capabilities needed to reattach have been dropped.
-        let reason = format!("{}; XDP wants a restart", reason.describe(&interface));
-        tracing::warn!(target: "steerdns::server::xdp", "sockets answer UDP, not XDP: {reason}");
+        let reason = format!("{}; restart the server to re-enable XDP", reason.describe(&interface));
+        tracing::warn!(target: "steerdns::server::xdp", "serving UDP with sockets instead of XDP: {reason}");
         stats.set_xdp_failed(reason);
     }
 }
@@ -136,10 +139,10 @@ pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Resul
     let interface = lookup_usable_interface(name, listen).map_err(|reason| reason.describe(name))?;
     let (queues, mib) =
         (format_count(interface.queue_count as usize, "queue"), interface.locked_bytes() >> 20);
-    let mut line = format!("XDP answers UDP on `{name}`: {queues}, {mib} MiB of locked memory");
+    let mut line = format!("UDP will use XDP on `{name}`: {queues}, {mib} MiB of locked memory");
     let missing = capabilities::missing_for_xdp();
     if !missing.is_empty() {
-        line += &format!(", if the server has {} (this command has not)", missing.join(", "));
+        line += &format!(", provided that the server has {} (not granted to this command)", missing.join(", "));
     }
     Ok(line)
 }
@@ -164,13 +167,17 @@ pub(crate) fn drop_capabilities(config: &ServerConfig, plan: &Plan) {
     let dropped = if has_icmp_checks && !can_open(Type::DGRAM) && can_open(Type::RAW) {
         tracing::info!(
             target: "steerdns::server::xdp",
-            "it keeps CAP_NET_RAW for `icmp` checks, since `net.ipv4.ping_group_range` lacks its group"
+            "retaining CAP_NET_RAW for `icmp` health checks because `net.ipv4.ping_group_range` does not \
+             include the server's group"
         );
         capabilities::drop_in_all_threads::<XDP_ONLY>()
     } else {
         capabilities::drop_in_all_threads::<{ XDP_ONLY | NET_RAW }>()
     };
     if let Err(error) = dropped {
-        tracing::warn!(target: "steerdns::server::xdp", "the capabilities of XDP cannot be dropped: {error}");
+        tracing::warn!(
+            target: "steerdns::server::xdp",
+            "failed to drop the capabilities granted for XDP: {error}"
+        );
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::stats::ServerStats;
+use steerdns_config::text::wording::format_count;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state;
 
@@ -22,10 +23,10 @@ pub(crate) fn check_clock_at_startup(state_dir: &Path, stats: &ServerStats) {
     clocks.set_newest_file_time(newest, Instant::now());
     let behind = clocks.lag_behind_files(Instant::now(), unix_now());
     if !behind.is_zero() {
-        let hours = behind.as_secs() / 3600;
+        let lag = format_count((behind.as_secs() / 3600) as usize, "hour");
         tracing::error!(
             target: "steerdns::server::dating",
-            "this machine's clock is {hours} hours behind the newest file in `{}`: set it",
+            "the system clock is {lag} behind the newest file in `{}`; check the clock",
             state_dir.display()
         );
     }

@@ -26,12 +26,15 @@ pub(crate) fn raise_open_file_limit(config: &ServerConfig) {
             target: "steerdns::server::process",
             limit,
             wanted,
-            "at most {limit} files may be open, {wanted} are wanted: when much fails at once, probes may not be made \
-             (raise `ulimit -n`, or LimitNOFILE of the service)"
+            "the open file limit is {limit}, below the recommended {wanted}, so probes may be skipped during \
+             a large outage; raise `ulimit -n` or the service's LimitNOFILE"
         ),
         Ok(_) => {}
         Err(error) => {
-            tracing::warn!(target: "steerdns::server::process", "the limit of open files is not known: {error}")
+            tracing::warn!(
+                target: "steerdns::server::process",
+                "failed to read or raise the open file limit: {error}"
+            )
         }
     }
 }
@@ -47,7 +50,7 @@ pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
 
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
         let seconds = (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6;
-        let help = "Processor time used.";
+        let help = "Total user and system CPU time spent in seconds.";
         metrics.family("process_cpu_seconds_total", MetricKind::Counter, help).add_sample(&[], seconds);
     }
     // proc(5): the second number of statm is the resident set, in pages.
@@ -55,18 +58,18 @@ pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
     if let Some(pages) = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()) {
         let bytes = pages * rustix::param::page_size() as u64;
         metrics
-            .family("process_resident_memory_bytes", MetricKind::Gauge, "Memory in use.")
+            .family("process_resident_memory_bytes", MetricKind::Gauge, "Resident memory size in bytes.")
             .add_sample(&[], bytes);
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
-        let help = "Open files: connections, probes and sockets each are one.";
+        let help = "Number of open file descriptors, including connections, probes and sockets.";
         metrics.family("process_open_fds", MetricKind::Gauge, help).add_sample(&[], open.count());
     }
     if let Ok((max_fds, _)) = rlimit::Resource::NOFILE.get()
         && max_fds != rlimit::INFINITY
     {
         metrics
-            .family("process_max_fds", MetricKind::Gauge, "Files that may be open.")
+            .family("process_max_fds", MetricKind::Gauge, "Maximum number of open file descriptors.")
             .add_sample(&[], max_fds);
     }
 }

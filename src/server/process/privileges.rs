@@ -33,7 +33,8 @@ pub(crate) fn drop_privileges(
         let (user, first, count) = (&user.value.user, first.display(), unreadable.len());
         tracing::warn!(
             target: "steerdns::server::user",
-            "as user `{user}` it cannot read {count} of its files, `{first}` first: a reload will be refused"
+            "user `{user}` cannot read {count} of the configuration files (first: `{first}`), so reloads \
+             will fail"
         );
     }
     Ok(())
@@ -44,7 +45,8 @@ pub(crate) fn log_security_warnings(config: &server::ServerConfig) {
     if is_root() && has_broad_capabilities() {
         tracing::warn!(
             target: "steerdns::server::user",
-            "it stays root, and so do git and the commands of `exec` checks: name a user without rights in `user`"
+            "running as root, which also applies to git and `exec` health checks; set `user` to an \
+             unprivileged account"
         );
     }
     for Diagnostic { message, hint, .. } in lint_secret_permissions(config) {
@@ -69,15 +71,15 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
     let server::RunAsUser { user, group } = &configured.value;
     let to_error = |message: String| {
         let diagnostic =
-            Diagnostic::error(configured.span.clone(), format!("cannot become user `{user}`: {message}"));
+            Diagnostic::error(configured.span.clone(), format!("cannot switch to user `{user}`: {message}"));
         StartError(render::render_diagnostics(&[diagnostic], render::DiagnosticFormat::Full))
     };
     let found = User::from_name(user).map_err(|error| to_error(error.to_string()))?;
-    let found = found.ok_or_else(|| to_error("this machine has no such user".into()))?;
+    let found = found.ok_or_else(|| to_error("no such user".into()))?;
     let gid = match group {
         Some(group) => {
             let found = Group::from_name(group).map_err(|error| to_error(error.to_string()))?;
-            found.ok_or_else(|| to_error(format!("this machine has no group `{group}`")))?.gid
+            found.ok_or_else(|| to_error(format!("group `{group}` does not exist")))?.gid
         }
         None => found.gid,
     };
@@ -85,18 +87,22 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
         return Ok(());
     }
     if !Uid::effective().is_root() {
-        return Err(to_error("only root can change the user; start it as root, or remove `user`".into()));
+        return Err(to_error("only root can switch users; run as root, or remove `user`".into()));
     }
     if let Err(error) = create_and_chown(state_dir, found.uid, gid) {
         // A failing disk may be read-only, and the server must still answer queries.
-        tracing::error!(target: "steerdns::server::user", "`{}` cannot be given to user `{user}`: {error}", state_dir.display());
+        tracing::error!(
+            target: "steerdns::server::user",
+            "failed to change the owner of `{}` to `{user}`: {error}",
+            state_dir.display()
+        );
     }
     let name = std::ffi::CString::new(user.as_str()).map_err(|error| to_error(error.to_string()))?;
     let result = initgroups(&name, gid).and_then(|()| setgid(gid)).and_then(|()| setuid(found.uid));
     result.map_err(|error| to_error(error.to_string()))?;
     // Verify that root privileges cannot be regained.
     if setuid(Uid::from_raw(0)).is_ok() && !found.uid.is_root() {
-        return Err(to_error("the system lets it become root again".into()));
+        return Err(to_error("the process can still regain root privileges".into()));
     }
     Ok(())
 }
@@ -149,7 +155,7 @@ pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, S
         return Ok(state_dir.clone());
     }
     let format_error =
-        |error: &dyn fmt::Display| format!("`{}` belongs to another user: {error}", state_dir.display());
+        |error: &dyn fmt::Display| format!("cannot switch to the user that owns `{}`: {error}", state_dir.display());
     // Only root can traverse /var/lib/private, where systemd stores the state of a `DynamicUser`.
     std::env::set_current_dir(state_dir).map_err(|error| format_error(&error))?;
     let result = setgroups(&[gid]).and_then(|()| setgid(gid)).and_then(|()| setuid(uid));
@@ -202,7 +208,7 @@ mod tests {
     #[test]
     fn chown_changes_all_files_except_link_targets() {
         if !is_root() {
-            eprintln!("skipped: only root gives files away");
+            eprintln!("skipped: changing file ownership requires root");
             return;
         }
         let home = tempfile::tempdir().unwrap();

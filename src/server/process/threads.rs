@@ -18,7 +18,7 @@ const NICE_BACKGROUND: i32 = 5;
 /// Spawns a thread with the given name. Panics if the OS cannot create it.
 pub(crate) fn spawn_named(name: &str, body: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     let builder = thread::Builder::new().name(name.into());
-    builder.spawn(body).expect("the system lets a program of a few threads have one more")
+    builder.spawn(body).expect("the OS should be able to create a thread")
 }
 
 /// Spawns a reduced-priority thread for work that can take seconds and that someone is waiting for, such as a
@@ -53,14 +53,14 @@ pub(crate) fn lower_thread_priority() {
 /// Adds `nice` to the current thread's nice value. A failure is only logged.
 fn apply_nice(nice: i32) {
     if let Err(error) = rustix::process::nice(nice) {
-        tracing::debug!(target: "steerdns::server::threads", "a thread keeps its priority: {error}");
+        tracing::debug!(target: "steerdns::server::threads", "failed to lower a thread's priority: {error}");
     }
 }
 
 /// Builds a two-thread runtime for tasks that wait on sockets and timers.
 pub(crate) fn build_runtime(name: &str) -> Result<Runtime, StartError> {
     let built = Builder::new_multi_thread().worker_threads(2).thread_name(name).enable_all().build();
-    built.map_err(|error| StartError(format!("no threads for `{name}`: {error}")))
+    built.map_err(|error| StartError(format!("cannot start the `{name}` runtime: {error}")))
 }
 
 /// Runs one async task on its own thread and runtime.
@@ -69,6 +69,6 @@ pub(crate) fn spawn_dedicated_task(
     task: impl Future<Output = ()> + Send + 'static,
 ) -> Result<JoinHandle<()>, StartError> {
     let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| StartError(format!("no thread for `{name}`: {error}")))?;
+    let runtime = runtime.map_err(|error| StartError(format!("cannot start the `{name}` runtime: {error}")))?;
     Ok(spawn_named(name, move || runtime.block_on(task)))
 }

@@ -90,7 +90,10 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             (reranker, snapshot, measurements, rerankings)
         });
         let Ok((returned_reranker, snapshot, measurements, rerankings)) = step.await else {
-            tracing::error!(target: "steerdns::server::balancing", "balancing failed, and begins anew: this is a bug");
+            tracing::error!(
+                target: "steerdns::server::balancing",
+                "the balancer failed and was reset; this is a bug"
+            );
             reranker = Reranker::default();
             // Clear the active rerankings, because nothing else would undo them.
             if !requests.send(PublisherRequest::Rerank(plan, Arc::default())).await {
@@ -220,7 +223,7 @@ mod tests {
         };
         let running = tokio::spawn(run_balancer(context, FleetHandle::default()));
         let Some(PublisherRequest::Rerank(reranked_plan, rerankings)) = received.recv().await else {
-            panic!("another request")
+            panic!("expected a rerank request")
         };
         assert!(Arc::ptr_eq(&reranked_plan, &plan));
         assert_eq!(*rerankings, RankAdjustments::default());

@@ -106,14 +106,14 @@ impl DrillRunner {
     /// status.
     pub(crate) fn cancel_drill(&mut self, id: u64, now: Instant) -> Result<DrillStatus, AdminError> {
         self.check_id(id)?;
-        self.stop_drill("an operator ended it", now);
+        self.stop_drill("stopped by an operator", now);
         self.build_status(now)
     }
 
     /// Fails unless the latest drill (a simulated node failure) has this ID.
     fn check_id(&self, id: u64) -> Result<(), AdminError> {
         let is_latest = self.latest.as_ref().is_some_and(|run| run.id == id);
-        is_latest.then_some(()).ok_or_else(|| AdminError::not_found("this drill is over"))
+        is_latest.then_some(()).ok_or_else(|| AdminError::not_found("no such drill; it may have already ended"))
     }
 
     /// Returns the latest drill (a simulated node failure), unless it has ended.
@@ -136,7 +136,7 @@ impl DrillRunner {
             .filter(|drill_duration| !drill_duration.is_zero() && *drill_duration <= MAX_DRILL_DURATION);
         let drill_duration = drill_duration.ok_or_else(|| {
             AdminError::invalid(format!(
-                "`{}` is no length of a drill: write e.g. `60s`, at most 10m",
+                "invalid drill duration `{}`: expected a value such as `60s`, up to `10m`",
                 request.length
             ))
         })?;
@@ -144,13 +144,13 @@ impl DrillRunner {
             let (kill, remaining_secs) =
                 (run.kill.join(", "), run.expires_at.saturating_duration_since(now).as_secs());
             return Err(AdminError::conflict(format!(
-                "a drill by {} is under way: {kill}, for {remaining_secs} s more",
+                "a drill started by {} is already running on {kill} ({remaining_secs}s remaining)",
                 run.operator
             )));
         }
         if before.isolated_since.is_some() {
             return Err(AdminError::conflict(
-                "this server doubts its own network, so a drill would prove nothing",
+                "cannot run a drill while this nameserver may be isolated from the network",
             ));
         }
         let failing = matching_addresses(plan, &kill);
@@ -161,7 +161,7 @@ impl DrillRunner {
             failing.keys().copied().partition(is_served);
         if in_rotation.is_empty() {
             return Err(AdminError::conflict(
-                "none of these nodes is in an answer now: there is nothing to rehearse",
+                "cannot run a drill: none of the selected nodes is in rotation",
             ));
         }
         let is_drilled =
@@ -179,7 +179,7 @@ impl DrillRunner {
             .collect();
         if !unserved.is_empty() && !request.force {
             return Err(AdminError::conflict(format!(
-                "clients of {} would get no answer: choose fewer nodes, or use --force",
+                "clients of {} would get no usable answer: select fewer nodes, or pass `--force`",
                 unserved.join(", ")
             )));
         }
@@ -246,8 +246,8 @@ impl DrillRunner {
         };
         let (kill, who, drill_duration) =
             (run.kill.join(", "), &run.operator, duration::format_duration(drill_duration));
-        self.log_event(&kill, who, &format!("drill started: all probes of {kill} fail for {drill_duration}"));
-        let description = format!("a drill by {who}, for {drill_duration}");
+        self.log_event(&kill, who, &format!("drill started: all probes of {kill} will fail for {drill_duration}"));
+        let description = format!("simulated by {who} for {drill_duration}");
         self.drilled_nodes.send_replace(Some(Arc::new(DrilledNodes::new(
             nodes,
             run.deadline(),
@@ -264,7 +264,7 @@ impl DrillRunner {
         run.ended = Some((now, reason));
         let (kill, who) = (run.kill.join(", "), run.operator.clone());
         self.drilled_nodes.send_replace(None);
-        self.log_event(&kill, &who, &format!("drill of {kill} ended: {reason}"));
+        self.log_event(&kill, &who, &format!("drill on {kill} ended: {reason}"));
     }
 
     /// Logs a message about a drill (a simulated node failure) and adds it to the event stream. `kill` names
@@ -307,9 +307,9 @@ impl DrillRunner {
         }
         let reason = match () {
             () if is_over => return,
-            () if now >= run.expires_at => "its time is up",
-            () if now >= run.deadline() => "nobody watches it any more",
-            () if snapshot.isolated_since.is_some() => "this server doubts its own network",
+            () if now >= run.expires_at => "duration elapsed",
+            () if now >= run.deadline() => "the drill command stopped polling",
+            () if snapshot.isolated_since.is_some() => "this nameserver may be isolated from the network",
             () => return,
         };
         self.stop_drill(reason, now);
@@ -318,7 +318,7 @@ impl DrillRunner {
     /// Returns the status of the latest drill (a simulated node failure): whether it is running, and when its
     /// nodes changed health and left or rejoined the answers. Fails if there has been no drill.
     fn build_status(&self, now: Instant) -> Result<DrillStatus, AdminError> {
-        let run = self.latest.as_ref().ok_or_else(|| AdminError::not_found("there was no drill yet"))?;
+        let run = self.latest.as_ref().ok_or_else(|| AdminError::not_found("no drill has run since the server started"))?;
         let elapsed_secs = |time: Instant| time.saturating_duration_since(run.started_at).as_secs_f64();
         let targets = run.targets.iter().take(MAX_REPORT_ENTRIES).map(|(key, timeline)| DrillTargetTimes {
             cluster: key.cluster.to_string(),

@@ -61,11 +61,11 @@ async fn try_start_drill(
     let query_addr = addresses
         .first()
         .map(|query_addr| local_query_address(*query_addr))
-        .ok_or_else(|| AdminError::conflict("this server answers nowhere"))?;
+        .ok_or_else(|| AdminError::conflict("this nameserver has no DNS listeners"))?;
     let queries =
         tokio::task::spawn_blocking(move || build_test_queries(&snapshot, &kill, query_addr.ip())).await;
     let queries =
-        queries.map_err(|error| AdminError::internal(format!("looking for clients failed: {error}")))?;
+        queries.map_err(|error| AdminError::internal(format!("cannot select test queries for the drill: {error}")))?;
     let description =
         handle.context.requests.call(|reply| PublisherRequest::StartDrill(request.clone(), reply)).await?;
     Ok(DrillDescription { queries, query_addr: Some(query_addr), ..description })
@@ -82,7 +82,7 @@ pub(crate) async fn stop_drill(
 ) -> Result<DrillStatus, AdminError> {
     let status = match request.id {
         Some(id) => handle.context.requests.call(|reply| PublisherRequest::StopDrill(id, reply)).await,
-        None => Err(AdminError::invalid("`id` is missing: which drill?")),
+        None => Err(AdminError::invalid("missing required field `id`")),
     };
     let result = status.as_ref().map(|_| "drill ended".to_owned()).map_err(ToString::to_string);
     handle.context.audit_log.record("drill", audit.actor, audit.params, result).await;
@@ -111,9 +111,9 @@ pub(crate) fn resolve_selectors(
         resolve_selector(&selector, inventory).map_err(|error| AdminError::not_found(error.to_string()))
     };
     match kill.len() {
-        0 => Err(AdminError::invalid("no target is given, e.g. --kill sin/sin-1")),
+        0 => Err(AdminError::invalid("a target is required, such as --kill sin/sin-1")),
         1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
-        _ => Err(AdminError::invalid(format!("at most {MAX_KILL_TARGETS} targets: use a pattern"))),
+        _ => Err(AdminError::invalid(format!("too many targets (maximum {MAX_KILL_TARGETS}): use a pattern"))),
     }
 }
 

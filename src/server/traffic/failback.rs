@@ -29,11 +29,11 @@ pub(crate) fn describe_failbacks(
         let cluster = inventory.cluster(id);
         match publisher.is_held_back(id) {
             // The cluster is down, or an override currently keeps it out of rotation.
-            false => format!("{}: its clients return as soon as it is up", cluster.key),
-            true if cluster.slow_start.is_zero() => format!("{}: its clients return", cluster.key),
+            false => format!("{}: clients will fail back as soon as the cluster is up", cluster.key),
+            true if cluster.slow_start.is_zero() => format!("{}: clients are failing back", cluster.key),
             true => {
                 format!(
-                    "{}: its clients return over {} (`ramp`)",
+                    "{}: clients are failing back over {} (`ramp`)",
                     cluster.key,
                     duration::format_duration(cluster.slow_start)
                 )
@@ -59,9 +59,10 @@ pub(crate) fn log_failback(event: &FailbackEvent, stats: &ServerStats) {
     let FailbackEvent { cluster, is_held_back } = event;
     let message = match is_held_back {
         true => format!(
-            "{cluster} is up again, but its clients stay elsewhere until an operator runs `steerdns clear {cluster}`"
+            "cluster {cluster} has recovered and is awaiting manual failback; run `steerdns clear {cluster}` \
+             to move its clients back"
         ),
-        false => format!("clients return to {cluster}"),
+        false => format!("clients are failing back to cluster {cluster}"),
     };
     tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
     let details = json!({ "cluster": &**cluster, "held_back": is_held_back });

@@ -42,16 +42,16 @@ pub(crate) fn report_lost_overrides(
         .collect();
     let more = match commands.len().saturating_sub(MAX_LISTED_OVERRIDES) {
         0 => String::new(),
-        more => format!(" and {more} more, see `steerdns audit`"),
+        more => format!(" and {more} more (see `steerdns audit`)"),
     };
     let listed =
         commands.iter().take(MAX_LISTED_OVERRIDES).map(|command| format!("`{command}`")).collect::<Vec<_>>();
     let advice = match listed.len() {
         0 if is_in_fleet => return,
-        0 => "overrides given by command are lost; see `steerdns audit`".into(),
-        _ => format!("overrides are lost; to give them again: {}{more}", listed.join(", ")),
+        0 => "runtime overrides were lost; see `steerdns audit`".into(),
+        _ => format!("overrides were lost; to restore them, run {}{more}", listed.join(", ")),
     };
-    let message = format!("{OVERRIDES_FILE} was damaged when this server started: {advice}");
+    let message = format!("{OVERRIDES_FILE} was corrupt at startup: {advice}");
     stats.record_corrupt_file(OVERRIDES_FILE, &message, unix_now());
 }
 
@@ -137,16 +137,16 @@ mod tests {
             entry
         };
         let audit = [
-            entry(1_800_000_000, "sin-1", "drain", "", "sin/sin-1 (1 node): drain until it is cleared"),
+            entry(1_800_000_000, "sin-1", "drain", "", "sin/sin-1 (1 node): drain until cleared"),
             entry(1_800_000_000, "fra", "down", "2h", "fra (2 nodes): down for 2h"),
             entry(1_800_000_000, "lhr", "down", "1h", "lhr (2 nodes): down for 1h"),
-            entry(1_800_000_000, "region:eu", "up", "", "region:eu (2 nodes): up until it is cleared"),
+            entry(1_800_000_000, "region:eu", "up", "", "region:eu (2 nodes): up until cleared"),
             entry(
                 1_800_000_001,
                 "region:eu",
                 "clear",
                 "",
-                "region:eu: override cleared, probes decide again",
+                "region:eu: override cleared; health checks apply again",
             ),
             json!({ "what": "reload", "done": true }),
             scheduled("iad", "2027-01-15 10:00", "drain", "1h"),

@@ -41,9 +41,9 @@ const MAX_OVERRIDE_DURATION: Duration = Duration::from_secs(366 * 86_400);
 const MAX_LISTED_TARGETS: usize = 5;
 
 /// Suffix of the error for an override that would leave a service without nodes, when
-/// `[reload] losses = "hold"` is set. The CLI matches on it, so it is part of the control protocol and must
-/// not be reworded.
-pub const CONFIRMATION_HINT: &str = "`--yes` says that you mean it";
+/// `[reload] losses = "hold"` is set. The CLI matches on it, so it is part of the control protocol:
+/// rewording it affects a CLI and a server of different versions.
+pub const CONFIRMATION_HINT: &str = "pass `--yes` to confirm";
 
 /// The effect of an override on clients. The publishing task only builds the snapshots without and with the
 /// override. Comparing them is slow with thousands of services, so the request handler does that on a
@@ -69,7 +69,7 @@ impl OverrideEffect {
     /// has already seen its effect there.
     pub(crate) fn from_fleet_change(change: OverrideChange) -> OverrideEffect {
         OverrideEffect {
-            summary: "in force".into(),
+            summary: "applied".into(),
             snapshots: None,
             warnings: String::new(),
             removes_last_node: false,
@@ -81,7 +81,7 @@ impl OverrideEffect {
     /// Explains that the override was not applied because it removes the last node of a service, and how to
     /// confirm it.
     pub(crate) fn format_confirmation_error(&self) -> String {
-        format!("{}: not done{}\n{CONFIRMATION_HINT}", self.summary, self.warnings)
+        format!("{} (not applied){}\n{CONFIRMATION_HINT}", self.summary, self.warnings)
     }
 
     /// Returns the reply to an operator who set or cleared a node override: what changed, where clients move,
@@ -97,14 +97,15 @@ impl OverrideEffect {
         let is_scheduled = matches!(&change, OverrideChange::Set(entry) if entry.scheduled_start.is_some());
         let (state, caveat) = match is_scheduled {
             true if traffic_shift.is_empty() && warnings.is_empty() => ("scheduled", ""),
-            true => ("scheduled", "\nif the health of all nodes is then as it is now:"),
-            false => ("in force", ""),
+            true => ("scheduled", "\nexpected effect, based on current node health:"),
+            false => ("in effect", ""),
         };
         let message = format!("{summary}{caveat}{traffic_shift}{warnings}");
         match write_error {
             None => Ok(message),
             Some(error) => Err(AdminError::storage(format!(
-                "{message}\nit is {state}, but not on the disk, so a restart would forget it; the server keeps trying: {error}"
+                "{message}\nthe change is {state} but could not be saved, so a restart would lose it \
+                 (retrying): {error}"
             ))),
         }
     }
@@ -132,11 +133,11 @@ pub(crate) fn validate_request(
             if request.here { ClearScope::Local } else { ClearScope::All },
         ));
     }
-    let invalid_verdict = || format!("`{verdict}` is no override: use `drain`, `down`, `up` or `clear`");
+    let invalid_verdict = || format!("invalid override `{verdict}`: expected `drain`, `down`, `up` or `clear`");
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
     let reason = sanitize_line(&request.why);
     if reason.is_empty() {
-        return Err("give a reason: --why \"disk replaced\"".into());
+        return Err("a reason is required, such as --why \"disk replaced\"".into());
     }
     let start = match &*request.at {
         "" => None,
@@ -148,7 +149,7 @@ pub(crate) fn validate_request(
             let length = duration::parse_duration(text)
                 .filter(|length| !length.is_zero() && *length <= MAX_OVERRIDE_DURATION);
             let invalid_duration =
-                || format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
+                || format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year");
             Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
         }
     };
@@ -196,7 +197,7 @@ pub(crate) fn prepare_change(
                 .fold((0, 0), |(others, total), other| (others + usize::from(!replaces(other)), total + 1));
             if others >= MAX_OVERRIDES {
                 return Err(AdminError::conflict(format!(
-                    "there are {total} overrides already: write some into the files"
+                    "too many runtime overrides ({total}): move some to the configuration"
                 )));
             }
             let end = match entry.until {
@@ -206,13 +207,13 @@ pub(crate) fn prepare_change(
                         duration::format_duration(until.saturating_duration_since(entry.start_time()))
                     )
                 }
-                None => "until it is cleared".into(),
+                None => "until cleared".into(),
             };
             let count = wording::format_count(count, "node");
             let start = entry.scheduled_start.map_or_else(String::new, |start| {
                 let delay = start.instant.saturating_duration_since(entry.since);
                 format!(
-                    "at {}, in {}, ",
+                    "at {} (in {}) ",
                     start_time::format_start_time(start.unix_ms),
                     format_time_remaining(delay)
                 )
@@ -261,13 +262,13 @@ pub(crate) fn prepare_change(
                     let is_active = overrides.active_overrides().any(|entry| is_match(&entry));
                     // Keep the prefix `TARGET: `: `replay_overrides` parses it from the audit log.
                     let cleared =
-                        is_active.then(|| format!("{target}: override cleared, probes decide again"));
+                        is_active.then(|| format!("{target}: override cleared; health checks apply again"));
                     let canceled = overrides.scheduled_overrides().filter(is_match).map(|entry| {
                         let start = entry
                             .scheduled_start
                             .map(|start| start_time::format_start_time(start.unix_ms))
                             .unwrap_or_default();
-                        format!("{target}: {} at {start} cancelled", entry.kind.keyword())
+                        format!("{target}: canceled the `{}` override scheduled for {start}", entry.kind.keyword())
                     });
                     let failbacks = Some(failbacks).filter(|failbacks| !failbacks.is_empty());
                     let summary = cleared.into_iter().chain(canceled).chain(failbacks);
@@ -286,11 +287,11 @@ pub(crate) fn prepare_change(
                     ))
                 }
                 None if existing.is_empty() && scope == ClearScope::Local => {
-                    Err(AdminError::not_found("there are no overrides for this nameserver alone"))
+                    Err(AdminError::not_found("this nameserver has no local (`--here`) overrides"))
                 }
-                None if existing.is_empty() => Err(AdminError::not_found("there are no overrides")),
+                None if existing.is_empty() => Err(AdminError::not_found("no overrides are set")),
                 None => Err(AdminError::not_found(format!(
-                    "there is no override of `{raw_target}`, only of {}",
+                    "no override found for `{raw_target}`; overrides exist for {}",
                     format_target_list(&existing)
                 ))),
             }
@@ -303,7 +304,7 @@ fn format_target_list(targets: &[&NodeSelector]) -> String {
     let first: Vec<String> = targets.iter().take(MAX_LISTED_TARGETS).map(ToString::to_string).collect();
     match targets.len().saturating_sub(MAX_LISTED_TARGETS) {
         0 => wording::format_list(&first, "and"),
-        more => format!("{} and {more} more: see `steerdns overrides`", wording::format_list(&first, "and")),
+        more => format!("{} and {more} more (see `steerdns overrides`)", wording::format_list(&first, "and")),
     }
 }
 
@@ -318,14 +319,14 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
         estimate_failover(before, after);
     let format_cluster = |destination: &ClusterEstimate, share: Option<String>| {
         let utilization =
-            destination.utilization.map(|utilization| format!("{:.0} % full then", utilization * 100.0));
+            destination.utilization.map(|utilization| format!("projected utilization {:.0}%", utilization * 100.0));
         let details: Vec<String> = share.into_iter().chain(utilization).collect();
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
         format!("{}{details}", inventory.cluster(destination.cluster).key)
     };
     let format_list = |destinations: &[ClusterEstimate], has_share: bool| {
         let share =
-            |destination: &ClusterEstimate| has_share.then(|| format!("{:.0} %", destination.share * 100.0));
+            |destination: &ClusterEstimate| has_share.then(|| format!("{:.0}%", destination.share * 100.0));
         let mut entries: Vec<String> = destinations
             .iter()
             .take(MAX_LISTED_CLUSTERS)
@@ -339,10 +340,10 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
     match (&other_clusters[..], &same_clusters[..]) {
         ([], []) => String::new(),
         ([], same_clusters) => {
-            format!("\nits clients go to the other nodes of {}", format_list(same_clusters, false))
+            format!("\nclients move to the remaining nodes of {}", format_list(same_clusters, false))
         }
         (other_clusters, _) => {
-            format!("\nits clients go to {}", format_list(other_clusters, other_clusters.len() > 1))
+            format!("\nclients move to {}", format_list(other_clusters, other_clusters.len() > 1))
         }
     }
 }
@@ -362,7 +363,7 @@ fn describe_shortfalls(
         let (key, min_nodes) = (&cluster.key, cluster.min_nodes);
         let _ = write!(
             warnings,
-            "\n{key} then has fewer than {min_nodes} nodes (`min_nodes`): its viewers go to other clusters"
+            "\n{key} falls below `min_nodes` ({min_nodes}), so its clients move to other clusters"
         );
     }
     let format_group = |group: &ServiceGroup| {
@@ -370,20 +371,21 @@ fn describe_shortfalls(
         let first = &plan.services[services[0].0 as usize].owner;
         let others = match services.len() {
             1 => String::new(),
-            count => format!(" and {} others", count - 1),
+            count => format!(" and {}", wording::format_count(count - 1, "other service")),
         };
         format!("{first} {}{others}", family.rtype())
     };
     let unserved: Vec<String> =
         groups.into_iter().map(format_group).chain(describe_names_losing_answers(before, after)).collect();
     let consequence = match entry.kind {
-        OverrideKind::Drain => "these stay in the answers",
+        OverrideKind::Drain => "the drained nodes stay in rotation",
         _ => {
-            "clients use the other address family if it works; otherwise `all_down` decides what is answered"
+            "clients use the other address family if it is available; otherwise `all_down` determines the \
+             response"
         }
     };
     for name in &unserved {
-        let _ = write!(warnings, "\nno other node is up for {name}: {consequence}");
+        let _ = write!(warnings, "\nno healthy node is left for {name}: {consequence}");
     }
     let removes_last_node = !unserved.is_empty();
     (warnings, removes_last_node)
@@ -397,7 +399,13 @@ pub(crate) fn log_override_event(event: &OverrideEvent, stats: &ServerStats) {
     let start = entry.scheduled_start.filter(|_| event.stage == OverrideStage::Scheduled);
     let start = start
         .map_or_else(String::new, |start| format!(" at {}", start_time::format_start_time(start.unix_ms)));
-    let message = format!("override {stage}: {target} {kind}{start}");
+    // Two of the released stage names read badly in a sentence.
+    let action = match event.stage {
+        OverrideStage::Active => "applied",
+        OverrideStage::Expiring => "expiring soon",
+        OverrideStage::Scheduled | OverrideStage::Expired | OverrideStage::Cleared => stage,
+    };
+    let message = format!("override {action}: {target} {kind}{start}");
     tracing::warn!(target: "steerdns::server::overrides", nodes = %target, verdict = %kind, %who, %why, "{message}");
     let details = json!({
         "target": target.to_string(), "verdict": kind, "became": stage, "who": &**who, "why": &**why,

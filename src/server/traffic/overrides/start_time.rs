@@ -17,20 +17,20 @@ const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);
 /// example.
 pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String> {
     let tomorrow = format_date(now + Duration::from_secs(86_400));
-    let example = format!("write e.g. `{tomorrow} 02:00`, which is UTC, or `{tomorrow} 02:00+07:00`");
+    let example = format!("use a time such as `{tomorrow} 02:00` (UTC) or `{tomorrow} 02:00+07:00`");
     let trimmed = text.trim();
     // Operators copy times as steerdns prints them, with a `UTC` suffix.
     let trimmed = trimmed.strip_suffix("UTC").map_or(trimmed, str::trim_end);
     let time = format!("{trimmed}Z").parse::<Timestamp>().or_else(|_| trimmed.parse());
     let unix_ms = time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    let Some(unix_ms) = unix_ms else { return Err(format!("`{text}` is no time: {example}")) };
+    let Some(unix_ms) = unix_ms else { return Err(format!("invalid time `{text}`: {example}")) };
     match Duration::from_millis(unix_ms).checked_sub(now) {
         None => Err(format!(
-            "`{text}` has passed, since it is {}: {example}",
+            "`{text}` is in the past (the current time is {}): {example}",
             humanize_rfc3339(&format_rfc3339(now))
         )),
         Some(ahead) if ahead > MAX_SCHEDULE_AHEAD => {
-            Err(format!("`{text}` is more than a year ahead: {example}"))
+            Err(format!("`{text}` is more than a year in the future: {example}"))
         }
         Some(_) => Ok(unix_ms),
     }
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn invalid_time_error_includes_an_example() {
-        let example = "write e.g. `2026-12-21 02:00`, which is UTC, or `2026-12-21 02:00+07:00`";
+        let example = "use a time such as `2026-12-21 02:00` (UTC) or `2026-12-21 02:00+07:00`";
         for text in [
             "tomorrow",
             "02:00",
@@ -99,11 +99,11 @@ mod tests {
             "2h",
             "1797801247",
         ] {
-            assert_eq!(parse_start_time(text, NOW), Err(format!("`{text}` is no time: {example}")));
+            assert_eq!(parse_start_time(text, NOW), Err(format!("invalid time `{text}`: {example}")));
         }
-        let passed = "`2026-12-20 21:14` has passed, since it is 2026-12-20 21:14:07 UTC";
+        let passed = "`2026-12-20 21:14` is in the past (the current time is 2026-12-20 21:14:07 UTC)";
         assert_eq!(parse_start_time("2026-12-20 21:14", NOW), Err(format!("{passed}: {example}")));
-        let far = "`2028-01-10 02:00` is more than a year ahead";
+        let far = "`2028-01-10 02:00` is more than a year in the future";
         assert_eq!(parse_start_time("2028-01-10 02:00", NOW), Err(format!("{far}: {example}")));
     }
 
