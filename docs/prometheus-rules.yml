@@ -1,5 +1,5 @@
-# Alerts for Prometheus that steerdns cannot raise itself, because it is dead, unreachable, or one of several, and reminders. It raises all
-# other alerts without Prometheus (alerts.md). The rules expect the job name `steerdns` (metrics.md).
+# Prometheus alerting rules for problems that steerdns cannot report itself (such as being down, unreachable or out of sync with other
+# nameservers), plus reminders. steerdns sends all other alerts directly (see alerts.md). The job name must be `steerdns` (see metrics.md).
 groups:
   - name: steerdns
     rules:
@@ -9,11 +9,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Prometheus cannot read the metrics of {{ $labels.instance }}"
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
           runbook: >-
-            Ask it: `dig @ADDRESS SOA ZONE`. If it answers, viewers are served, and only its admin listener or the path to it is broken.
-            If not, resolvers use the other nameservers, after a second or so. Bring it back (`systemctl status steerdns`, its log), or
-            remove its NS record if that takes long. `steerdns check` shows whether invalid files prevent its start.
+            Run `dig @ADDRESS SOA ZONE`. If the nameserver responds, clients are unaffected and the problem is the admin listener or the
+            network path to it. Otherwise, resolvers fail over to the other nameservers after about a second. Check
+            `systemctl status steerdns` and the log, and run `steerdns check` to see whether a configuration error prevents startup. If
+            recovery will take a long time, remove the NS record for this nameserver.
 
       - alert: SteerdnsUnwatched
         expr: absent(up{job="steerdns"})
@@ -21,9 +22,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Prometheus has no steerdns nameserver to watch"
+          summary: "Prometheus has no steerdns targets"
           runbook: >-
-            None of the other alerts here can fire. Check the targets of Prometheus' job `steerdns`, or its service discovery.
+            None of the other steerdns rules can fire. Check the targets or service discovery settings of the `steerdns` scrape job.
 
       - alert: SteerdnsUnasked
         expr: >-
@@ -33,10 +34,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} gets less than a hundredth of its usual queries"
+          summary: "{{ $labels.instance }} is receiving less than 1% of its usual query rate"
           runbook: >-
-            It runs, but hardly any queries arrive. Ask it from outside, over UDP and TCP, at the address in the NS records. Then check
-            what is between: a firewall, a withdrawn anycast route, a load balancer, the delegation in the parent zone.
+            The nameserver is running but receives almost no queries. Query it from an external network, over UDP and TCP, at the
+            address that its NS record points to. Then check firewalls, anycast routes, load balancers and the delegation in the parent
+            zone.
 
       - alert: SteerdnsRestarting
         expr: changes(process_start_time_seconds{job="steerdns"}[30m]) > 2
@@ -44,10 +46,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has started {{ $value }} times within 30 minutes"
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in the last 30 minutes"
           runbook: >-
-            The last lines of its log before each start show why it ended: a port in use, a lack of memory (`journalctl -k` lists
-            processes that the kernel killed), or an impatient supervisor. Verdicts survive a restart; queries of that second do not.
+            Check the last log lines before each restart. Common causes are a port conflict, running out of memory (`journalctl -k`
+            lists OOM kills) and a supervisor timeout that is too short. Health status is preserved, but queries that arrive during a
+            restart are lost.
 
       - alert: SteerdnsPromiseBroken
         expr: >-
@@ -57,11 +60,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} kept dead addresses in answers for longer than one TTL"
+          summary: "{{ $labels.instance }} took longer than one TTL to remove failed addresses from rotation"
           runbook: >-
-            More than a tenth of the addresses that died in the last hour stayed in answers for longer than the TTL of a service that
-            uses them. The log has a line for each death. If many died at once, the budget of re-probes delayed the verdicts (health.md).
-            If few, the server lacked processor time (`process_cpu_seconds_total`, and what else runs there).
+            More than 10% of the addresses that failed in the last hour stayed in rotation for longer than the TTL of a service that
+            uses them. Each failure is logged. If many addresses failed at the same time, the re-probe budget delayed detection (see
+            health.md). Otherwise, the server was short of CPU; check `process_cpu_seconds_total` and other processes on the machine.
 
       - alert: SteerdnsQueriesDropped
         expr: >-
@@ -71,11 +74,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} loses more than one query in a thousand"
+          summary: "{{ $labels.instance }} is dropping more than 0.1% of queries"
           runbook: >-
-            Queries arrive faster than the server answers them, and the kernel's queue is full. If there are more queries than usual,
-            `steerdns_rate_limited_total` shows whether it is a flood (limits.md). If not, another program uses the processor. More
-            cores with more `[udp] threads` help, or another nameserver.
+            Queries are arriving faster than the server can answer them, and the kernel's receive queue is full. If the query rate is
+            higher than usual, check `steerdns_rate_limited_total` for signs of a flood (see limits.md). Otherwise, check whether
+            another process is using the CPU. To add capacity, add CPU cores and increase `[udp] threads`, or add a nameserver.
 
       - alert: SteerdnsReloadRefused
         expr: steerdns_reload_refused{job="steerdns"} == 1
@@ -83,10 +86,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} rejects its files, and serves earlier ones"
+          summary: "Reload failed on {{ $labels.instance }}; still running the previous configuration"
           runbook: >-
-            Viewers are served, but the intended change is not in force. `steerdns check` shows every error with its line. Correct the
-            files, and run `steerdns reload`.
+            Clients are still being served, but the latest change is not in effect. Run `steerdns check` to list the errors, fix them,
+            and run `steerdns reload`.
 
       - alert: SteerdnsFilesDiffer
         expr: count by (job) (count by (job, commit, modified) (steerdns_commit_info{job="steerdns"})) > 1
@@ -94,11 +97,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nameservers serve {{ $value }} different versions of the files"
+          summary: "Nameservers are running {{ $value }} different versions of the configuration"
           runbook: >-
-            `steerdns_commit_info` shows which nameserver serves which commit. One that lags behind has rejected a commit, cannot reach
-            the repository, or is pinned by `steerdns rollback`: `steerdns status` there shows which. `modified="true"` means that
-            somebody edited files on the machine.
+            Check `steerdns_commit_info` for the active commit on each nameserver. A nameserver that is behind has rejected a commit,
+            cannot reach the repository, or was pinned with `steerdns rollback`. Run `steerdns status` on that nameserver to find the
+            cause. `modified="true"` means that files were edited locally.
 
       - alert: SteerdnsAlertsUndelivered
         expr: >-
@@ -108,10 +111,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot deliver its alerts to {{ $labels.receiver }}"
+          summary: "{{ $labels.instance }} cannot deliver alerts to {{ $labels.receiver }}"
           runbook: >-
-            Nobody has received these alerts: read them now, with `steerdns status`. `steerdns alert test` on that machine shows the
-            receiver's response.
+            Notifications are not reaching this receiver. Run `steerdns status` on the nameserver to see the active alerts, and
+            `steerdns alert test` to see the receiver's response.
 
       - alert: SteerdnsDatabaseOld
         expr: time() - steerdns_geoip_build_timestamp_seconds{job="steerdns",database!="built-in"} > 180 * 86400
@@ -119,7 +122,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "A GeoIP database of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
+          summary: "A GeoIP database on {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           runbook: >-
-            Viewers whose networks have moved since are steered to the old place. Fetch a newer {{ $labels.database }}, and run
-            `steerdns reload`.
+            Clients on networks that have moved since the database was built are routed by their old location. Update
+            {{ $labels.database }} and run `steerdns reload`.

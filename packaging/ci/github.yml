@@ -1,7 +1,8 @@
-# .github/workflows/steerdns.yml: checks each pull request, and says in a comment who moves. docs/review.md of steerdns explains it.
+# Validates each pull request and posts its routing impact as a comment.
+# Copy this file to .github/workflows/steerdns.yml. See docs/review.md in the steerdns repository.
 name: steerdns
 
-# Not `pull_request_target`: that would give a token with the right to write to a job that reads a stranger's files.
+# Do not use `pull_request_target`: it would expose a token with write access to a job that reads untrusted files.
 on:
   pull_request:
     types: [opened, reopened, synchronize, labeled, unlabeled]
@@ -10,7 +11,7 @@ permissions:
   contents: read
   pull-requests: write
 
-# One run for each pull request, so that an older run cannot overwrite the comment of a newer one.
+# Allow one run per pull request, so that an older run cannot overwrite the comment from a newer one.
 concurrency:
   group: steerdns-${{ github.event.pull_request.number }}
   cancel-in-progress: true
@@ -23,11 +24,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0                            # `diff` reads the base from the history
+          fetch-depth: 0                            # `steerdns diff` needs the base commit
           persist-credentials: false
 
-      # HEAD is the merge of the pull request into its base, so HEAD^ is the base.
-      - name: Check the files, and compute who moves
+      # HEAD is the merge commit for the pull request, so HEAD^ is the base.
+      - name: Validate the configuration and report the routing impact
         run: steerdns-review report HEAD^
         env:
           REVIEW_FILES: --config steerdns.toml
@@ -35,10 +36,10 @@ jobs:
           REVIEW_ACCEPTED: ${{ contains(github.event.pull_request.labels.*.name, 'viewers-may-move') }}
           REVIEW_COMMIT: ${{ github.event.pull_request.head.sha }}
 
-      # The token of a fork's pull request cannot write: there the report is on the summary page of the run.
-      - name: Comment
+      # Pull requests from forks have a read-only token. Their report appears only in the job summary.
+      - name: Post the report as a comment
         if: ${{ !cancelled() && github.event.pull_request.head.repo.full_name == github.repository }}
-        continue-on-error: true                     # a forge that refuses comments must not hold up a repair
+        continue-on-error: true                     # a failure to comment must not block an urgent fix
         run: steerdns-review github "$NUMBER"
         env:
           NUMBER: ${{ github.event.pull_request.number }}

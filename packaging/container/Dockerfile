@@ -1,11 +1,11 @@
 # syntax=docker/dockerfile:1
-# steerdns in a container: one static binary that runs unprivileged. Build from the repository root:
+# Container images for steerdns. The default image contains one static binary and runs unprivileged. Build from the repository root:
 #
 #   docker build --file packaging/container/Dockerfile --tag steerdns .
 #   docker build --file packaging/container/Dockerfile --tag steerdns:git --target with-git .
 #   docker build --file packaging/container/Dockerfile --tag steerdns:ci --target ci .
 #
-# The second image adds git, ssh and a shell, for zones from a Git branch and for `exec` checks. The third runs the jobs in packaging/ci.
+# `with-git` adds git, ssh and a shell, for loading zones from Git and for `exec` health checks. `ci` runs the jobs in packaging/ci.
 
 # On Alpine, Rust links binaries statically.
 FROM rust:1.95-alpine AS build
@@ -32,7 +32,7 @@ HEALTHCHECK --start-period=60s CMD ["/usr/bin/steerdns", "status"]
 ENTRYPOINT ["/usr/bin/steerdns"]
 CMD ["serve"]
 
-# CI runners start a shell, so this image has no entrypoint. It runs as root, since no other user can write to GitHub's workspace.
+# CI runners start a shell, so this image has no entrypoint. It runs as root because other users cannot write to GitHub's workspace.
 FROM alpine:3 AS ci
 RUN apk add --no-cache ca-certificates curl git jq
 COPY --from=build /out/usr /usr
@@ -41,7 +41,7 @@ COPY packaging/ci/steerdns-review /usr/bin/
 FROM scratch
 COPY --from=build /out /
 USER 65532:65532
-# The state directory, with the control socket. Everything else may be read-only (`docker run --read-only`).
+# State directory and control socket. The rest of the file system can be read-only (`docker run --read-only`).
 VOLUME /var/lib/steerdns
 EXPOSE 5300/udp 5300/tcp 9353/tcp
 HEALTHCHECK --start-period=60s CMD ["/usr/bin/steerdns", "status"]

@@ -1,5 +1,5 @@
-# Without a load balancer: each node with the label `steerdns` answers on its own addresses, port 53. No pod starts before a node has
-# the label, so that no other node opens that port. docs/install.md has the commands.
+# Runs steerdns on the host network, without a load balancer. Each node labeled `steerdns` serves DNS on port 53 of its own addresses.
+# Pods run only on labeled nodes, so other nodes never open that port. See docs/install.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: steerdns
@@ -10,7 +10,7 @@ configMapGenerator:
     behavior: replace
     files:
       - steerdns.toml
-  # The example probes this server instead of real nodes, and here it has another port.
+  # Replaces clusters.toml from the base. The other zone files are inherited.
   - name: zones
     behavior: merge
     files:
@@ -27,7 +27,7 @@ patches:
       kind: Service
       metadata:
         name: steerdns
-  # Stricter namespaces do not allow pods on the host's network.
+  # Stricter Pod Security levels do not allow host networking.
   - patch: |
       apiVersion: v1
       kind: Namespace
@@ -35,7 +35,7 @@ patches:
         name: steerdns
         labels:
           pod-security.kubernetes.io/enforce: privileged
-  # Kubernetes grants the capability for port 53 only to root, so the pod runs as root without any other capability.
+  # NET_BIND_SERVICE, required for port 53, takes effect only for root, so the pod runs as root with all other capabilities dropped.
   - patch: |
       apiVersion: apps/v1
       kind: DaemonSet

@@ -48,7 +48,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          # The server answers once its files are compiled, which may take half a minute with a large GeoIP database.
+          # The server responds only after compiling its configuration, which can take 30 seconds with a large GeoIP database.
           startupProbe:
             httpGet:
               path: /healthz
@@ -66,12 +66,12 @@ spec:
               port: admin
             periodSeconds: 10
             failureThreshold: 6
-          # The load balancer goes on sending queries until it notices that the pod ends. Answer them until then. Kubernetes 1.30 and later.
+          # Keep serving until the load balancer stops sending queries to the terminating pod. Requires Kubernetes 1.30 or later.
           lifecycle:
             preStop:
               sleep:
                 seconds: 15
-          # The example needs 100 MB; for a City database see docs/performance.md. A limit on processor time would delay answers.
+          # The example needs 100 MB; for a City database, see docs/performance.md. There is no CPU limit because throttling adds latency.
           resources:
             requests:
               cpu: 500m
@@ -97,11 +97,11 @@ spec:
         - name: zones
           configMap:
             name: zones
-        # Needed only if pods share an address.
+        # Required only if pods share an address.
         - name: cookies
           secret:
             secretName: cookies
             optional: true
-        # Verdicts survive a restart of the container, not of the pod: a new pod probes for a second before it steers.
+        # Health status survives container restarts but not pod replacement. A new pod probes for a second before routing clients.
         - name: state
           emptyDir: {}

@@ -1,4 +1,4 @@
-# steerdns on Kubernetes: `kubectl apply --kustomize packaging/kubernetes/load-balancer`. docs/install.md explains the choices.
+# Runs steerdns behind a load balancer. Deploy with `kubectl apply --kustomize packaging/kubernetes/load-balancer`. See docs/install.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: steerdns
@@ -6,7 +6,7 @@ resources:
   - namespace.yaml
   - daemonset.yaml
   - service.yaml
-# Running servers reload changed files, so the names of the ConfigMaps stay the same, and no pod restarts.
+# Keep the ConfigMap names stable so that changes do not restart pods. steerdns reloads changed files automatically.
 generatorOptions:
   disableNameSuffixHash: true
 configMapGenerator:

@@ -4,8 +4,8 @@ metadata:
   name: steerdns
 spec:
   type: LoadBalancer
-  # steerdns steers by the client's address. With `Cluster`, the default, a node that forwards a query to another node replaces that address
-  # by its own, and all viewers seem to be where the node is.
+  # Preserve the source address, which steerdns uses to locate clients. With the default, `Cluster`, a node that forwards a query replaces
+  # the source address with its own, so all clients appear to be at the node's location.
   externalTrafficPolicy: Local
   selector:
     app.kubernetes.io/name: steerdns

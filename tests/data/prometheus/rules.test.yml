@@ -1,8 +1,8 @@
-# When the rules of docs/prometheus-rules.yml fire, and when not: `promtool test rules`.
+# Unit tests for docs/prometheus-rules.yml. Run them with `promtool test rules`.
 rule_files: [../../../docs/prometheus-rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: a server that is gone for good is told, one that is gone for a minute is not
+  - name: a sustained outage fires, but a one-minute outage does not
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="gone"}', values: "1 1 0x20" }
@@ -15,7 +15,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsUnreachable",alertstate="firing",severity="critical",job="steerdns",instance="gone"}'
             value: 1
 
-  - name: a job that Prometheus lost is told
+  - name: a missing scrape job fires
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1 1 1 1 1 stale" }
@@ -28,7 +28,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsUnwatched",alertstate="firing",severity="critical",job="steerdns"}'
             value: 1
 
-  - name: who is asked no more is told, who never was is not, nor who has a quiet night
+  - name: a loss of traffic fires, but an idle server or a quiet night does not
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="cut"}', values: "1x400" }
@@ -43,7 +43,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsUnasked",alertstate="firing",severity="critical",job="steerdns",instance="cut"}'
             value: 1
 
-  - name: one restart is a release, three are trouble
+  - name: three restarts fire, but a single restart does not
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1x60" }
@@ -56,7 +56,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsRestarting",alertstate="firing",severity="warning",job="steerdns",instance="loop"}'
             value: 1
 
-  - name: deaths within the promise are no alert, one late death of forty neither, three of six are
+  - name: 3 late removals out of 6 fire, but 1 out of 40 or no failures do not
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1x60" }
@@ -73,7 +73,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsPromiseBroken",alertstate="firing",severity="warning",job="steerdns",instance="slow"}'
             value: 1
 
-  - name: queries that find no room are told where they are many
+  - name: dropped queries fire only above the threshold
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1x60" }
@@ -88,7 +88,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsQueriesDropped",alertstate="firing",severity="warning",job="steerdns",instance="full"}'
             value: 1
 
-  - name: a refused reload that nobody mends, and servers of which one stays behind
+  - name: an unresolved reload failure and a nameserver on an old commit both fire
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1x60" }
@@ -107,7 +107,7 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsFilesDiffer",alertstate="firing",severity="warning",job="steerdns"}'
             value: 1
 
-  - name: a receiver that takes nothing is told, one that takes the second try is not
+  - name: a receiver that always fails fires, but one that succeeds on retry does not
     interval: 1m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1x60" }
@@ -122,11 +122,11 @@ tests:
           - labels: 'ALERTS{alertname="SteerdnsAlertsUndelivered",alertstate="firing",severity="warning",job="steerdns",instance="a",receiver="dead"}'
             value: 1
 
-  - name: a database is told a day after it is half a year old; the built-in one comes with releases
+  - name: a database older than 180 days fires after one day, but the built-in table never does
     interval: 4m
     input_series:
       - { series: 'up{job="steerdns",instance="a"}', values: "1x400" }
-      # 200 days before the test's time begins, and 100.
+      # Built 200 and 100 days before the start of the test.
       - { series: 'steerdns_geoip_build_timestamp_seconds{job="steerdns",instance="a",database="City.mmdb"}', values: "-17280000x400" }
       - { series: 'steerdns_geoip_build_timestamp_seconds{job="steerdns",instance="b",database="City.mmdb"}', values: "-8640000x400" }
       - { series: 'steerdns_geoip_build_timestamp_seconds{job="steerdns",instance="b",database="built-in"}', values: "-17280000x400" }

@@ -27,13 +27,13 @@ const SAMPLES_MAX: u64 = 32;
 
 #[derive(clap::Args)]
 pub struct AccuracyOptions {
-    /// A City database (.mmdb), or one for each address family
+    /// City database (.mmdb), or one database per address family
     #[arg(required = true)]
     databases: Vec<PathBuf>,
-    /// The region table to measure
+    /// Region table to evaluate
     #[arg(long, default_value = "geoip/regions.table")]
     table: PathBuf,
-    /// The cities of the clusters; by default those of the demo
+    /// Cities in which the clusters are located (the default matches the demo)
     #[arg(long, value_delimiter = ',', default_value = "sin,cgk,bkk,sgn,iad,pdx,yyz,fra,lhr,cdg,gru,eze")]
     clusters: Vec<String>,
 }
@@ -75,7 +75,7 @@ pub fn print_report(options: &AccuracyOptions) -> anyhow::Result<()> {
         [source.total_bytes, bytes.len(), BuiltinTable::Countries.size()].map(|size| size.div_ceil(1024));
     println!("City database: {} KiB, regions: {} KiB, countries: {} KiB\n", sizes[0], sizes[1], sizes[2]);
     println!(
-        "| table | mean over | penalty, given clusters | penalty, other sets | same country | same subdivision |"
+        "| Table | Weighting | Penalty (--clusters) | Penalty (other sets) | Country match | Subdivision match |"
     );
     println!("| --- | --- | ---: | ---: | ---: | ---: |");
     let given = ClusterSet::new(clusters, truths);
@@ -138,7 +138,7 @@ impl ClusterSet {
 fn nearest_cluster(clusters: &[(GeoPoint, CartesianPoint)], to: GeoPoint) -> GeoPoint {
     let to = CartesianPoint::from_point(to);
     let distances = clusters.iter().map(|(point, position)| (position.distance_squared_km(to), *point));
-    distances.min_by(|a, b| a.0.total_cmp(&b.0)).expect("a set has clusters").1
+    distances.min_by(|a, b| a.0.total_cmp(&b.0)).expect("a cluster set is never empty").1
 }
 
 /// Looks up every source range in `table`, and returns the weighted location pairs. Samples each /24 or /56

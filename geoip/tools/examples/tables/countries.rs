@@ -16,9 +16,9 @@ const COPYRIGHT: &str = "Number Resource Organization, nro.net";
 
 #[derive(clap::Args)]
 pub struct CountriesOptions {
-    /// geo-whois-asn-country.mmdb
+    /// Path to geo-whois-asn-country.mmdb
     database: PathBuf,
-    /// The table to write
+    /// Output file
     #[arg(long, default_value = "geoip/countries.table")]
     output: PathBuf,
 }

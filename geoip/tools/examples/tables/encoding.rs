@@ -37,11 +37,11 @@ pub fn compress(payload: &[u8]) -> anyhow::Result<Vec<u8>> {
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run `zstd`; install it (Debian: zstd)")?;
-    let mut stdin = zstd.stdin.take().expect("it is piped");
+    let mut stdin = zstd.stdin.take().expect("stdin is piped");
     let (write_result, output) = std::thread::scope(|scope| {
         let writer = scope.spawn(move || stdin.write_all(payload));
         let output = zstd.wait_with_output();
-        (writer.join().expect("writing does not panic"), output)
+        (writer.join().expect("the writer does not panic"), output)
     });
     let output = output?;
     ensure!(output.status.success(), "`zstd` failed: {}", output.status);

@@ -18,12 +18,12 @@ mod source;
 
 use clap::Parser;
 
-/// Generates the built-in GeoIP tables of steerdns, and measures their accuracy
+/// Generate the built-in GeoIP tables for steerdns and measure their accuracy
 #[derive(Parser)]
 enum TablesCommand {
     /// Generate the region table from a City database
     Regions(regions::RegionsOptions),
-    /// Generate the country table from the registries' data
+    /// Generate the country table from regional internet registry data
     Countries(countries::CountriesOptions),
     /// Compare both tables with a City database
     Accuracy(accuracy::AccuracyOptions),

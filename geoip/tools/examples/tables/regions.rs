@@ -18,31 +18,31 @@ const ATTEMPTS_MAX: usize = 50;
 
 #[derive(clap::Args)]
 pub struct RegionsOptions {
-    /// A City database (.mmdb), or one for each address family
+    /// City database (.mmdb), or one database per address family
     #[arg(required = true)]
     databases: Vec<PathBuf>,
-    /// The table to write
+    /// Output file
     #[arg(long, default_value = "geoip/regions.table")]
     output: PathBuf,
-    /// The size limit of the table
+    /// Maximum table size in KiB
     #[arg(long, default_value_t = 1400)]
     max_kib: usize,
-    /// The limit on ranges of both families together, which determine start time and memory
+    /// Maximum number of IPv4 and IPv6 ranges combined (affects startup time and memory usage)
     #[arg(long, default_value_t = 1_200_000)]
     max_ranges: usize,
-    /// The name of the database
+    /// Name of the source database
     #[arg(long, default_value = "DB-IP IP to City Lite")]
     source: String,
-    /// Its license, which must allow redistribution
+    /// License of the source database, which must allow redistribution
     #[arg(long, default_value = "CC BY 4.0")]
     license: String,
-    /// Its copyright holder
+    /// Copyright holder of the source database
     #[arg(long, default_value = "DB-IP, db-ip.com")]
     copyright: String,
-    /// The text of the attribution link on the dashboard
+    /// Text of the attribution link on the dashboard
     #[arg(long, default_value = "IP Geolocation by DB-IP")]
     link_text: String,
-    /// The target of that link
+    /// URL of the attribution link
     #[arg(long, default_value = "https://db-ip.com")]
     link_url: String,
 }
@@ -53,7 +53,7 @@ pub fn generate_table(options: &RegionsOptions) -> anyhow::Result<()> {
     let (locations, ranges) = (&source.locations.locations, source.ranges());
     for (family, ranges) in ["IPv4", "IPv6"].iter().zip(&ranges) {
         let is_located = ranges.iter().any(|range| locations[range.location as usize].country.is_some());
-        ensure!(is_located, "the databases locate no {family} address; pass a City database for each family");
+        ensure!(is_located, "no {family} locations found; pass a City database for each address family");
     }
     let weights: [Vec<f64>; 2] =
         [ranges[0].iter().map(weight_v4).collect(), ranges[1].iter().map(weight_v6).collect()];
@@ -82,18 +82,17 @@ pub fn generate_table(options: &RegionsOptions) -> anyhow::Result<()> {
         let (v4, v6, kib) = (runs[0].len(), runs[1].len(), table.len().div_ceil(1024));
         println!("{} regions, {v4} IPv4 ranges, {v6} IPv6 ranges: {kib} KiB", regions.all.len());
         if kib <= options.max_kib {
-            let decoded =
-                region_table::decode_table(&table).context("steerdns cannot decode the new table")?;
+            let decoded = region_table::decode_table(&table).context("cannot decode the generated table")?;
             ensure!(
                 (decoded.v4.len(), decoded.v6.len()) == (v4, v6),
-                "the new table decodes to other ranges"
+                "the generated table decodes to a different number of ranges"
             );
             print!("{}", String::from_utf8_lossy(&header));
             return std::fs::write(&options.output, table)
                 .with_context(|| format!("cannot write `{}`", options.output.display()));
         }
     }
-    bail!("the table does not fit the limits; increase --max-kib or --max-ranges")
+    bail!("the table exceeds the size limits; increase --max-kib or --max-ranges")
 }
 
 /// Returns the weight of an IPv4 range; a /24 weighs 1. Weight grows more slowly than size, because large

@@ -40,7 +40,7 @@ pub(crate) fn collect_license_texts() -> io::Result<String> {
             }
         }
         if !found {
-            texts.entry("(It comes without a text of its own.)".into()).or_default().insert(name);
+            texts.entry("(No license text is included.)".into()).or_default().insert(name);
         }
     }
     let format_section = |(text, names): (&String, &BTreeSet<String>)| {
@@ -50,7 +50,7 @@ pub(crate) fn collect_license_texts() -> io::Result<String> {
     Ok(texts.iter().map(format_section).collect())
 }
 
-/// Runs a program and returns its standard output. If it fails, the error holds its standard error.
+/// Runs a program and returns its standard output. If it fails, the error contains its standard error.
 fn command_stdout(program: &str, args: &[&str]) -> io::Result<String> {
     let output = Command::new(program).args(args).output()?;
     match output.status.success() {

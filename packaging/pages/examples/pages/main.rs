@@ -13,7 +13,7 @@ use clap_complete::aot::{Shell, generate_to};
 
 fn main() -> io::Result<()> {
     let directory: PathBuf =
-        env::args_os().nth(1).ok_or_else(|| io::Error::other("which directory?"))?.into();
+        env::args_os().nth(1).ok_or_else(|| io::Error::other("usage: pages DIRECTORY"))?.into();
     let (man, completions) = (directory.join("man"), directory.join("completions"));
     fs::create_dir_all(&man)?;
     fs::create_dir_all(&completions)?;
