@@ -91,14 +91,7 @@ impl HandlerPanicLog {
     /// logged before. `buf` is the partly overwritten packet buffer.
     #[cold]
     pub(crate) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
-        let CapturedPanic { location, description } = LAST_PANIC.take().unwrap_or_else(|| CapturedPanic {
-            location: None,
-            description: "an unknown location".into(),
-        });
-        let mut logged = lock_ignore_poison(&self.0);
-        // Deduplicate by location only. A message may contain values from the packet, and a flood of variants
-        // would hide other bugs.
-        if logged.len() < MAX_LOGGED_LOCATIONS && logged.insert(location) {
+        if let Some(description) = self.take_new_panic() {
             let packet = packet.reconstruct_hex(buf);
             tracing::error!(
                 target: "steerdns::net::panics",
@@ -106,6 +99,28 @@ impl HandlerPanicLog {
                           SERVFAIL to packet {packet}"
             );
         }
+    }
+
+    /// Logs this thread's last panic as one in a zone transfer, unless its source location was logged before.
+    #[cold]
+    pub(crate) fn log_transfer_panic(&self) {
+        if let Some(description) = self.take_new_panic() {
+            tracing::error!(
+                target: "steerdns::net::panics",
+                "a zone transfer panicked at {description}; this is a bug; closed the connection"
+            );
+        }
+    }
+
+    /// Returns the description of this thread's last handler panic, if its location has not been logged yet.
+    fn take_new_panic(&self) -> Option<String> {
+        let CapturedPanic { location, description } = LAST_PANIC
+            .take()
+            .unwrap_or_else(|| CapturedPanic { location: None, description: "an unknown location".into() });
+        let mut logged = lock_ignore_poison(&self.0);
+        // Deduplicate by location only. A message may contain values from the packet, and a flood of variants
+        // would hide other bugs.
+        (logged.len() < MAX_LOGGED_LOCATIONS && logged.insert(location)).then_some(description)
     }
 }
 

@@ -20,7 +20,7 @@ use super::{ConnectionLimits, monotonic_now};
 use crate::acl::mask_client_if_privileged;
 use crate::deferred::SlowPathJob;
 use crate::handler::{HEADER_LEN, HandlerContext, QueryAction, build_servfail, read_header};
-use crate::panics::{HandlerPanicGuard, SavedPacket};
+use crate::panics::HandlerPanicGuard;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::transfer::ZoneTransfer;
@@ -422,11 +422,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         let responder = &mut *self.responder.borrow_mut();
         let (prefix, message) = responder.output.split_at_mut(PREFIX_LEN);
         let _guard = HandlerPanicGuard::enter();
-        let next =
-            || transfer.write_next_message(&mut message[..MAX_MESSAGE_LEN], responder.clock.now().unix_secs);
+        let next = || {
+            let _guard = HandlerPanicGuard::enter();
+            transfer.write_next_message(&mut message[..MAX_MESSAGE_LEN], responder.clock.now().unix_secs)
+        };
         let Ok(next) = catch_unwind(AssertUnwindSafe(next)) else {
             self.counters.record_panic();
-            responder.handler.panic_log.log_panic(&SavedPacket::EMPTY, &[]);
+            responder.handler.panic_log.log_transfer_panic();
             return Err(io::ErrorKind::Other.into());
         };
         // A record is too large for any message, so the transfer cannot complete and must not be recorded.
