@@ -27,7 +27,8 @@ const FILE_RETENTION_SECS: u64 = 90 * 86_400;
 /// longer than caches keep its signatures.
 const IMPORTED_ZSK_RETIRE_SECS: u64 = 2 * 86_400;
 
-const ROLLOVER_IN_PROGRESS: &str = "a key rollover is already in progress; run `steerdns key list` to see its status";
+const ROLLOVER_IN_PROGRESS: &str =
+    "a key rollover is already in progress; run `steerdns key list` to see its status";
 
 /// The DS records that the parent zone publishes for a zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -177,10 +178,9 @@ pub fn retire_zsks(zone_keys: &mut [ZoneKey], ttl_secs: u32, now: u64) -> Result
     }
     let zsks = stable_keys_for_role(zone_keys, false, now)?;
     if zsks.is_empty() {
-        return Err(
-            "the zone has no separate zone-signing key; to use one, set `keys = \"two\"` in its \
-             `[dnssec]` table".into()
-        );
+        return Err("the zone has no separate zone-signing key; to use one, set `keys = \"two\"` in its \
+             `[dnssec]` table"
+            .into());
     }
     for ZoneKey { times, .. } in zsks {
         (times.inactive, times.delete) = (Some(now), Some(now + cache_expiry_wait_secs(ttl_secs)));
@@ -312,10 +312,12 @@ pub fn describe_key_state(
     now: u64,
 ) -> &'static str {
     let is_trusted = parent.is_some_and(|parent| parent.has_ds_on_all_servers(origin, key));
+    // Unsigning the zone is unsafe while even one of the parent's nameservers still serves the DS record.
+    let is_ds_served = parent.is_some_and(|parent| parent.has_ds_on_any_server(origin, key));
     match (times.is_published(now), times.is_active(now)) {
         _ if times.publish == Some(AWAITING_DS) => "waiting for the parent to publish the DS record",
         _ if is_deleted(times, now) => "removed",
-        (true, true) if is_withdrawing_ds && is_trusted => "active until the parent removes the DS record",
+        (true, true) if is_withdrawing_ds && is_ds_served => "active until the parent removes the DS record",
         (true, true) if is_withdrawing_ds && key.is_ksk() && parent.is_some() => {
             "active; DS record removed from the parent"
         }
@@ -325,7 +327,9 @@ pub fn describe_key_state(
         }
         (true, true) if !key.is_ksk() || is_trusted => "active",
         (true, true) if parent.is_none() => "active; no response from the parent",
-        (true, true) if !times.is_cds_published(now) => "active; do not submit the DS record to the parent yet",
+        (true, true) if !times.is_cds_published(now) => {
+            "active; do not submit the DS record to the parent yet"
+        }
         (true, true) => "active; no DS record at the parent",
         (true, false) if times.activate.is_some_and(|activate| now < activate) => "published; not yet active",
         (true, false) => "retired; awaiting removal",
@@ -500,6 +504,19 @@ mod tests {
             [advance_with(&[&mistyped]), advance_with(&[&old, &new]), advance_with(&[&new])],
             [false, false, true]
         );
+    }
+
+    #[test]
+    fn withdrawn_ds_counts_as_removed_only_when_no_parent_server_has_it() {
+        let origin = Name::parse("live.example.com.", None).unwrap();
+        let key = generate_key(DnssecAlgorithm::EcdsaP256, KSK);
+        let state = |on_any_server| {
+            let parent = ParentDs { on_any_server, ..ParentDs::default() };
+            describe_key_state(&origin, key.public_key(), &KeyTiming::default(), Some(&parent), true, DAY)
+        };
+        let ds = key.public_key().ds_rdata(&origin, DsDigest::Sha256);
+        assert_eq!(state(vec![ds[..].into()]), "active until the parent removes the DS record");
+        assert_eq!(state(Vec::new()), "active; DS record removed from the parent");
     }
 
     /// Validators cannot use the old key once the parent has replaced its DS record.
