@@ -324,18 +324,26 @@ fn failover_note(
     snapshot: &Snapshot,
     pool: &PoolEvaluation<'_>,
     analyzer: &ViewerImpactAnalyzer<'_>,
-) -> &'static str {
-    let uses_pool = |group: &ServiceGroup| candidate_keys(snapshot, group).any(|key| key == pool.key());
-    if !snapshot.plan.groups.iter().any(uses_pool) {
+) -> String {
+    let groups = &snapshot.plan.groups;
+    let uses_pool = |index: &usize| candidate_keys(snapshot, &groups[*index]).any(|key| key == pool.key());
+    let group_indices: Vec<usize> = (0..groups.len()).filter(uses_pool).collect();
+    if group_indices.is_empty() {
         // The cluster is only a fallback, so it has no traffic of its own.
-        ""
+        String::new()
     } else if pool.status != PoolStatus::Down {
         // The remaining nodes keep serving the clients that have no better cluster.
-        "; traffic fails over where possible"
+        "; traffic fails over where possible".into()
     } else if analyzer.cluster_down_impact(&pool.cluster.key) <= ViewerImpact::MaybeDownNodes {
-        "; traffic has failed over to other clusters"
+        let targets = analyzer.failover_targets().ranked(pool.id, &group_indices);
+        let keys: Vec<&str> = targets.iter().map(|id| &*snapshot.plan.inventory.cluster(*id).key).collect();
+        match keys.len() {
+            0 => "; other clusters are serving all traffic".into(),
+            1..=MAX_NAMED_CLUSTERS => format!("; traffic has failed over to {}", keys.join(", ")),
+            _ => format!("; traffic has failed over to {} and others", keys[..MAX_NAMED_CLUSTERS].join(", ")),
+        }
     } else {
-        "; some clients have no healthy cluster to fail over to"
+        "; some clients have no healthy cluster to fail over to".into()
     }
 }
 

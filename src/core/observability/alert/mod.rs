@@ -16,6 +16,7 @@ mod dynamic_names;
 pub mod evaluate;
 pub mod expiry;
 mod failback;
+mod failover_targets;
 pub mod file_faults;
 pub mod filter;
 pub mod flapping;

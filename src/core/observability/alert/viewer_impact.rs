@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
 use super::condition::{AlertKey, AlertKind, AlertLabel};
+use super::failover_targets::FailoverTargets;
 use super::overridden;
 use crate::authority::dynamic::nodes::NodeEndpoint;
 use crate::authority::plan::{ChoiceKey, ClientMapping, ServiceGroup, ServiceRoute};
@@ -154,6 +155,8 @@ pub struct ViewerImpactAnalyzer<'s> {
     snapshot: &'s Snapshot,
     /// The impact on the viewers of each service group; computed on first use.
     group_impacts: OnceCell<Vec<ViewerImpact>>,
+    /// Where the clients of failed clusters went; computed on first use.
+    failover_targets: OnceCell<FailoverTargets>,
     /// The nodes that an override forces up, as (cluster key, node key).
     forced_up: HashSet<(&'s str, &'s str)>,
     /// All dynamic names.
@@ -181,6 +184,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         ViewerImpactAnalyzer {
             snapshot,
             group_impacts: OnceCell::new(),
+            failover_targets: OnceCell::new(),
             forced_up,
             dynamic_names,
             names_down,
@@ -200,6 +204,11 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     /// `group_index`, a set of services that are always down together.
     pub(super) fn group_impact(&self, group_index: usize) -> ViewerImpact {
         self.group_impacts()[group_index]
+    }
+
+    /// Returns which clusters have taken over the clients of clusters that are down.
+    pub(super) fn failover_targets(&self) -> &FailoverTargets {
+        self.failover_targets.get_or_init(|| FailoverTargets::new(self.snapshot))
     }
 
     /// Returns all steered names in dynamic zones, grouped so that the names of a group send their clients to

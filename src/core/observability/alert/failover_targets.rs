@@ -1,0 +1,52 @@
+//! Determines which clusters have taken over the clients of clusters that are down.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::authority::snapshot::Snapshot;
+use crate::steering::choose::{PoolStatus, choose_cluster};
+use crate::topology::cluster::ClusterId;
+
+/// For each cluster that is down, the clusters that now serve the clients who prefer it. Follows the cluster
+/// rankings only, so it does not show overflow to further clusters under load.
+#[derive(Debug)]
+pub(super) struct FailoverTargets {
+    /// The weight of the clients that each target took over, by failed cluster and service group index.
+    weights: HashMap<(ClusterId, usize), BTreeMap<ClusterId, f64>>,
+}
+
+impl FailoverTargets {
+    /// Computes the targets of all clusters that are down in `snapshot`, in one pass over the rankings.
+    pub(super) fn new(snapshot: &Snapshot) -> FailoverTargets {
+        let mut weights: HashMap<_, BTreeMap<_, _>> = HashMap::new();
+        for (group_index, group) in snapshot.plan.groups.iter().enumerate() {
+            let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+            let is_down = |id: &&ClusterId| pool(**id).status == PoolStatus::Down;
+            if !group.candidates.iter().any(|id| is_down(&id)) {
+                continue;
+            }
+            let map = &snapshot.plan.maps[usize::from(group.map)].policy_map;
+            for (list_index, list) in map.lists.iter().enumerate() {
+                if let Some(&failed) = list.clusters.first().filter(is_down)
+                    && let Some(choice) = choose_cluster(&list.clusters, 0, 0, pool)
+                {
+                    let weight: f64 = map.list_weights.iter().filter_map(|all| all.get(list_index)).sum();
+                    *weights.entry((failed, group_index)).or_default().entry(choice.cluster).or_default() +=
+                        weight;
+                }
+            }
+        }
+        FailoverTargets { weights }
+    }
+
+    /// Returns the clusters that took over from `failed` in the given service groups, largest share first.
+    pub(super) fn ranked(&self, failed: ClusterId, group_indices: &[usize]) -> Vec<ClusterId> {
+        let mut totals: BTreeMap<ClusterId, f64> = BTreeMap::new();
+        let by_group = group_indices.iter().filter_map(|index| self.weights.get(&(failed, *index)));
+        for (target, weight) in by_group.flatten() {
+            *totals.entry(*target).or_default() += weight;
+        }
+        let mut targets: Vec<ClusterId> = totals.keys().copied().collect();
+        targets.sort_by(|a, b| totals[b].total_cmp(&totals[a]));
+        targets
+    }
+}
