@@ -233,7 +233,9 @@ fn format_summary(loaded: &LoadedConfig) -> String {
         ));
     }
     if loaded.expectations.passed > 0 {
-        lines.push(format!("{} passed", format_count(loaded.expectations.passed, "expectation")));
+        // Users' copies of packaging/ci/steerdns-review match this line.
+        let verb = if loaded.expectations.passed == 1 { "holds" } else { "hold" };
+        lines.push(format!("{} {verb}", format_count(loaded.expectations.passed, "expectation")));
     }
     lines.extend(
         loaded

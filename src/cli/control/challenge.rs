@@ -20,7 +20,13 @@ pub(crate) struct ChallengeArgs {
     #[arg(long)]
     remove: bool,
     /// Reason to record in the audit log
-    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        visible_alias = "reason",
+        value_name = "REASON",
+        default_value = "",
+        hide_default_value = true
+    )]
     why: String,
     #[command(flatten)]
     change: ChangeArgs,

@@ -6,14 +6,14 @@ use serde::Serialize;
 
 use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlError, extract_outcome};
-use crate::cli::{print_stdout, report_failure};
+use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_io::admin::requests::to_query_string;
 
 /// The user, server and output format for a change.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, value_name = "USER")]
+    #[arg(long, visible_alias = "user", value_name = "USER")]
     who: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
@@ -27,6 +27,11 @@ impl ChangeArgs {
     /// ID instead.
     pub(crate) fn operator_name(&self) -> String {
         self.who.clone().unwrap_or_else(login_name)
+    }
+
+    /// Checks that the server has nodes that match the selector `target`.
+    pub(crate) fn validate_target(&self, target: &str) -> Result<(), ControlError> {
+        self.server.get(&format!("/nodes?{}", encode_query([("target", target)]))).map(drop)
     }
 
     /// Sends a POST request, and returns the reply.

@@ -19,20 +19,21 @@ use steerdns_server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaini
 /// Sets an override.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetOverrideArgs {
-    /// Nodes to override: `CLUSTER`, `CLUSTER/NODE`, `NODE` or `region:NAME`; `*` matches any characters
-    #[arg(value_name = "TARGET")]
-    target: String,
+    /// Nodes to override: `CLUSTER`, `CLUSTER/NODE`, `NODE`, `region:NAME` or an IP address; `*` in a name
+    /// matches any characters
+    #[arg(value_name = "TARGET", required = true)]
+    targets: Vec<String>,
     /// Start time, such as "2027-01-10 02:00" (UTC) or "2027-01-10 02:00+07:00" [default: now]
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
     /// Duration of the override, such as 30m, 2h or 7d [default: until cleared]
-    #[arg(long = "for", value_name = "DURATION")]
+    #[arg(long = "for", visible_alias = "duration", value_name = "DURATION")]
     length: Option<String>,
     /// Reason to show in status output, alerts and the audit log
-    #[arg(long, value_name = "REASON")]
+    #[arg(long, visible_alias = "reason", value_name = "REASON")]
     why: String,
     /// Apply to this nameserver only, not to the rest of its fleet
-    #[arg(long)]
+    #[arg(long, visible_alias = "local")]
     here: bool,
     /// Skip the confirmation prompt, even if a service would lose its last node
     #[arg(long)]
@@ -42,17 +43,35 @@ pub(crate) struct SetOverrideArgs {
 }
 
 impl SetOverrideArgs {
-    /// Asks the running server to override the health of the selected nodes with `verdict`: `drain`, `down`
-    /// or `up`. Prompts if the server requires confirmation, and prints the outcome.
+    /// Asks the running server to override the health of each target with `verdict`: `drain`, `down` or `up`.
+    /// Changes nothing if one of the targets is invalid, and otherwise stops at the first rejected change.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
-        let (length, who) = (self.length.unwrap_or_default(), self.change.operator_name());
+        if self.targets.len() > 1
+            && let Err(error) = self.targets.iter().try_for_each(|target| self.change.validate_target(target))
+        {
+            return report_failure(format_args!("{error}\nno overrides were set"));
+        }
+        for (index, target) in self.targets.iter().enumerate() {
+            let status = self.set_override(target, verdict);
+            if status != ExitCode::SUCCESS {
+                return match &self.targets[index + 1..] {
+                    [] => status,
+                    skipped => report_failure(format_args!("skipped {}", skipped.join(", "))),
+                };
+            }
+        }
+        ExitCode::SUCCESS
+    }
+
+    /// Sets the override for one target. Prompts if the server requires confirmation, and prints the outcome.
+    fn set_override(&self, target: &str, verdict: &str) -> ExitCode {
         let mut request = OverrideRequest {
-            target: self.target,
+            target: target.into(),
             verdict: verdict.into(),
-            why: self.why,
-            who,
-            length,
-            at: self.at.unwrap_or_default(),
+            why: self.why.clone(),
+            who: self.change.operator_name(),
+            length: self.length.clone().unwrap_or_default(),
+            at: self.at.clone().unwrap_or_default(),
             here: self.here,
             yes: self.yes,
         };
@@ -88,14 +107,20 @@ fn prompt_for_confirmation(message: &str) -> bool {
 /// returns clients to a cluster that is awaiting manual failback.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClearOverrideArgs {
-    /// Target of the override, as listed by `steerdns overrides`
-    #[arg(value_name = "TARGET")]
-    target: String,
+    /// Targets of the overrides, as listed by `steerdns overrides`, or node addresses
+    #[arg(value_name = "TARGET", required = true)]
+    targets: Vec<String>,
     /// Reason to record in the audit log
-    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        visible_alias = "reason",
+        value_name = "REASON",
+        default_value = "",
+        hide_default_value = true
+    )]
     why: String,
     /// Clear only an override that was set with --here
-    #[arg(long)]
+    #[arg(long, visible_alias = "local")]
     here: bool,
     #[command(flatten)]
     change: ChangeArgs,
@@ -103,11 +128,17 @@ pub(crate) struct ClearOverrideArgs {
 
 impl ClearOverrideArgs {
     /// Asks the running server to clear the health override (a forced `drain`, `down` or `up`) of the
-    /// selected nodes, and prints the outcome.
+    /// targets, and prints the outcomes. A target that has no override does not stop the others.
     pub(crate) fn run(self) -> ExitCode {
-        let who = self.change.operator_name();
-        let request = ClearOverrideRequest { target: self.target, here: self.here, who, why: self.why };
-        self.change.delete_and_print("/overrides", &request)
+        let mut status = ExitCode::SUCCESS;
+        for target in self.targets {
+            let (who, why) = (self.change.operator_name(), self.why.clone());
+            let request = ClearOverrideRequest { target, here: self.here, who, why };
+            if self.change.delete_and_print("/overrides", &request) != ExitCode::SUCCESS {
+                status = ExitCode::FAILURE;
+            }
+        }
+        status
     }
 }
 

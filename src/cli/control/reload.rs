@@ -14,11 +14,17 @@ use steerdns_io::admin::requests::ReloadRequest;
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReloadArgs {
     /// Reason to record in the audit log
-    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        visible_alias = "reason",
+        value_name = "REASON",
+        default_value = "",
+        hide_default_value = true
+    )]
     why: String,
     /// Confirm a destructive change: apply the configuration even if files are now empty or it removes many
     /// services or nodes
-    #[arg(long)]
+    #[arg(long, visible_alias = "allow-destructive")]
     accept_losses: bool,
     /// Revert to the server's copy of the last known good configuration; the files on disk are ignored until
     /// they are fixed

@@ -18,13 +18,13 @@ pub(crate) struct RollbackArgs {
     #[arg(long)]
     resume: bool,
     /// Reason to show in status output and the audit log
-    #[arg(long, value_name = "REASON", required_unless_present = "resume")]
+    #[arg(long, visible_alias = "reason", value_name = "REASON", required_unless_present = "resume")]
     why: Option<String>,
     /// Apply to this nameserver only, not to the rest of its fleet
-    #[arg(long)]
+    #[arg(long, visible_alias = "local")]
     here: bool,
     /// Roll back even if files that currently have content are empty in that commit
-    #[arg(long)]
+    #[arg(long, visible_alias = "allow-destructive")]
     accept_losses: bool,
     #[command(flatten)]
     change: ChangeArgs,

@@ -30,7 +30,13 @@ pub(crate) struct LiveDrillArgs {
     #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
     real: bool,
     /// Duration of the live drill, at most 10m
-    #[arg(long = "for", value_name = "DURATION", default_value = "60s", requires = "real")]
+    #[arg(
+        long = "for",
+        visible_alias = "duration",
+        value_name = "DURATION",
+        default_value = "60s",
+        requires = "real"
+    )]
     length: String,
     /// Skip the confirmation prompt
     #[arg(long, requires = "real")]
@@ -39,10 +45,10 @@ pub(crate) struct LiveDrillArgs {
     #[arg(long, requires = "real")]
     force: bool,
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, value_name = "USER", requires = "real")]
+    #[arg(long, visible_alias = "user", value_name = "USER", requires = "real")]
     who: Option<String>,
     /// Reason to record in the audit log
-    #[arg(long, value_name = "REASON", requires = "real")]
+    #[arg(long, visible_alias = "reason", value_name = "REASON", requires = "real")]
     why: Option<String>,
 }
 

@@ -49,10 +49,10 @@ pub(crate) struct ReportArgs {
     format: ReportFormat,
     /// Include another server's history, from a file exported with `--format log` (`-` for standard input) or
     /// a copy of its state directory
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, visible_alias = "include", value_name = "PATH")]
     with: Vec<PathBuf>,
     /// Do not fetch history from the other nameservers in the fleet
-    #[arg(long)]
+    #[arg(long, visible_alias = "local")]
     here: bool,
     /// Use only the histories passed with --with
     #[arg(long, requires = "with", conflicts_with = "here")]

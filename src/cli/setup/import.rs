@@ -46,7 +46,7 @@ pub(crate) struct ImportArgs {
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Directory to write steerdns.toml and zones/ to
-    #[arg(long, value_name = "DIR", default_value = "imported")]
+    #[arg(long, visible_alias = "output-dir", value_name = "DIR", default_value = "imported")]
     into: PathBuf,
     /// Overwrite existing files
     #[arg(long)]

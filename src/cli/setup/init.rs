@@ -43,7 +43,7 @@ pub(crate) struct InitArgs {
     clusters: Vec<String>,
     /// Location of a cluster, if it cannot be inferred from the name: a city, an airport code, or
     /// LATITUDE,LONGITUDE; may be repeated
-    #[arg(long = "place", value_name = "NAME=LOCATION")]
+    #[arg(long = "place", visible_alias = "location", value_name = "NAME=LOCATION")]
     locations: Vec<String>,
     /// Service name in the zone, and its health check; may be repeated [default: play=http:80].
     ///
@@ -68,7 +68,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_enum, default_value_t = LanguageArg::En)]
     lang: LanguageArg,
     /// Directory to write steerdns.toml and zones/ to
-    #[arg(long, value_name = "DIR", default_value = ".")]
+    #[arg(long, visible_alias = "output-dir", value_name = "DIR", default_value = ".")]
     into: PathBuf,
     /// Overwrite existing files, and back up each one as NAME.bak
     #[arg(long)]

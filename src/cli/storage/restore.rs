@@ -33,13 +33,19 @@ pub(crate) struct RestoreArgs {
     replace: bool,
     /// Also allow restoring files to this directory, in addition to the directory of steerdns.toml and
     /// /var/lib/steerdns; may be repeated
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "state-dir", value_name = "DIR")]
     into: Vec<PathBuf>,
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, value_name = "USER")]
+    #[arg(long, visible_alias = "user", value_name = "USER")]
     who: Option<String>,
     /// Reason to record in the audit log
-    #[arg(long, value_name = "REASON", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        visible_alias = "reason",
+        value_name = "REASON",
+        default_value = "",
+        hide_default_value = true
+    )]
     why: String,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]

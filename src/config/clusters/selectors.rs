@@ -1,20 +1,22 @@
 //! Resolves the node selectors used in commands, the API and the configuration (`sin`, `sin/sin-1`,
-//! `region:asia`).
+//! `region:asia`, `192.0.2.11`).
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 
 use crate::text::wording::{closest_match, format_list};
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::cluster::{HOST_SEPARATOR, Inventory};
 
 /// Maximum number of nodes listed in the error for an ambiguous selector.
 const LISTED_NODES_MAX: usize = 5;
 
-/// Returns `selector` if it matches nodes. Expands a bare node key (`sin-1`) that exists in exactly one
-/// cluster to `sin/sin-1`.
+/// Returns `selector` if it matches nodes. Expands a bare node key (`sin-1`) or an address that belongs to
+/// exactly one node to `sin/sin-1`.
 ///
 /// # Errors
-/// No node matches, or several clusters have a node with this key.
+/// No node matches, or several nodes have this key or address.
 pub fn resolve_selector(
     selector: &NodeSelector,
     inventory: &Inventory,
@@ -22,7 +24,10 @@ pub fn resolve_selector(
     if selector.count_matching_nodes(inventory) > 0 || selector.matches_future_nodes(inventory) {
         return Ok(selector.clone());
     }
-    let nodes = find_nodes_by_bare_key(selector, inventory);
+    let nodes = match selector {
+        NodeSelector::Address(address) => find_nodes_by_address(*address, inventory),
+        _ => find_nodes_by_bare_key(selector, inventory),
+    };
     match &nodes[..] {
         [(cluster, node)] => Ok(NodeSelector::Nodes { cluster: (*cluster).into(), node: (*node).into() }),
         [] => {
@@ -46,11 +51,11 @@ pub enum SelectorError {
         /// The most similar valid selector.
         suggestion: Option<String>,
     },
-    /// Several clusters have a node with this key.
+    /// Several nodes have this key or address.
     Ambiguous {
         /// The selector as given.
         selector: String,
-        /// The nodes with this key, each with its cluster: `sin/edge`.
+        /// The matching nodes, each with its cluster: `sin/edge`.
         nodes: Vec<String>,
     },
 }
@@ -63,9 +68,12 @@ impl SelectorError {
             SelectorError::Ambiguous { selector, nodes } => match nodes.get(LISTED_NODES_MAX..) {
                 Some([_, ..]) => {
                     let listed_nodes = format_list(&nodes[..LISTED_NODES_MAX], "and");
-                    format!("ambiguous node name `{selector}` matches {} nodes, including {listed_nodes}", nodes.len())
+                    format!(
+                        "ambiguous target `{selector}` matches {} nodes, including {listed_nodes}",
+                        nodes.len()
+                    )
                 }
-                _ => format!("ambiguous node name `{selector}` matches {}", format_list(nodes, "and")),
+                _ => format!("ambiguous target `{selector}` matches {}", format_list(nodes, "and")),
             },
         }
     }
@@ -75,6 +83,9 @@ impl SelectorError {
         match self {
             SelectorError::NoMatch { suggestion, .. } => {
                 suggestion.as_ref().map(|suggestion| format!("did you mean `{suggestion}`?"))
+            }
+            SelectorError::Ambiguous { selector, .. } if selector.parse::<IpAddr>().is_ok() => {
+                Some("specify the nodes by name".into())
             }
             SelectorError::Ambiguous { selector, .. } => {
                 Some(format!("specify the cluster, or use `*/{selector}` to select all of them"))
@@ -94,6 +105,19 @@ impl fmt::Display for SelectorError {
             _ => f.write_str(&message),
         }
     }
+}
+
+/// Returns the cluster key and node key of every node that has `address`. A machine that several names of a
+/// dynamic zone point to counts once, under the cluster that registered it.
+fn find_nodes_by_address(address: IpAddr, inventory: &Inventory) -> Vec<(&str, &str)> {
+    let mut found = BTreeSet::new();
+    for cluster in &inventory.clusters {
+        for node in cluster.nodes.iter().filter(|node| node.addresses.iter().any(|own| own.ip == address)) {
+            let machine = node.key.split_once(HOST_SEPARATOR).map_or(&*node.key, |(machine, _)| machine);
+            found.insert((cluster.writer.as_deref().unwrap_or(&cluster.key), machine));
+        }
+    }
+    found.into_iter().collect()
 }
 
 /// Returns the cluster key and node key of every node whose key equals the whole selector.
@@ -140,7 +164,7 @@ fn suggest_selector(input: &str, inventory: &Inventory) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steerdns_core::topology::cluster::{Cluster, Node};
+    use steerdns_core::topology::cluster::{Cluster, Node, NodeAddress};
     use steerdns_core::topology::geo::location::GeoPoint;
 
     fn inventory() -> Inventory {
@@ -179,9 +203,23 @@ mod tests {
         }
         assert_eq!(
             resolve_to_string("edge"),
-            "ambiguous node name `edge` matches `sin/edge` and `fra/edge`; \
+            "ambiguous target `edge` matches `sin/edge` and `fra/edge`; \
              specify the cluster, or use `*/edge` to select all of them"
         );
+    }
+
+    #[test]
+    fn address_resolves_if_exactly_one_node_has_it() {
+        let mut inventory = inventory();
+        for (cluster, node, ip) in [(0, 0, "2001:db8::1"), (0, 1, "192.0.2.2"), (1, 0, "192.0.2.2")] {
+            inventory.clusters[cluster].nodes[node].addresses.push(NodeAddress::new(ip.parse().unwrap()));
+        }
+        let resolve = |text: &str| resolve_selector(&NodeSelector::parse(text).unwrap(), &inventory);
+        assert_eq!(resolve("2001:DB8:0::1").unwrap().to_string(), "sin/sin-1");
+        assert!(
+            matches!(resolve("192.0.2.2"), Err(SelectorError::Ambiguous { nodes, .. }) if nodes.len() == 2)
+        );
+        assert!(matches!(resolve("192.0.2.3"), Err(SelectorError::NoMatch { .. })));
     }
 
     #[test]
@@ -206,7 +244,8 @@ mod tests {
         let nodes = (0..40).map(|index| format!("c{index}/edge")).collect();
         let message = SelectorError::Ambiguous { selector: "edge".into(), nodes }.to_string();
         assert!(
-            message.starts_with("ambiguous node name `edge` matches 40 nodes, including `c0/edge`, ") && message.len() < 200,
+            message.starts_with("ambiguous target `edge` matches 40 nodes, including `c0/edge`, ")
+                && message.len() < 200,
             "{message}"
         );
         assert!(message.ends_with("or use `*/edge` to select all of them"), "{message}");

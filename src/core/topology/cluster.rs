@@ -17,7 +17,7 @@ pub const WEIGHT_MAX: u32 = 1000;
 /// Key of the single node of an external target (a cluster that is reached by hostname).
 const EXTERNAL_NODE_KEY: &str = "target";
 /// Separates the machine from the dynamic name in the key of a node that is probed for that one name.
-pub(crate) const HOST_SEPARATOR: char = '_';
+pub const HOST_SEPARATOR: char = '_';
 
 /// An index into [`Inventory::clusters`]. Reassigned on every configuration load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -299,7 +299,8 @@ impl Inventory {
 
     /// Iterates over the IDs of all clusters.
     pub fn ids(&self) -> impl Iterator<Item = ClusterId> + use<> {
-        (0..self.clusters.len()).map(|index| ClusterId(u16::try_from(index).expect("there are at most CLUSTERS_MAX clusters")))
+        (0..self.clusters.len())
+            .map(|index| ClusterId(u16::try_from(index).expect("there are at most CLUSTERS_MAX clusters")))
     }
 
     /// Looks up a cluster's ID by its key.

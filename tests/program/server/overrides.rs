@@ -83,6 +83,50 @@ fn down_reports_where_clients_go_and_clear_accepts_the_same_flags() {
     );
 }
 
+/// Returns the targets of the server's overrides, sorted.
+fn override_targets(server: &ServerProcess) -> Vec<String> {
+    let status = fetch_status(server);
+    let overrides = status["overrides"].as_array().unwrap().iter();
+    let mut targets: Vec<String> = overrides.map(|entry| entry["target"].as_str().unwrap().into()).collect();
+    targets.sort();
+    targets
+}
+
+#[test]
+fn nodes_can_be_selected_by_address() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let nodes: Value =
+        serde_json::from_str(&server.cli_stdout(&["nodes", "192.0.2.12", "--format", "json"])).unwrap();
+    assert_eq!(nodes[0]["node"], "sin-2");
+    assert!(nodes.as_array().unwrap().iter().all(|target| target["node"] == "sin-2"), "{nodes}");
+    server.cli_stdout(&["drain", "192.0.2.11", "--reason", "new disk"]);
+    assert_eq!(override_targets(&server), ["sin/sin-1"]);
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
+    server.cli_stdout(&["clear", "192.0.2.11"]);
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+    assert_eq!(server.run_cli(&["drain", "192.0.2.250", "--reason", "typo"]).status.code(), Some(1));
+    assert!(override_targets(&server).is_empty());
+}
+
+#[test]
+fn several_targets_are_drained_only_if_all_exist() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let options = ["--reason", "upgrade", "--user", "ana", "--duration", "1h"];
+    let with_typo = server.run_cli(&[&["drain", "sin-1", "sin-22"], &options[..]].concat());
+    assert_eq!(with_typo.status.code(), Some(1));
+    assert!(override_targets(&server).is_empty());
+    server.cli_stdout(&[&["drain", "sin-1", "192.0.2.12"], &options[..]].concat());
+    assert_eq!(override_targets(&server), ["sin/sin-1", "sin/sin-2"]);
+    let first = &fetch_status(&server)["overrides"][0];
+    assert_eq!((&first["why"], &first["who"]), (&json!("upgrade"), &json!("ana")));
+    assert!(first["ends_in_s"].is_u64(), "{first}");
+    // `fra` has no override, which does not keep the others from being cleared.
+    assert_eq!(server.run_cli(&["clear", "sin-1", "fra", "sin-2"]).status.code(), Some(1));
+    assert!(override_targets(&server).is_empty());
+}
+
 #[test]
 fn a_reload_that_renames_a_drained_node_reports_the_lost_drain() {
     let fixture = ServerFixture::new();

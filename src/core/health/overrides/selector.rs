@@ -1,6 +1,7 @@
 //! Node selectors: which nodes an override, a drill or an expectation applies to.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use super::MAX_TEXT_CHARS;
 use crate::health::target::ProbeTarget;
@@ -19,21 +20,28 @@ pub enum NodeSelector {
     },
     /// All clusters of the matching regions, by key or pattern.
     Region(Box<str>),
+    /// The node that has this address. Matches nothing until it is resolved to [`NodeSelector::Nodes`], so
+    /// an override is always stored by name and survives a change of address.
+    Address(IpAddr),
 }
 
 impl NodeSelector {
-    /// Parses `cluster`, `cluster/node` or `region:name`, in which `*` matches any characters.
+    /// Parses `cluster`, `cluster/node` or `region:name`, in which `*` matches any characters, or an IP
+    /// address.
     ///
     /// # Errors
     /// Returns a message that lists the valid forms.
     pub fn parse(text: &str) -> Result<NodeSelector, String> {
+        if let Ok(address) = text.parse() {
+            return Ok(NodeSelector::Address(address));
+        }
         let pattern = |part: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_*".contains(&byte);
             match (1..=63).contains(&part.len()) && part.bytes().all(is_allowed) {
                 true => Ok(Box::from(part)),
                 false => Err(format!(
-                    "invalid node selector `{}`: expected `cluster`, `cluster/node` or `region:name` \
-                     (`*` matches any characters)",
+                    "invalid node selector `{}`: expected `cluster`, `cluster/node`, `region:name` or an IP \
+                     address (`*` in a name matches any characters)",
                     text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect::<String>()
                 )),
             }
@@ -57,6 +65,7 @@ impl NodeSelector {
             NodeSelector::Region(pattern) => {
                 cluster.region.as_ref().is_some_and(|region| glob_match(pattern, region))
             }
+            NodeSelector::Address(_) => false,
         }
     }
 
@@ -66,7 +75,7 @@ impl NodeSelector {
             NodeSelector::Nodes { cluster: pattern, node: node_pattern } => {
                 matches_cluster_name(pattern, cluster) && matches_node_name(node_pattern, node)
             }
-            NodeSelector::Region(_) => self.matches_cluster(cluster),
+            NodeSelector::Region(_) | NodeSelector::Address(_) => self.matches_cluster(cluster),
         }
     }
 
@@ -82,6 +91,7 @@ impl NodeSelector {
         match self {
             NodeSelector::Nodes { node, .. } => &**node == "*",
             NodeSelector::Region(_) => true,
+            NodeSelector::Address(_) => false,
         }
     }
 
@@ -91,7 +101,7 @@ impl NodeSelector {
             NodeSelector::Nodes { cluster: pattern, .. } => {
                 self.selects_entire_clusters() && matches_cluster_name(pattern, cluster)
             }
-            NodeSelector::Region(_) => self.matches_cluster(cluster),
+            NodeSelector::Region(_) | NodeSelector::Address(_) => self.matches_cluster(cluster),
         };
         inventory.clusters.iter().any(|cluster| cluster.writer.is_some() && is_selected(cluster))
     }
@@ -110,6 +120,7 @@ impl fmt::Display for NodeSelector {
             NodeSelector::Nodes { cluster, node } if &**node == "*" => f.write_str(cluster),
             NodeSelector::Nodes { cluster, node } => write!(f, "{cluster}/{node}"),
             NodeSelector::Region(region) => write!(f, "region:{region}"),
+            NodeSelector::Address(address) => address.fmt(f),
         }
     }
 }
