@@ -124,6 +124,7 @@ pub struct TimedProbeResult {
 /// [`PARTIAL_LAYER`] for a target that fails some probes and passes others.
 pub(crate) const FAILURE_LAYERS: &[&str] = &[
     "late",
+    "resolve",
     "connect",
     "tls",
     "handshake",
