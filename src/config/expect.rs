@@ -187,7 +187,8 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
 /// allowed.
 pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
     let message = format!("`{node}` is a node, but `gets` only accepts clusters and regions");
-    Diagnostic::error(span, message).with_hint("to expect specific nodes, use `addresses` and list every address that may be returned")
+    Diagnostic::error(span, message)
+        .with_hint("to expect specific nodes, use `addresses` and list every address that may be returned")
 }
 
 /// Parses a list of IP addresses, which must all be of `family`.
@@ -203,7 +204,10 @@ fn parse_addresses(
             text.parse::<IpAddr>().ok().filter(|address| IpFamily::from_address(*address) == family);
         if address.is_none() {
             let diagnostic = element.invalid_value_error(&format!("an {} address", family.name()));
-            let hint = text.parse::<IpAddr>().is_ok().then(|| "`type` selects the address family; use \"A\" for IPv4 or \"AAAA\" for IPv6".into());
+            let hint = text
+                .parse::<IpAddr>()
+                .is_ok()
+                .then(|| "`type` selects the address family; use \"A\" for IPv4 or \"AAAA\" for IPv6".into());
             diagnostics.push(Diagnostic { hint, ..diagnostic });
         }
         address

@@ -155,7 +155,11 @@ mod tests {
             parse_v2_bytes(&encode_v2_header(0x21, 0x21, &v6)).await,
             Ok(Some("0.0.0.9:53".parse().unwrap()))
         );
-        assert_eq!(parse_v2_bytes(&encode_v2_header(0x20, 0, &[])).await, Ok(None), "the proxy's own health check");
+        assert_eq!(
+            parse_v2_bytes(&encode_v2_header(0x20, 0, &[])).await,
+            Ok(None),
+            "the proxy's own health check"
+        );
         for invalid in [
             encode_v2_header(0x11, 0x11, &v4),
             encode_v2_header(0x21, 0x11, &v4[..3]),

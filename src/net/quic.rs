@@ -242,8 +242,7 @@ async fn serve_stream(
     };
     match answer_single_query(&state.responder, &state.query_counters, query, endpoints).await {
         Some(answer) => {
-            let len =
-                u16::try_from(answer.len()).expect("a response is at most 65,535 bytes");
+            let len = u16::try_from(answer.len()).expect("a response is at most 65,535 bytes");
             let framed = [&len.to_be_bytes()[..], &answer].concat();
             if send.write_all(&framed).await.is_ok() && send.finish().is_ok() {
                 let _ = timeout(state.limits.write_timeout, send.stopped()).await;

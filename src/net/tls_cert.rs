@@ -106,9 +106,8 @@ impl fmt::Debug for CertResolver {
 /// Reads the PEM files of a TLS certificate chain and its private key without parsing them. The error message
 /// names the file that could not be read.
 fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
-    let read = |path: &PathBuf| {
-        fs::read(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))
-    };
+    let read =
+        |path: &PathBuf| fs::read(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()));
     Ok([read(&paths[0])?, read(&paths[1])?])
 }
 
@@ -118,7 +117,8 @@ fn parse_certified_key(
     [certificate, key]: &[PathBuf; 2],
     contents: &[Vec<u8>; 2],
 ) -> Result<CertifiedKey, String> {
-    let file_error = |path: &PathBuf, reason: &dyn fmt::Display| format!("cannot load `{}`: {reason}", path.display());
+    let file_error =
+        |path: &PathBuf, reason: &dyn fmt::Display| format!("cannot load `{}`: {reason}", path.display());
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
     let chain = chain.map_err(|error| file_error(certificate, &error))?;
     if chain.is_empty() {

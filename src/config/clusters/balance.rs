@@ -27,7 +27,8 @@ pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Di
     let watermarks = LoadWatermarks::new(low, high);
     if let (None, Some(value)) = (watermarks, raw_watermark) {
         let message = format!("`low` ({low}) must not exceed `high` ({high})");
-        diagnostics.push(Diagnostic::error(value.span, message).with_hint("decrease `low` or increase `high`"));
+        diagnostics
+            .push(Diagnostic::error(value.span, message).with_hint("decrease `low` or increase `high`"));
     }
     let settings = BalanceConfig {
         watermarks: watermarks.unwrap_or_default(),
@@ -40,7 +41,9 @@ pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Di
     };
     if settings.hold_time < settings.follow_time {
         let diagnostic = Diagnostic::error(table.span().clone(), "`hold` must not be shorter than `follow`");
-        diagnostics.push(diagnostic.with_hint("increase `hold`, so that clients have time to switch clusters before a slot moves again"));
+        diagnostics.push(diagnostic.with_hint(
+            "increase `hold`, so that clients have time to switch clusters before a slot moves again",
+        ));
     }
     table.finish(diagnostics);
     BalanceSection { span, is_disabled, settings }

@@ -265,7 +265,8 @@ fn validate_min_nodes(
                 family_name = family.name()
             );
             diagnostics.push(
-                Diagnostic::error(min_nodes.span.clone(), message).with_hint(format!("set `min_nodes` to at most {count}")),
+                Diagnostic::error(min_nodes.span.clone(), message)
+                    .with_hint(format!("set `min_nodes` to at most {count}")),
             );
         }
     }
@@ -399,7 +400,9 @@ mod tests {
              host = \"play.example.com\"\nheaders = { X-Probe = \"1\" }\nsni = \"edge.example.com\"\nroots = \"own.pem\"\n\
              expect = { status = [200, \"301-302\"], body = \"ok\", header = { Server = \"nginx\" } }",
         );
-        let CheckKind::Https(http, tls) = &file.checks[0].check.kind else { panic!("expected an https check") };
+        let CheckKind::Https(http, tls) = &file.checks[0].check.kind else {
+            panic!("expected an https check")
+        };
         assert_eq!((http.method, &*http.path), (HttpMethod::Get, "/live?x=1"));
         assert_eq!(http.host.as_deref(), Some("play.example.com"));
         assert_eq!(http.headers, [("X-Probe".into(), "1".into())]);

@@ -72,12 +72,12 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
         let diagnostic =
             Diagnostic::error(value.span.clone(), format!("invalid IP address `{}`", format_value(text)));
         diagnostics.push(match text.parse::<SocketAddr>() {
-            Ok(socket) => {
-                diagnostic.with_hint(format!("use `\"{}\"`, and set the port in the health check", socket.ip()))
-            }
+            Ok(socket) => diagnostic
+                .with_hint(format!("use `\"{}\"`, and set the port in the health check", socket.ip())),
             Err(_) if text.contains('/') => diagnostic.with_hint("use a single address, not a network"),
-            Err(_) => diagnostic
-                .with_hint("for example, `\"192.0.2.11\"` or `\"2001:db8:1::11\"`; hostnames are not resolved"),
+            Err(_) => diagnostic.with_hint(
+                "for example, `\"192.0.2.11\"` or `\"2001:db8:1::11\"`; hostnames are not resolved",
+            ),
         });
         return None;
     };
@@ -93,7 +93,8 @@ fn parse_address(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> 
     if let Some(local) = local {
         let diagnostic =
             Diagnostic::warning(value.span.clone(), format!("`{ip}` is {local}, which clients cannot reach"));
-        diagnostics.push(diagnostic.with_hint("if this address is only for health checks, move it to `probe`"));
+        diagnostics
+            .push(diagnostic.with_hint("if this address is only for health checks, move it to `probe`"));
     }
     Some(value.with_span(ip))
 }
@@ -108,7 +109,8 @@ fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>, diagnostics: &mut Vec<D
         _ if is_mapped => "an IPv4-mapped IPv6 address",
         _ => return true,
     };
-    let diagnostic = Diagnostic::error(value.span.clone(), format!("`{ip}` is {problem} and cannot be used for a node"));
+    let diagnostic =
+        Diagnostic::error(value.span.clone(), format!("`{ip}` is {problem} and cannot be used for a node"));
     diagnostics.push(match ip.to_canonical() {
         canonical if canonical != ip => diagnostic.with_hint(format!("use `\"{canonical}\"`")),
         _ => diagnostic,
@@ -162,11 +164,13 @@ fn parse_probe_endpoints(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<Option<ProbeEndpoint>> {
     if elements.len() != address_count && !elements.is_empty() && address_count > 0 {
-        let message =
-            format!("`{}` must list one probe address per node address: expected {address_count}, found {}", format_value(value.key), elements.len());
+        let message = format!(
+            "`{}` must list one probe address per node address: expected {address_count}, found {}",
+            format_value(value.key),
+            elements.len()
+        );
         diagnostics.push(
-            Diagnostic::error(value.span.clone(), message)
-                .with_hint("use the same order as in `addresses`"),
+            Diagnostic::error(value.span.clone(), message).with_hint("use the same order as in `addresses`"),
         );
     }
     elements.iter().map(|element| parse_probe_endpoint(element, diagnostics)).collect()
@@ -185,7 +189,10 @@ fn parse_probe_endpoint(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnosti
             return None;
         }
         _ => {
-            let message = format!("invalid probe address `{}`: expected an IP address with an optional port", format_value(text));
+            let message = format!(
+                "invalid probe address `{}`: expected an IP address with an optional port",
+                format_value(text)
+            );
             let hint = "for example, `\"10.0.0.12\"`, `\"10.0.0.12:8080\"` or `\"[2001:db8::12]:8080\"`";
             diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
             return None;

@@ -125,7 +125,8 @@ pub(crate) fn parse_policy_settings(
     let margin = table.peek("rtt_margin");
     let rtt_margin = table.take_duration("rtt_margin", diagnostics);
     if let Some(value) = margin.filter(|_| rtt.is_none()) {
-        let diagnostic = Diagnostic::warning(value.key_span, "`rtt_margin` has no effect without an RTT table");
+        let diagnostic =
+            Diagnostic::warning(value.key_span, "`rtt_margin` has no effect without an RTT table");
         diagnostics.push(diagnostic.with_hint("add `rtt = \"…\"`, or remove `rtt_margin`"));
     }
     let quality = table.take("quality").and_then(|value| parse_quality_weight(&value, diagnostics));

@@ -50,7 +50,9 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
             Some((last, buckets)) => {
                 let others = f64::from(buckets.start) / 10.0;
                 match others <= 100.0 {
-                    true => format!("set `{}` to {} to reach 100%", format_value(&last.value), 100.0 - others),
+                    true => {
+                        format!("set `{}` to {} to reach 100%", format_value(&last.value), 100.0 - others)
+                    }
                     false => "each share is a percentage of all clients".into(),
                 }
             }

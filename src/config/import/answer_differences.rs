@@ -52,8 +52,11 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
         [only] => only.clone(),
         several => format!("the nearest of {}", join_with_and(several)),
     };
-    let message =
-        format!("`{}` has no addresses in the source configuration for clients {}", service.owner, join_with_and(&unanswered));
+    let message = format!(
+        "`{}` has no addresses in the source configuration for clients {}",
+        service.owner,
+        join_with_and(&unanswered)
+    );
     let hint = format!("steerdns returns addresses to every client, so these clients get {outcome}");
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
 }
@@ -146,10 +149,8 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     };
     let is_larger = |site: &ImportedSite| site.max_answers == 0 && size(site) > min_limit;
     if service.sites.iter().any(is_larger) {
-        let message = format!(
-            "`{}` returns all addresses at some sites, but only a subset at others",
-            service.owner
-        );
+        let message =
+            format!("`{}` returns all addresses at some sites, but only a subset at others", service.owner);
         let hint = format!(
             "imported as `answers = {largest}`, which applies to all clusters of the service; lower it if \
              weights matter"
@@ -200,9 +201,11 @@ pub(super) fn choose_ipv6_setting(
              cluster; add IPv6 addresses to all clusters, or set `ipv6 = \"far\"`",
         ),
         // Some sites have only IPv6.
-        _ => ("far",
+        _ => (
+            "far",
             "imported as `ipv6 = \"far\"`, so all clients get AAAA records; set `ipv6 = \"off\"` to serve \
-             none"),
+             none",
+        ),
     };
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     Some(setting)

@@ -17,11 +17,9 @@ use steerdns_core::dns::zone::record::Record;
 const FORMAT_RAW: u32 = 2;
 const FORMAT_MAP: u32 = 3;
 
-const CORRUPT_MESSAGE: &str =
-    "is in BIND's raw format, but is truncated or has an unsupported version; try converting it with \
+const CORRUPT_MESSAGE: &str = "is in BIND's raw format, but is truncated or has an unsupported version; try converting it with \
      `named-compilezone -f raw -F text -o OUT ZONE FILE`";
-const MAP_FORMAT_MESSAGE: &str =
-    "is in BIND's map format; convert it to a text zone file with `named-compilezone -f map -F text -o OUT \
+const MAP_FORMAT_MESSAGE: &str = "is in BIND's map format; convert it to a text zone file with `named-compilezone -f map -F text -o OUT \
      ZONE FILE`";
 
 /// Reads from the front of a byte slice. Integers are big-endian.

@@ -181,12 +181,12 @@ impl FlatteningIndex {
                     }
                     Err(error) => {
                         let (reason, hint) = match error {
-                            FlattenError::NoAddresses(reason) => {
-                                (reason.to_owned(), "not imported; replace the target with IP addresses".to_owned())
-                            }
+                            FlattenError::NoAddresses(reason) => (
+                                reason.to_owned(),
+                                "not imported; replace the target with IP addresses".to_owned(),
+                            ),
                             FlattenError::External if service.owner == *origin => (
-                                "but a CNAME is not allowed at the zone apex (RFC 1034 §3.6.2)"
-                                    .into(),
+                                "but a CNAME is not allowed at the zone apex (RFC 1034 §3.6.2)".into(),
                                 format!(
                                     "not imported; use a subdomain such as `www.{origin}`, and point the \
                                      apex to a server that redirects to it"

@@ -46,7 +46,8 @@ pub(super) fn render_zone_toml(
     services: &[OutputService],
     config: &OutputConfig,
 ) -> String {
-    let mut out = format!("# Services (steered names) of {file_stem}. Static records are in {file_stem}.zone.\n");
+    let mut out =
+        format!("# Services (steered names) of {file_stem}. Static records are in {file_stem}.zone.\n");
     for service in services {
         write!(out, "\n[service.{}]\n", render_key(&format_relative_name(&service.owner, origin)))
             .expect("writing to a String cannot fail");

@@ -69,10 +69,11 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
     for site in &mut service.sites {
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
         let Some(first) = first.filter(|_| !site.has_family(IpFamily::V4)) else { continue };
-        let message =
-            format!("`{}` sends some clients to hostnames and others to the IPv6-only site at `{first}`", service.owner);
-        let hint =
-            "the site's addresses are not imported, because a CNAME applies to both IPv4 and IPv6; add a \
+        let message = format!(
+            "`{}` sends some clients to hostnames and others to the IPv6-only site at `{first}`",
+            service.owner
+        );
+        let hint = "the site's addresses are not imported, because a CNAME applies to both IPv4 and IPv6; add a \
              dual-stack cluster instead";
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
         site.nodes.retain(|node| node.target.is_some());

@@ -96,7 +96,8 @@ pub(super) fn guess_site_location(
         Some((population_center(continent), format!("guessed: the center of {}", continent.code())))
     });
     guess(
-        candidate.unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: set the cluster's location".into())),
+        candidate
+            .unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: set the cluster's location".into())),
         true,
     )
 }

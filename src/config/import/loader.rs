@@ -83,12 +83,13 @@ impl<'a> ImportFileLoader<'a> {
     pub(super) fn read_bytes(&self, path: &Path) -> Result<(Vec<u8>, PathBuf), String> {
         self.read_count.set(self.read_count.get() + 1);
         if self.read_count.get() > MAX_FILES {
-            return Err(format!("too many files to read (more than {MAX_FILES}); check for circular includes"));
+            return Err(format!(
+                "too many files to read (more than {MAX_FILES}); check for circular includes"
+            ));
         }
         let found = self.resolve_file(path);
-        let bytes = (self.fs.read_file)(&found).map_err(|error| {
-            format!("cannot read `{}`: {error}", format_value(&found.to_string_lossy()))
-        })?;
+        let bytes = (self.fs.read_file)(&found)
+            .map_err(|error| format!("cannot read `{}`: {error}", format_value(&found.to_string_lossy())))?;
         let mut relocator = self.relocator.borrow_mut();
         relocator.record_read(path, &found);
         if found != path {

@@ -290,11 +290,12 @@ impl OutputConfig {
         if guessed.is_empty() {
             return;
         }
-        let message =
-            format!("guessed the location of {}, because the source configuration has no coordinates", format_truncated_list(guessed));
-        diagnostics.push(
-            Diagnostic::warning(span, message).with_hint("review each `place` in zones/clusters.toml"),
+        let message = format!(
+            "guessed the location of {}, because the source configuration has no coordinates",
+            format_truncated_list(guessed)
         );
+        diagnostics
+            .push(Diagnostic::warning(span, message).with_hint("review each `place` in zones/clusters.toml"));
     }
 }
 
@@ -364,5 +365,8 @@ pub(super) fn sanitize_key(text: &str, default: &str) -> String {
 /// Returns `key`, with a number appended if it is already taken.
 pub(super) fn unique_key(key: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let numbered = (2..).map(|number: u32| format!("{key}-{number}"));
-    std::iter::once(key.to_owned()).chain(numbered).find(|key| !is_taken(key)).expect("an unbounded range should contain an unused suffix")
+    std::iter::once(key.to_owned())
+        .chain(numbered)
+        .find(|key| !is_taken(key))
+        .expect("an unbounded range should contain an unused suffix")
 }

@@ -190,8 +190,7 @@ pub fn import_config(
             "GeoIP database `{}` not found, so subdivision and ASN rules will not match any clients",
             format_value(&path.to_string_lossy())
         );
-        let hint =
-            "copy the database to this machine and add it to `databases` under `[geoip]` in steerdns.toml; \
+        let hint = "copy the database to this machine and add it to `databases` under `[geoip]` in steerdns.toml; \
              the built-in table only has countries";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
@@ -252,7 +251,8 @@ fn reject_duplicate_zones(zones: &[ImportedZone], diagnostics: &mut Vec<Diagnost
     let mut seen: HashMap<&Name, &SourceSpan> = HashMap::new();
     for zone in zones {
         let Some(other) = seen.insert(&zone.origin, &zone.span) else { continue };
-        let message = format!("zone `{}` is also defined in `{}`", zone.origin, format_value(&other.source.path));
+        let message =
+            format!("zone `{}` is also defined in `{}`", zone.origin, format_value(&other.source.path));
         let diagnostic =
             Diagnostic::error(zone.span.clone(), message).with_related(other.clone(), "also defined here");
         diagnostics.push(
@@ -272,8 +272,10 @@ fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagno
         let addresses = removed.iter().flat_map(|node| &node.addresses).map(ToString::to_string);
         let addresses: Vec<String> = addresses.chain(aliases).collect();
         if !addresses.is_empty() {
-            let message =
-                format!("`{owner}` is steered, but also has static records for {}", format_list(&addresses, "and"));
+            let message = format!(
+                "`{owner}` is steered, but also has static records for {}",
+                format_list(&addresses, "and")
+            );
             let diagnostic = Diagnostic::warning(span, message);
             diagnostics.push(diagnostic.with_hint(
                 "the static records are not imported, because a service handles both IPv4 and IPv6; add the \

@@ -63,8 +63,10 @@ pub(super) fn import_file(
             Ok(loaded) => loaded,
             Err(reason) => {
                 let message = format!("zone `{}` is not imported: {reason}", format_value(name));
-                diagnostics
-                    .push(zone_config.warning(message, "for a secondary zone, run `nsd-control write` to create the zone file"));
+                diagnostics.push(zone_config.warning(
+                    message,
+                    "for a secondary zone, run `nsd-control write` to create the zone file",
+                ));
                 continue;
             }
         };

@@ -70,8 +70,10 @@ impl ImportedZoneBuilder {
                     .collect()
             };
             if addresses(first) != addresses(&service) {
-                let diagnostic =
-                    Diagnostic::warning(service.span, format!("`{}` has more than one steering configuration", service.owner));
+                let diagnostic = Diagnostic::warning(
+                    service.span,
+                    format!("`{}` has more than one steering configuration", service.owner),
+                );
                 diagnostics.push(
                     diagnostic
                         .with_related(first.span.clone(), "first defined here")
@@ -83,7 +85,8 @@ impl ImportedZoneBuilder {
         if service.sites.iter().all(|site| site.nodes.is_empty()) {
             let message = format!("`{}` has no usable addresses", service.owner);
             return diagnostics.push(
-                Diagnostic::warning(service.span, message).with_hint("not imported; add the service manually"),
+                Diagnostic::warning(service.span, message)
+                    .with_hint("not imported; add the service manually"),
             );
         }
         add_service(&mut self.services, service, diagnostics);
@@ -117,10 +120,12 @@ impl ImportedZoneBuilder {
             if !self.lines.iter().any(|(line, _)| line.starts_with(&line_prefix)) {
                 self.add_record(&server, 3600, "A", "192.0.2.53", &span);
             }
-            let message = format!("zone `{origin}` has no NS records in the source, because the provider manages them");
+            let message =
+                format!("zone `{origin}` has no NS records in the source, because the provider manages them");
             let hint = format!(
                 "added `{label}` as a placeholder; replace it with the names and addresses of your \
-                 nameservers");
+                 nameservers"
+            );
             diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
         }
         let records = zonefile::parse_record_lines(&origin, &self.lines, diagnostics)?;

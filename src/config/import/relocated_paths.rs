@@ -131,16 +131,21 @@ impl PathRelocator {
             let (names, is_moved) = (format_truncated_list(names.iter()), configured != actual);
             let (configured, actual) = (configured.display(), actual.display());
             match is_moved {
-                true => global_warning(format!("read {names} from `{actual}` instead of the configured directory `{configured}`"))
-                    .with_hint(
-                        "if the old server's files are elsewhere, set `--root` to the directory that \
-                         corresponds to its `/`"),
+                true => global_warning(format!(
+                    "read {names} from `{actual}` instead of the configured directory `{configured}`"
+                ))
+                .with_hint(
+                    "if the old server's files are elsewhere, set `--root` to the directory that \
+                         corresponds to its `/`",
+                ),
                 false => global_warning(format!(
                     "read {names} from `{configured}` on this machine, because no copy was found next to the \
-                     configuration"))
-                    .with_hint(
-                        "if the configuration is from another machine, copy that machine's files next to it; \
-                         otherwise, pass `--root /` to suppress this warning"),
+                     configuration"
+                ))
+                .with_hint(
+                    "if the configuration is from another machine, copy that machine's files next to it; \
+                         otherwise, pass `--root /` to suppress this warning",
+                ),
             }
         })
     }

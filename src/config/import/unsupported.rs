@@ -25,13 +25,15 @@ pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec
         let cuts: HashMap<Name, u16> = cuts.map(|record| (record.owner.clone(), record.rtype)).collect();
         let mut owners = HashSet::new();
         zone.retain_services(|service| {
-            let duplicate = (!owners.insert(service.owner.clone())).then(|| "has more than one steering configuration".into());
+            let duplicate = (!owners.insert(service.owner.clone()))
+                .then(|| "has more than one steering configuration".into());
             if let Some(reason) =
                 duplicate.or_else(|| not_served_reason(&service.owner, &origin, &origins, &cuts))
             {
                 let message = format!("`{}` {reason}", service.owner);
                 diagnostics.push(
-                    Diagnostic::warning(service.span.clone(), message).with_hint("this service is not imported"),
+                    Diagnostic::warning(service.span.clone(), message)
+                        .with_hint("this service is not imported"),
                 );
                 return false;
             }
@@ -84,7 +86,8 @@ fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<D
     for site in &mut service.sites {
         for node in &mut site.nodes {
             for address in node.addresses.extract_if(.., |address| !is_usable(address)) {
-                let message = format!("`{}` returns `{address}`, which is not a valid node address", service.owner);
+                let message =
+                    format!("`{}` returns `{address}`, which is not a valid node address", service.owner);
                 diagnostics.push(
                     Diagnostic::warning(service.span.clone(), message)
                         .with_hint("the address is not imported; its clients get other addresses"),
@@ -101,7 +104,8 @@ fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagno
     let (CheckKind::Http(http) | CheckKind::Https(http, _)) = &mut probe.check.kind else { return };
     let mut warn = |message: String| {
         diagnostics.push(
-            Diagnostic::warning(probe.span.clone(), message).with_hint("the health check is imported without this setting"),
+            Diagnostic::warning(probe.span.clone(), message)
+                .with_hint("the health check is imported without this setting"),
         )
     };
     let is_valid = |text: &str, extra_chars: &[u8]| {

@@ -98,9 +98,11 @@ impl SourceValue {
                 && keys.contains(&key.as_str())
                 && value.parse_number::<u32>().is_none()
             {
-                let message = format!("invalid `{key}`: expected a non-negative integer, found {}", value.describe());
-                diagnostics
-                    .push(value.warning(message, "the default is used instead; fix the value and import again"));
+                let message =
+                    format!("invalid `{key}`: expected a non-negative integer, found {}", value.describe());
+                diagnostics.push(
+                    value.warning(message, "the default is used instead; fix the value and import again"),
+                );
             }
             value.warn_non_integers(keys, diagnostics);
         }

@@ -117,7 +117,8 @@ impl VscfParser<'_> {
         self.skip_whitespace();
         if self.peek() != Some(b'=') {
             let message = format!("missing value for key `{}`", key.0);
-            return Err(Diagnostic::error(key.1, message).with_hint("separate the key and its value with `=>` or `=`"));
+            return Err(Diagnostic::error(key.1, message)
+                .with_hint("separate the key and its value with `=>` or `=`"));
         }
         self.pos += 1;
         if self.peek() == Some(b'>') {
@@ -150,7 +151,9 @@ impl VscfParser<'_> {
             let mut included = included.into_iter();
             return match (included.next(), included.next()) {
                 (Some(value), None) => Ok(value),
-                _ => Err(Diagnostic::error(start, "an `$include` used as a value must match exactly one file")),
+                _ => {
+                    Err(Diagnostic::error(start, "an `$include` used as a value must match exactly one file"))
+                }
             };
         }
         let content = match self.peek() {
@@ -195,8 +198,7 @@ impl VscfParser<'_> {
             match byte {
                 b'\\' => {
                     let Some((byte, rest)) = parse_escape(&bytes[self.pos + 1..]) else {
-                        let message =
-                            "invalid escape: `\\` must be followed by a character or a three-digit number up \
+                        let message = "invalid escape: `\\` must be followed by a character or a three-digit number up \
                              to 255";
                         return Err(Diagnostic::error(self.span_at_cursor(1), message));
                     };

@@ -32,7 +32,9 @@ pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceVa
                 SourceSpan { source: source.clone(), range: end..end },
                 "unexpected data after the first JSON value",
             );
-            return Err(diagnostic.with_hint("each file must contain one JSON value; combine several into a list with `jq --slurp`"));
+            return Err(diagnostic.with_hint(
+                "each file must contain one JSON value; combine several into a list with `jq --slurp`",
+            ));
         }
     }
     parse_first_document(source)

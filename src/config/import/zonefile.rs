@@ -22,13 +22,8 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::{Record, rtype};
 
 /// The comments after the numeric fields of a SOA.
-const SOA_FIELD_COMMENTS: [&str; 5] = [
-    "serial (increment on every change)",
-    "refresh",
-    "retry",
-    "expire",
-    "negative caching TTL",
-];
+const SOA_FIELD_COMMENTS: [&str; 5] =
+    ["serial (increment on every change)", "refresh", "retry", "expire", "negative caching TTL"];
 
 /// Apex record types that are valid only for the zone as the old server signed it: DNSKEY, CDS, CDNSKEY,
 /// ZONEMD (RFC 8976), and the private type in which BIND stores its signing state.
@@ -102,8 +97,11 @@ pub(super) fn infer_origin(
     if let Some(ZoneGuess { stem, network: Some(network) }) = &inferred {
         let message = format!("assuming that this file is `{stem}`, the reverse zone for {network}");
         let diagnostic = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
-        diagnostics
-            .push(diagnostic.with_hint("if it is a different zone, add `$ORIGIN` with the zone name at the top of the file"));
+        diagnostics.push(
+            diagnostic.with_hint(
+                "if it is a different zone, add `$ORIGIN` with the zone name at the top of the file",
+            ),
+        );
     }
     let bare_name = name.trim_end_matches(".zone").trim_start_matches("db.");
     Name::parse(inferred.as_ref().map_or(bare_name, |inferred| &inferred.stem), Some(&Name::root())).map_err(
@@ -408,7 +406,8 @@ fn render_records(zone: &ImportedZone, banner: &str) -> String {
             }
             _ => data,
         };
-        writeln!(out, "{owner:width$} {ttl:>6} {record_type:<6} {data}").expect("writing to a String cannot fail");
+        writeln!(out, "{owner:width$} {ttl:>6} {record_type:<6} {data}")
+            .expect("writing to a String cannot fail");
     }
     out
 }

@@ -61,8 +61,11 @@ fn parse_host_name(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -
     let text = value.parse_non_empty_string(diagnostics)?;
     let name = text.strip_suffix('.').unwrap_or(text);
     if name.split('.').any(|label| invalid_key_reason(label).is_some()) {
-        diagnostics
-            .push(value.invalid_value_error("a hostname").with_hint("use a name without a port, such as `ns1.example.com`"));
+        diagnostics.push(
+            value
+                .invalid_value_error("a hostname")
+                .with_hint("use a name without a port, such as `ns1.example.com`"),
+        );
         return None;
     }
     Some(name.to_ascii_lowercase())

@@ -69,8 +69,10 @@ pub(super) fn parse_fleet(
             span.clone(),
             "`[fleet]` has neither `listen` nor `peers`, so this nameserver runs standalone",
         );
-        diagnostics.push(diagnostic.with_hint("add a listen address such as `listen = \"[::]:7946\"`, \
-             and set `peers` on the other nameservers"));
+        diagnostics.push(diagnostic.with_hint(
+            "add a listen address such as `listen = \"[::]:7946\"`, \
+             and set `peers` on the other nameservers",
+        ));
     }
     let name = name.map_or_else(|| Arc::from(""), |name| name.value);
     SpannedValue { value: FleetConfig { name, region, listen, peers }, span }

@@ -56,8 +56,10 @@ pub(super) fn parse_git(
         diagnostics.push(diagnostic.with_hint("set `signed = true`, or remove `allowed_signers`"));
     }
     if !is_valid_branch_name(branch.value) {
-        let message = format!("`branch` must be a valid Git branch name, but is `{}`", format_value(branch.value));
-        diagnostics.push(Diagnostic::error(branch.span, message).with_hint("for example, `branch = \"main\"`"));
+        let message =
+            format!("`branch` must be a valid Git branch name, but is `{}`", format_value(branch.value));
+        diagnostics
+            .push(Diagnostic::error(branch.span, message).with_hint("for example, `branch = \"main\"`"));
     }
     SpannedValue {
         value: GitConfig {

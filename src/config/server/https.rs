@@ -101,17 +101,23 @@ pub(super) fn parse_https(
         }
         (Some(unpaired), None) | (None, Some(unpaired)) => {
             let diagnostic = Diagnostic::error(unpaired.span, "`certificate` and `key` must be set together");
-            diagnostics
-                .push(diagnostic.with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"));
+            diagnostics.push(
+                diagnostic
+                    .with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
+            );
             None
         }
         (None, None) => {
             let tls_listener = dot.first().or(doq.first());
             if let Some(tls_listener) = tls_listener {
-                let diagnostic =
-                    Diagnostic::error(tls_listener.span.clone(), "DNS over TLS and DNS over QUIC require a certificate");
+                let diagnostic = Diagnostic::error(
+                    tls_listener.span.clone(),
+                    "DNS over TLS and DNS over QUIC require a certificate",
+                );
                 diagnostics.push(
-                    diagnostic.with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
+                    diagnostic.with_hint(
+                        "for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`",
+                    ),
                 );
             }
             let public_listener = listen.iter().find(|address| {
@@ -122,7 +128,8 @@ pub(super) fn parse_https(
                     "`{}` serves plain HTTP, which is intended only for use behind a TLS-terminating proxy",
                     public_listener.value
                 );
-                let hint = "set `certificate` and `key`, or listen on an address that only the proxy can reach";
+                let hint =
+                    "set `certificate` and `key`, or listen on an address that only the proxy can reach";
                 diagnostics.push(Diagnostic::warning(public_listener.span.clone(), message).with_hint(hint));
             } else if let Some(listener) =
                 listen.first().filter(|_| tls_listener.is_none() && proxies.is_empty())
@@ -130,7 +137,9 @@ pub(super) fn parse_https(
                 let message = "without `certificate`, a proxy must terminate TLS, but `proxies` is empty, \
                                so all clients will appear to come from the proxy's address";
                 let diagnostic = Diagnostic::warning(listener.span.clone(), message);
-                diagnostics.push(diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"));
+                diagnostics.push(
+                    diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"),
+                );
             }
             None
         }
@@ -170,7 +179,8 @@ pub(super) fn parse_https(
             https.max_per_client, https.max_connections
         );
         diagnostics.push(
-            Diagnostic::error(value.span, message).with_hint("decrease `per_client` or increase `connections`"),
+            Diagnostic::error(value.span, message)
+                .with_hint("decrease `per_client` or increase `connections`"),
         );
     }
     (!all_addresses.is_empty()).then_some(SpannedValue { value: https, span })

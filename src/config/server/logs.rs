@@ -168,7 +168,7 @@ pub(super) fn parse_dnstap(
     }
     let socket =
         socket.and_then(|value| value.parse_path(diagnostics)).map(|path| DnstapEndpoint::Unix(path.value));
-    let address =
-        address.and_then(|value| parse_peer_address(&value, "for example, `\"192.0.2.9:6000\"`", diagnostics));
+    let address = address
+        .and_then(|value| parse_peer_address(&value, "for example, `\"192.0.2.9:6000\"`", diagnostics));
     Some(DnstapConfig { endpoint: socket.or(address.map(DnstapEndpoint::Tcp))?, sample })
 }

@@ -354,7 +354,8 @@ fn parse_user(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> Opt
     let text = value.parse_non_empty_string(diagnostics)?;
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     if user.is_empty() || group.is_some_and(str::is_empty) {
-        diagnostics.push(value.invalid_value_error("a user name with an optional group, such as `steerdns:dns`"));
+        diagnostics
+            .push(value.invalid_value_error("a user name with an optional group, such as `steerdns:dns`"));
         return None;
     }
     Some(value.with_span(RunAsUser { user: user.into(), group: group.map(str::to_owned) }))
@@ -375,7 +376,8 @@ fn parse_tcp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> T
             tcp.max_per_client, tcp.max_connections
         );
         diagnostics.push(
-            Diagnostic::error(value.span, message).with_hint("decrease `per_client` or increase `connections`"),
+            Diagnostic::error(value.span, message)
+                .with_hint("decrease `per_client` or increase `connections`"),
         );
     }
     tcp
@@ -393,7 +395,11 @@ fn parse_reload(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -
     let is_watch_off = !reload.watch && watch.is_none_or(|value| value.is_bool());
     if let Some(value) = settle.filter(|_| is_watch_off) {
         let diagnostic = Diagnostic::warning(value.key_span, "`settle` has no effect without `watch = true`");
-        diagnostics.push(diagnostic.with_hint("without `watch`, the configuration is reloaded only by SIGHUP or `steerdns reload`"));
+        diagnostics.push(
+            diagnostic.with_hint(
+                "without `watch`, the configuration is reloaded only by SIGHUP or `steerdns reload`",
+            ),
+        );
     }
     reload
 }
@@ -457,7 +463,8 @@ fn parse_health(
     let canaries = reject_duplicates(addresses, diagnostics);
     if let Some(value) = raw_distrust.filter(|_| elements.is_empty()) {
         let message = "`distrust` has no effect without `canaries`";
-        let hint = "add servers that are always reachable, such as `canaries = [\"9.9.9.9:53\", \"1.1.1.1:53\"]`";
+        let hint =
+            "add servers that are always reachable, such as `canaries = [\"9.9.9.9:53\", \"1.1.1.1:53\"]`";
         diagnostics.push(Diagnostic::warning(value.key_span, message).with_hint(hint));
     }
     let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();

@@ -42,7 +42,7 @@ pub enum RawTsigSecret {
 impl std::fmt::Debug for RawTsigSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            RawTsigSecret::Inline(_) => f.write_str("a secret"),
+            RawTsigSecret::Inline(_) => f.write_str("<redacted>"),
             RawTsigSecret::File(path) => write!(f, "a secret in {}", path.value.display()),
             RawTsigSecret::Invalid => f.write_str("no secret"),
         }
@@ -96,15 +96,18 @@ pub(crate) fn parse_tsig_key(
             inline.parse_string(diagnostics).and_then(|text| match secrets::decode_tsig_secret(text) {
                 Ok(bytes) => Some(RawTsigSecret::Inline(bytes)),
                 Err(error) => {
-                    diagnostics.push(Diagnostic::error(inline.span.clone(), format!("the TSIG secret {error}")));
+                    diagnostics
+                        .push(Diagnostic::error(inline.span.clone(), format!("the TSIG secret {error}")));
                     None
                 }
             })
         }
         (None, Some(file)) => file.parse_path(diagnostics).map(RawTsigSecret::File),
         (Some(inline), Some(file)) => {
-            let diagnostic =
-                Diagnostic::error(file.key_span.clone(), "a TSIG key cannot have both `secret` and `secret_file`");
+            let diagnostic = Diagnostic::error(
+                file.key_span.clone(),
+                "a TSIG key cannot have both `secret` and `secret_file`",
+            );
             diagnostics.push(diagnostic.with_related(inline.key_span.clone(), "`secret` is set here"));
             None
         }
@@ -187,10 +190,9 @@ pub(crate) fn parse_nameserver_address(
     let address = address.filter(|address| is_unicast(address.ip()));
     if address.is_none() {
         let diagnostic = value.invalid_value_error("a nameserver's unicast IP address with an optional port");
-        diagnostics.push(
-            diagnostic
-                .with_hint("for example, `\"192.0.2.7\"` or `\"[2001:db8::7]:5353\"`; hostnames are not resolved"),
-        );
+        diagnostics.push(diagnostic.with_hint(
+            "for example, `\"192.0.2.7\"` or `\"[2001:db8::7]:5353\"`; hostnames are not resolved",
+        ));
     }
     address
 }

@@ -80,10 +80,10 @@ pub(super) fn parse_udp(mut table: TableReader<'_>, diagnostics: &mut Vec<Diagno
     table.finish(diagnostics);
     let interface = raw_interface.as_ref().and_then(|value| parse_interface_name(value, diagnostics));
     match (engine, raw_engine, raw_interface) {
-        (None, Some(raw_engine), None) => diagnostics.push(
-            Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` requires `interface`")
-                .with_hint("add the network interface that receives queries, such as `interface = \"eth0\"`"),
-        ),
+        (None, Some(raw_engine), None) => diagnostics
+            .push(Diagnostic::error(raw_engine.span, "`engine = \"xdp\"` requires `interface`").with_hint(
+                "add the network interface that receives queries, such as `interface = \"eth0\"`",
+            )),
         // Only a note, so that changing `engine` is enough to turn XDP off.
         (Some(_), _, Some(raw_interface)) => {
             diagnostics.push(Diagnostic::note(

@@ -44,18 +44,20 @@ pub(crate) fn parse_challenge(
         diagnostics,
     )?;
     let make_error = |problem: &str, suggestion: Option<Name>| {
-        let diagnostic =
-            Diagnostic::error(value.key_span.clone(), format!("invalid challenge name `{}`: {problem}", format_value(value.key)));
+        let diagnostic = Diagnostic::error(
+            value.key_span.clone(),
+            format!("invalid challenge name `{}`: {problem}", format_value(value.key)),
+        );
         let hint = suggestion.map(|suggestion| format!("use `[challenge.\"{suggestion}\"]`"));
         Diagnostic { hint, ..diagnostic }
     };
     if domain.is_wildcard() {
-        diagnostics.push(make_error("wildcard certificates are validated at the name without `*`", domain.parent()));
+        diagnostics
+            .push(make_error("wildcard certificates are validated at the name without `*`", domain.parent()));
         return None;
     }
     if domain.labels().next() == Some(CHALLENGE_LABEL.as_bytes()) {
-        diagnostics
-            .push(make_error("the `_acme-challenge` label is added automatically", domain.parent()));
+        diagnostics.push(make_error("the `_acme-challenge` label is added automatically", domain.parent()));
         return None;
     }
     let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());

@@ -69,16 +69,18 @@ pub(crate) fn parse_dynamic(
             "missing required key `networks` in `[dynamic]`: the addresses that clusters register are \
              probed, so they must be restricted",
         );
-        diagnostics.push(
-            diagnostic
-                .with_hint("list the networks that contain these addresses, such as `networks = [\"203.0.113.0/24\"]`"),
-        );
+        diagnostics.push(diagnostic.with_hint(
+            "list the networks that contain these addresses, such as `networks = [\"203.0.113.0/24\"]`",
+        ));
     } else if clusters.is_empty() && keys.is_none() {
         table.report_missing("keys", diagnostics);
     } else if let Some(span) =
         cluster_setting_spans.into_iter().flatten().next().filter(|_| clusters.is_empty())
     {
-        let diagnostic = Diagnostic::warning(span, "this setting has no effect because no cluster is allowed to update this zone");
+        let diagnostic = Diagnostic::warning(
+            span,
+            "this setting has no effect because no cluster is allowed to update this zone",
+        );
         diagnostics.push(diagnostic.with_hint("list the clusters and their TSIG keys in `[dynamic.from]`"));
     }
     let keys = keys.map(|keys| parse_tsig_key_names(&keys, diagnostics)).unwrap_or_default();
@@ -190,7 +192,9 @@ fn parse_name_pattern(
     let clusters = table.take("clusters").map(|value| policies::parse_cluster_list(&value, diagnostics));
     let ttl_secs = table.take("ttl").and_then(|value| {
         let ttl = value.parse_duration(diagnostics)?;
-        diagnostics.extend((ttl.subsec_millis() != 0).then(|| value.invalid_value_error("a whole number of seconds")));
+        diagnostics.extend(
+            (ttl.subsec_millis() != 0).then(|| value.invalid_value_error("a whole number of seconds")),
+        );
         Some(value.with_span(u32::try_from(ttl.as_secs()).ok()?))
     });
     let detect_within = table
@@ -216,7 +220,8 @@ impl RawNamePattern {
         for key in
             clusters.value.iter().filter(|key| writers.value.iter().all(|writer| writer.value != key.value))
         {
-            let message = format!("cluster `{}` is not allowed to update this zone", format_value(&key.value));
+            let message =
+                format!("cluster `{}` is not allowed to update this zone", format_value(&key.value));
             diagnostics.push(
                 Diagnostic::error(key.span.clone(), message)
                     .with_hint("add the cluster to `[dynamic.from]`, or remove it from this list"),

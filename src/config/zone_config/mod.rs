@@ -142,8 +142,11 @@ const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
          another zone",
     ),
     ("expose", "set `expose` in another zone"),
-    ("challenge", "in a dynamic zone, ACME clients publish challenges like any other record, using a TSIG key from \
-         `[dynamic]`"),
+    (
+        "challenge",
+        "in a dynamic zone, ACME clients publish challenges like any other record, using a TSIG key from \
+         `[dynamic]`",
+    ),
 ];
 
 /// Parses the top level of `zones/<origin>.toml`. In a dynamic zone, rejects keys that apply only to static
@@ -320,8 +323,10 @@ fn parse_all_down(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) ->
     diagnostics.push(match closest_match(text, ["serve-all", "servfail"]) {
         Some(suggestion) => diagnostic.with_hint(format!("did you mean `{suggestion}`?")),
         None if text.is_empty() => diagnostic,
-        None => diagnostic
-            .with_hint(format!("to fall back to a cluster, use `{{ fallback = \"{}\" }}`", format_value(text))),
+        None => diagnostic.with_hint(format!(
+            "to fall back to a cluster, use `{{ fallback = \"{}\" }}`",
+            format_value(text)
+        )),
     });
     None
 }

@@ -152,10 +152,12 @@ fn parse_prefixed_owner(
         return None;
     }
     if owner.is_wildcard() {
-        let message =
-            format!("cannot add `{text}` below the wildcard `{owner}`: `*` must be the first label of a name");
+        let message = format!(
+            "cannot add `{text}` below the wildcard `{owner}`: `*` must be the first label of a name"
+        );
         diagnostics.push(
-            Diagnostic::error(value.span.clone(), message).with_hint("define a separate service for each name instead of the wildcard"),
+            Diagnostic::error(value.span.clone(), message)
+                .with_hint("define a separate service for each name instead of the wildcard"),
         );
         return None;
     }

@@ -143,8 +143,10 @@ impl<'a> TargetLinter<'a> {
             }
             (rtype::NS, TargetLookup::Delegated { has_glue: false }) if target.is_within(owner) => {
                 warning(format!("{role} `{target}` is inside the delegated zone but has no glue records"))
-                    .with_hint("add an A or AAAA record to this zone so that resolvers can reach the \
-                         nameserver (RFC 1034 §4.2.1)")
+                    .with_hint(
+                        "add an A or AAAA record to this zone so that resolvers can reach the \
+                         nameserver (RFC 1034 §4.2.1)",
+                    )
             }
             _ => return None,
         })

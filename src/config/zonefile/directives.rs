@@ -103,7 +103,9 @@ impl ZoneParser<'_> {
             return Err(path_error(format!("too many included files (maximum {INCLUDE_FILES_MAX})")));
         }
         if self.include_stack.len() > INCLUDE_DEPTH_MAX {
-            return Err(path_error(format!("`$INCLUDE` is nested more than {INCLUDE_DEPTH_MAX} levels deep")));
+            return Err(path_error(format!(
+                "`$INCLUDE` is nested more than {INCLUDE_DEPTH_MAX} levels deep"
+            )));
         }
         let included = (self.include)(&raw, &source_text.source.path)
             .map_err(|reason| path_error(format!("cannot include `{raw}`: {reason}")))?;
@@ -181,10 +183,7 @@ fn require_argument(
 ) -> Result<ZoneToken, ZoneSyntaxError> {
     tokens.get(1).copied().ok_or_else(|| {
         let directive = tokens[0].raw_text(source_text.text);
-        ZoneSyntaxError::new(
-            tokens[0].range(),
-            format!("`{directive}` requires {description}"),
-        )
+        ZoneSyntaxError::new(tokens[0].range(), format!("`{directive}` requires {description}"))
     })
 }
 
@@ -199,7 +198,10 @@ fn reject_extra_tokens(
         Some(token) => {
             let (extra, directive) =
                 (truncate_token(&source_text.text[token.range()]), tokens[0].raw_text(source_text.text));
-            Err(ZoneSyntaxError::new(token.range(), format!("unexpected argument `{extra}` for `{directive}`")))
+            Err(ZoneSyntaxError::new(
+                token.range(),
+                format!("unexpected argument `{extra}` for `{directive}`"),
+            ))
         }
     }
 }

@@ -35,7 +35,8 @@ pub fn decode_zone_file(
     let source = Arc::new(SourceFile { path: path.into(), text });
     let warning = first_escape.map(|offset| {
         let escape = offset..offset + ESCAPE_LEN;
-        let hint = format!("save the file as UTF-8, or escape the byte as `{}`", &source.text[escape.clone()]);
+        let hint =
+            format!("save the file as UTF-8, or escape the byte as `{}`", &source.text[escape.clone()]);
         let span = SourceSpan { source: source.clone(), range: escape };
         Diagnostic::warning(span, "invalid UTF-8; the raw byte is used unchanged").with_hint(hint)
     });

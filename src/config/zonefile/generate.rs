@@ -126,7 +126,8 @@ fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
                     parts.push(TemplatePart::Number { offset: 0, width: 0, base: NumberBase::Decimal });
                     continue;
                 };
-                let (modifiers, remainder) = modifiers.split_once('}').ok_or("unclosed `${`: expected `}`")?;
+                let (modifiers, remainder) =
+                    modifiers.split_once('}').ok_or("unclosed `${`: expected `}`")?;
                 parts.push(parse_modifiers(modifiers).ok_or_else(|| {
                     format!(
                         "invalid modifier `${{{}}}`: expected `${{offset,width,base}}`, where the base is \

@@ -100,13 +100,9 @@ fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_
     drop(first);
     for &(index, original) in &duplicates {
         let record = &zone.records[index];
-        let message = format!(
-            "duplicate {} record for `{}`",
-            type_mnemonic(record.rtype),
-            record.owner
-        );
-        let diagnostic =
-            Diagnostic::warning(zone.spans[index].clone(), message).with_hint("remove the duplicate; the record is served only once");
+        let message = format!("duplicate {} record for `{}`", type_mnemonic(record.rtype), record.owner);
+        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
+            .with_hint("remove the duplicate; the record is served only once");
         collector.report(diagnostic.with_related(zone.spans[original].clone(), "first defined here"));
     }
     if duplicates.is_empty() {
@@ -153,7 +149,8 @@ fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
             );
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
                 .with_hint("split the records across several names");
-            collector.report(diagnostic.with_related(zone.spans[*first].clone(), "first record defined here"));
+            collector
+                .report(diagnostic.with_related(zone.spans[*first].clone(), "first record defined here"));
         }
     }
 }
@@ -204,8 +201,10 @@ fn lint_cloudflare_ttls(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>
         return;
     }
     for span in short {
-        let diagnostic =
-            Diagnostic::warning(span.clone(), "TTL is 1 second, which means \"automatic\" in Cloudflare exports");
+        let diagnostic = Diagnostic::warning(
+            span.clone(),
+            "TTL is 1 second, which means \"automatic\" in Cloudflare exports",
+        );
         collector.report_once(
             SharedCause::AutomaticTtl,
             diagnostic.with_hint("set an explicit TTL, such as `300`"),
@@ -246,7 +245,10 @@ fn check_apex(
                 Some(first) => {
                     let diagnostic =
                         Diagnostic::error(zone.spans[index].clone(), "zone has more than one SOA record");
-                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "first defined here"));
+                    invalid.reject(
+                        index,
+                        diagnostic.with_related(zone.spans[first].clone(), "first defined here"),
+                    );
                 }
             },
             rtype::NS if record.owner == *origin => has_ns = true,
@@ -287,15 +289,21 @@ fn index_and_check_owners<'a>(
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message).with_hint(hint);
             invalid.reject(index, diagnostic.with_related(zone.spans[other].clone(), label));
         };
-        let cname_hint =
-            "remove one of the records; a CNAME cannot coexist with other data (RFC 2181 §10.1)";
+        let cname_hint = "remove one of the records; a CNAME cannot coexist with other data (RFC 2181 §10.1)";
         match (record.rtype, owner.cname, owner.other) {
             (rtype::CNAME, Some(first), _) => {
-                reject(format!("`{name}` has more than one CNAME record"), first, "first defined here", "remove one of the records; an alias can have only one target");
+                reject(
+                    format!("`{name}` has more than one CNAME record"),
+                    first,
+                    "first defined here",
+                    "remove one of the records; an alias can have only one target",
+                );
             }
             (rtype::CNAME, None, Some(other)) => {
-                let message =
-                    format!("CNAME record for `{name}` conflicts with its {} record", type_mnemonic(zone.records[other].rtype));
+                let message = format!(
+                    "CNAME record for `{name}` conflicts with its {} record",
+                    type_mnemonic(zone.records[other].rtype)
+                );
                 reject(message, other, "conflicting record defined here", cname_hint);
             }
             (rtype::CNAME, None, None) => owner.cname = Some(index),
@@ -313,10 +321,15 @@ fn index_and_check_owners<'a>(
         match record.rtype {
             rtype::DNAME => {
                 if let Some(first) = owner.dname {
-                    let diagnostic =
-                        Diagnostic::error(zone.spans[index].clone(), format!("`{name}` has more than one DNAME record"))
-                            .with_hint("remove one of the records; a name can have only one DNAME (RFC 6672 §2.4)");
-                    invalid.reject(index, diagnostic.with_related(zone.spans[first].clone(), "first defined here"));
+                    let diagnostic = Diagnostic::error(
+                        zone.spans[index].clone(),
+                        format!("`{name}` has more than one DNAME record"),
+                    )
+                    .with_hint("remove one of the records; a name can have only one DNAME (RFC 6672 §2.4)");
+                    invalid.reject(
+                        index,
+                        diagnostic.with_related(zone.spans[first].clone(), "first defined here"),
+                    );
                 }
                 owner.dname = owner.dname.or(Some(index));
             }
@@ -331,8 +344,11 @@ fn index_and_check_owners<'a>(
         {
             let message = format!("DNAME record for `{name}` is never served because the name is delegated");
             let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message);
-            let diagnostic = diagnostic.with_hint("remove either the DNAME or the NS records (RFC 6672 §2.3)");
-            invalid.collector.report(diagnostic.with_related(zone.spans[dname.min(ns)].clone(), "conflicting record defined here"));
+            let diagnostic =
+                diagnostic.with_hint("remove either the DNAME or the NS records (RFC 6672 §2.3)");
+            invalid.collector.report(
+                diagnostic.with_related(zone.spans[dname.min(ns)].clone(), "conflicting record defined here"),
+            );
         }
     }
     owners
@@ -364,8 +380,9 @@ fn check_occluded_records(
         if let Some(dname) = dname {
             let dname_owner = &zone.records[dname].owner;
             let message = format!("{subject} for `{name}` is below the DNAME at `{dname_owner}`");
-            let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
-                .with_hint("a DNAME redirects all names below it, so they cannot have records (RFC 6672 §2.4)");
+            let diagnostic = Diagnostic::error(zone.spans[index].clone(), message).with_hint(
+                "a DNAME redirects all names below it, so they cannot have records (RFC 6672 §2.4)",
+            );
             invalid.reject(index, diagnostic.with_related(zone.spans[dname].clone(), "DNAME defined here"));
             continue;
         }
@@ -376,8 +393,9 @@ fn check_occluded_records(
         }
         let child = &zone.records[ns].owner;
         let message = format!("{subject} for `{name}` is never served because `{child}` is delegated");
-        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)
-            .with_hint("move the record to the child zone; only NS, DS and glue records belong in the parent");
+        let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message).with_hint(
+            "move the record to the child zone; only NS, DS and glue records belong in the parent",
+        );
         invalid.collector.report(diagnostic.with_related(zone.spans[ns].clone(), "delegation defined here"));
     }
 }

@@ -241,11 +241,10 @@ impl<'a> ZoneLexer<'a> {
                     return Ok(());
                 }
                 None | Some(b'\n' | b'\r') => {
-                    return Err(ZoneSyntaxError::new(
-                        quote_pos..quote_pos + 1,
-                        "unterminated quoted string",
-                    )
-                    .with_hint("add a closing `\"` on the same line, or use `\\\"` for a literal quote"));
+                    return Err(ZoneSyntaxError::new(quote_pos..quote_pos + 1, "unterminated quoted string")
+                        .with_hint(
+                            "add a closing `\"` on the same line, or use `\\\"` for a literal quote",
+                        ));
                 }
                 Some(&byte) => self.consume_byte_or_escape(byte)?,
             }
@@ -260,8 +259,10 @@ impl<'a> ZoneLexer<'a> {
                 .with_hint("check that this is a text file, or escape the byte as `\\000`")),
             b'\\' if matches!(rest.first(), None | Some(b'\r' | b'\n')) => {
                 Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "unexpected `\\` at the end of the line")
-                    .with_hint("use parentheses to continue a record on the next line, or `\\\\` for a \
-                         literal backslash"))
+                    .with_hint(
+                        "use parentheses to continue a record on the next line, or `\\\\` for a \
+                         literal backslash",
+                    ))
             }
             b'\\' => {
                 let Some((_, remainder)) = parse_escape(rest) else {

@@ -57,9 +57,10 @@ impl ZoneParser<'_> {
         let CurrentOwner::InZone(owner) = &context.owner else { return };
         let origin = &context.origin.name;
         if owner != origin {
-            let message =
-                format!("this record belongs to `{owner}`, not `{origin}`, because the line starts with \
-                 whitespace");
+            let message = format!(
+                "this record belongs to `{owner}`, not `{origin}`, because the line starts with \
+                 whitespace"
+            );
             let diagnostic = Diagnostic::warning(source_text.source_span(first.range()), message);
             self.collector
                 .report(diagnostic.with_hint("add an explicit owner name, or `@` for the current `$ORIGIN`"));

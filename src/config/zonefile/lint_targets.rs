@@ -68,9 +68,8 @@ pub(super) fn lint_non_hostname_target(
         return Some((message, "use only the hostname, without a scheme, port or path".into()));
     }
     let (relative, _) = relative_part.split_once(".@")?;
-    let message = format!(
-        "`@` in `{target}` is a literal character; only a standalone `@` refers to the origin"
-    );
+    let message =
+        format!("`@` in `{target}` is a literal character; only a standalone `@` refers to the origin");
     Some((message, format!("did you mean `{}`?", relative.escape_debug())))
 }
 

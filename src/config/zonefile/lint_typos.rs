@@ -45,8 +45,10 @@ pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSynta
 pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     if let Some(marker) = foreign_comment_marker(raw).filter(|_| token.is_unquoted()) {
-        let message =
-            format!("`{marker}` does not start a comment, so this record is served with the owner name `{}`", truncate_token(raw));
+        let message = format!(
+            "`{marker}` does not start a comment, so this record is served with the owner name `{}`",
+            truncate_token(raw)
+        );
         return Some(ZoneSyntaxError::new(token.range(), message).with_hint(COMMENT_HINT));
     }
     find_embedded_at_sign(text, token).or_else(|| find_confusable_in_token(text, token))
@@ -115,8 +117,7 @@ fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxEr
 
 /// Builds the error for a `token` that contains the confusable `character`, with the hint for its `kind`.
 fn confusable_error(token: ZoneToken, character: char, kind: ConfusableChar) -> ZoneSyntaxError {
-    ZoneSyntaxError::new(token.range(), format!("found {}", kind.describe(character)))
-        .with_hint(kind.hint())
+    ZoneSyntaxError::new(token.range(), format!("found {}", kind.describe(character))).with_hint(kind.hint())
 }
 
 /// Returns whether `text` starts with `v=` like SPF, DKIM and DMARC records, ignoring leading confusable
@@ -131,7 +132,8 @@ fn find_foreign_comment(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxEr
     let mut unquoted = fields[1..].iter().filter(|token| token.is_unquoted());
     let (token, marker) =
         unquoted.find_map(|token| Some((token, foreign_comment_marker(token.raw_text(text))?)))?;
-    let message = format!("`{marker}` does not start a comment, so the text from here on is part of the record");
+    let message =
+        format!("`{marker}` does not start a comment, so the text from here on is part of the record");
     Some(ZoneSyntaxError::new(token.range(), message).with_hint(COMMENT_HINT))
 }
 

@@ -233,8 +233,9 @@ impl ZoneParser<'_> {
                 0..3,
                 "file starts with a byte order mark (BOM), which NSD, Knot and BIND also reject",
             );
-            self.collector
-                .report(source_text.error_diagnostic(bom_error.with_hint("save the file as UTF-8 without a BOM")));
+            self.collector.report(
+                source_text.error_diagnostic(bom_error.with_hint("save the file as UTF-8 without a BOM")),
+            );
             lexer = ZoneLexer::starting_at(&source.text, 3);
         }
         while let Some(entry) = lexer.next_entry(&mut tokens) {
@@ -339,9 +340,8 @@ impl ZoneParser<'_> {
             CurrentOwner::Invalid => return Ok(()),
             CurrentOwner::Unset => {
                 let message = "missing owner name: the line is indented, but there is no previous record";
-                return Err(
-                    ZoneSyntaxError::new(tokens[0].range(), message).with_hint("start the line with a name, or with `@` for the zone apex")
-                );
+                return Err(ZoneSyntaxError::new(tokens[0].range(), message)
+                    .with_hint("start the line with a name, or with `@` for the zone apex"));
             }
         };
         let ttl_secs = match ttl_secs.inspect(|&ttl_secs| self.last_ttl_secs = Some(ttl_secs)) {

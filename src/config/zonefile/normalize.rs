@@ -218,7 +218,11 @@ mod tests {
         let (normalized, includes, _) = normalize_text(text, ZoneSyntax::PowerDns);
         assert_eq!(normalized, text.replace("dl.example.com ;", "dl.example.com. ;"));
         assert_eq!(includes, [("more".into(), "dl.example.com.".into())]);
-        assert_eq!(normalize_text(text, ZoneSyntax::Standard).0, text, "the origin is relative in standard syntax");
+        assert_eq!(
+            normalize_text(text, ZoneSyntax::Standard).0,
+            text,
+            "the origin is relative in standard syntax"
+        );
     }
 
     #[test]

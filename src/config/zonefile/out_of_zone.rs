@@ -39,7 +39,8 @@ impl OutOfZoneRecords {
             self.0.into_iter().for_each(|record| collector.report(record.into_diagnostic(origin, lacks_soa)));
             return;
         };
-        let message = format!("the file is named after zone `{origin}`, but all of its records are outside that zone");
+        let message =
+            format!("the file is named after zone `{origin}`, but all of its records are outside that zone");
         let hint = match self.0.iter().find(|record| record.rtype == rtype::SOA) {
             Some(apex) => format!("rename the file to `{}.zone`", zone_file_stem(&apex.owner)),
             None => "rename the file after the zone that it contains".into(),
@@ -55,26 +56,34 @@ impl OutOfZoneRecord {
         let OutOfZoneRecord { owner, rtype, span, is_relative_to_root } = self;
         let is_root = owner == Name::root();
         let (message, hint) = match (is_relative_to_root, owner.label_count()) {
-            (true, 0) => ("`@` refers to the DNS root because of `$ORIGIN .`".into(), format!("use `{origin}` instead")),
+            (true, 0) => (
+                "`@` refers to the DNS root because of `$ORIGIN .`".into(),
+                format!("use `{origin}` instead"),
+            ),
             (true, _) => (
                 format!("`{}` expands to `{owner}` because of `$ORIGIN .`", zone_file_stem(&owner)),
-                format!("add `$ORIGIN {origin}` above the record, or remove the record if it belongs to \
-                     another zone"),
+                format!(
+                    "add `$ORIGIN {origin}` above the record, or remove the record if it belongs to \
+                     another zone"
+                ),
             ),
             (false, labels) => (
                 format!("`{owner}` is outside zone `{origin}`"),
                 match labels {
-                    _ if rtype == rtype::SOA && lacks_soa || is_root => {
-                        "use `@` for the zone apex".into()
-                    }
+                    _ if rtype == rtype::SOA && lacks_soa || is_root => "use `@` for the zone apex".into(),
                     // `www.` is usually `www` with an extra dot.
-                    1 => format!("use `{}`; a trailing dot makes a name fully qualified", zone_file_stem(&owner)),
+                    1 => format!(
+                        "use `{}`; a trailing dot makes a name fully qualified",
+                        zone_file_stem(&owner)
+                    ),
                     _ => "remove the record; it belongs to another zone".into(),
                 },
             ),
         };
         match rtype == rtype::SOA && lacks_soa {
-            true => Diagnostic::error(span, format!("{message}, so the zone has no SOA record")).with_hint(hint),
+            true => {
+                Diagnostic::error(span, format!("{message}, so the zone has no SOA record")).with_hint(hint)
+            }
             false => Diagnostic::warning(span, format!("{message}; ignoring the record")).with_hint(hint),
         }
     }

@@ -42,7 +42,9 @@ impl RawRecordHeader {
             if !token.is_unquoted() {
                 let message =
                     format!("expected a record type, found `{}`", truncate_token(&text[token.range()]));
-                return Err(ZoneSyntaxError::new(token.range(), message).with_hint("record types must not be quoted"));
+                return Err(
+                    ZoneSyntaxError::new(token.range(), message).with_hint("record types must not be quoted")
+                );
             }
             if raw.starts_with(|first: char| first.is_ascii_digit()) {
                 if ttl.replace(parse_ttl(text, token)?).is_some() {
@@ -83,17 +85,16 @@ pub(super) fn parse_name(text: &str, token: ZoneToken, origin: &Name) -> Result<
 /// Parses `token` as a TTL, in seconds.
 pub(super) fn parse_ttl(text: &str, token: ZoneToken) -> Result<u32, ZoneSyntaxError> {
     let raw = token.raw_text(text);
-    let invalid =
-        |message: &str| ZoneSyntaxError::new(token.range(), format!("invalid TTL `{}`: {message}", truncate_token(raw)));
+    let invalid = |message: &str| {
+        ZoneSyntaxError::new(token.range(), format!("invalid TTL `{}`: {message}", truncate_token(raw)))
+    };
     match parse_seconds(raw) {
         Ok(ttl_secs) if ttl_secs <= TTL_SECS_MAX => Ok(ttl_secs),
         Ok(_) | Err(ParseTtlError::Overflow) => {
             Err(invalid("the maximum is 2147483647 seconds (RFC 2181 §8)"))
         }
-        Err(ParseTtlError::Malformed) => {
-            Err(invalid("expected a duration")
-                .with_hint("use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"))
-        }
+        Err(ParseTtlError::Malformed) => Err(invalid("expected a duration")
+            .with_hint("use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`")),
     }
 }
 
@@ -112,18 +113,17 @@ const SIGNING_TYPES: [u16; 6] =
 fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxError> {
     let raw = token.raw_text(text);
     let Some(rtype) = rdata::parse_rtype(raw) else {
-        let error = ZoneSyntaxError::new(
-            token.range(),
-            format!("unknown record type `{}`", truncate_token(raw)),
-        );
+        let error =
+            ZoneSyntaxError::new(token.range(), format!("unknown record type `{}`", truncate_token(raw)));
         if ["ALIAS", "ANAME"].iter().any(|other| raw.eq_ignore_ascii_case(other)) {
             let message = format!(
                 "`{}` records are not supported because steerdns does not resolve names in other zones",
                 truncate_token(raw)
             );
-            return Err(ZoneSyntaxError::new(token.range(), message)
-                .with_hint("use a CNAME record; where a CNAME is not allowed, such as at the apex, define a \
-                 service with its own clusters"));
+            return Err(ZoneSyntaxError::new(token.range(), message).with_hint(
+                "use a CNAME record; where a CNAME is not allowed, such as at the apex, define a \
+                 service with its own clusters",
+            ));
         }
         return Err(match suggest_record_type(raw) {
             Some(closest) => error.with_hint(format!("did you mean `{closest}`?")),
@@ -131,14 +131,16 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
         });
     };
     if rdata::is_meta_type(rtype) {
-        let message = format!("record type `{}` is valid only in DNS messages, not in zone files", truncate_token(raw));
+        let message =
+            format!("record type `{}` is valid only in DNS messages, not in zone files", truncate_token(raw));
         return Err(ZoneSyntaxError::new(token.range(), message));
     }
     if SIGNING_TYPES.contains(&rtype) {
         let message = format!("`{}` records are not supported in zone files", truncate_token(raw));
-        let error = ZoneSyntaxError::new(token.range(), message)
-            .with_hint("use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; \
-             pre-signed zones cannot work because answers change at runtime");
+        let error = ZoneSyntaxError::new(token.range(), message).with_hint(
+            "use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; \
+             pre-signed zones cannot work because answers change at runtime",
+        );
         return Err(ZoneSyntaxError { cause: Some(SharedCause::DnssecRecord), ..error });
     }
     Ok(rtype)

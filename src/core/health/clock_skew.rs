@@ -177,7 +177,11 @@ mod tests {
     fn future_file_timestamps_do_not_cause_a_permanent_alert() {
         assert_eq!(lag_after(400, 0, Duration::ZERO), Duration::ZERO, "a lag of over a year is implausible");
         assert_eq!(lag_after(30, 0, DAY * 6), DAY * 30);
-        assert_eq!(lag_after(30, 0, DAY * 7), Duration::ZERO, "file timestamps are no longer trusted after a week");
+        assert_eq!(
+            lag_after(30, 0, DAY * 7),
+            Duration::ZERO,
+            "file timestamps are no longer trusted after a week"
+        );
         let started_at = Instant::now();
         let mut detector = ClockSkewDetector::new(started_at);
         detector.set_newest_file_time(EARLIEST_PLAUSIBLE_TIME + DAY * 30, started_at);

@@ -407,7 +407,11 @@ mod tests {
         };
         overrides.apply_change(fleet("sin/sin-1", OverrideKind::Up, 9), &mut events);
         overrides.apply_change(fleet("sin", OverrideKind::Drain, 5), &mut events);
-        assert_eq!(effective_kinds(&overrides)[0], Some(OverrideKind::Up), "the older override arrived later");
+        assert_eq!(
+            effective_kinds(&overrides)[0],
+            Some(OverrideKind::Up),
+            "the older override arrived later"
+        );
         overrides.apply_change(set_override("sin", OverrideKind::Down, start, None), &mut events);
         let clear = |scope| OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), scope);
         overrides.apply_change(clear(ClearScope::Fleet(None)), &mut events);

@@ -102,7 +102,8 @@ impl PartialFailureTracker {
     /// Describes for operators why an address counts as partially failing: how many of its recent probes
     /// failed between successes, and the last error.
     pub(crate) fn failure_cause(&self) -> FailureCause {
-        let suffix = self.last_cause.as_ref().map(|cause| format!(" (last error: {cause})")).unwrap_or_default();
+        let suffix =
+            self.last_cause.as_ref().map(|cause| format!(" (last error: {cause})")).unwrap_or_default();
         let message = match self.failure_bits.count_ones() {
             0 => format!("probes are failing intermittently{suffix}"),
             failures => {

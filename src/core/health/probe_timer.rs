@@ -426,7 +426,8 @@ fn next_scheduled_start(origin: Instant, interval: Duration, now: Instant) -> In
     let Some(periods) = elapsed.checked_div(interval.as_nanos()).filter(|_| now >= origin) else {
         return origin;
     };
-    let remainder = u64::try_from(elapsed - periods * interval.as_nanos()).expect("the remainder is less than the interval");
+    let remainder = u64::try_from(elapsed - periods * interval.as_nanos())
+        .expect("the remainder is less than the interval");
     now - Duration::from_nanos(remainder) + interval
 }
 

@@ -439,7 +439,11 @@ mod tests {
             QuorumResult { is_split: true, dissenting_regions: 0b001, ..QuorumResult::default() }
         );
         let cut_off = tally_text("0d 1d 2u");
-        assert_eq!((cut_off.is_down, cut_off.dissenting_regions), (true, 0b100), "one region still sees the target as up");
+        assert_eq!(
+            (cut_off.is_down, cut_off.dissenting_regions),
+            (true, 0b100),
+            "one region still sees the target as up"
+        );
         assert_eq!(tally_text("0u 1u").dissenting_regions, 0);
     }
 

@@ -117,9 +117,7 @@ impl HealthTable {
         let best_verdicts = self.best_verdict_by_address();
         let mut table = HealthTable::default();
         for target in targets {
-            let id = TargetId(
-                u32::try_from(table.entries.len()).expect("a plan's target count fits in u32"),
-            );
+            let id = TargetId(u32::try_from(table.entries.len()).expect("a plan's target count fits in u32"));
             let entry = match self.matching_targets(&target.spec).next() {
                 Some(old_id) => HealthTableEntry { target, ..self.entry(old_id).clone() },
                 None => {
@@ -182,7 +180,8 @@ impl HealthTable {
 
     /// Returns the IDs of all targets.
     pub fn target_ids(&self) -> impl Iterator<Item = TargetId> + use<> {
-        (0..u32::try_from(self.entries.len()).expect("`rebuild_for_targets` checked the target count")).map(TargetId)
+        (0..u32::try_from(self.entries.len()).expect("`rebuild_for_targets` checked the target count"))
+            .map(TargetId)
     }
 
     /// Returns the target with this ID.

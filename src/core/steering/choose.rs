@@ -86,11 +86,11 @@ pub enum ChoiceReason {
     Next,
     /// It is the first cluster that is up, and all clusters that are up are closed for the slot.
     Closed,
-    /// No cluster is up, even with too few nodes, and this is the first one that has never been probed.
+    /// No cluster is up, and this is the first one that has healthy nodes, though fewer than `min_nodes`.
     Short,
-    /// All clusters are down, and this is the first one that no override excludes.
+    /// No cluster has a healthy node, and this is the first one that has never been probed.
     Unknown,
-    /// All clusters of the policy are down, and this is the service's fallback.
+    /// All clusters are down, and this is the first one that no override excludes.
     ServeAll,
     /// The service's fallback, since all clusters of its policy are down.
     Fallback,

@@ -230,7 +230,10 @@ pub(super) mod tests {
         let ranking = ranking_for(&policy, &rio());
         // Not by distance to Frankfurt: a Brazilian whose preferred clusters are all down goes to São Paulo.
         assert_eq!(cluster_keys(&ranking), "fra par sin gru jkt bkk");
-        assert_eq!(ranking.order[0].cost_ms, ranking.order[3].cost_ms, "preferred clusters get the cost of the best cluster");
+        assert_eq!(
+            ranking.order[0].cost_ms, ranking.order[3].cost_ms,
+            "preferred clusters get the cost of the best cluster"
+        );
     }
 
     #[test]

@@ -96,7 +96,8 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
             }
         }
         // On a tie, the first list wins.
-        let majority = counts.iter().rev().max_by_key(|count| count.1).expect("a subnet has at least one range");
+        let majority =
+            counts.iter().rev().max_by_key(|count| count.1).expect("a subnet has at least one range");
         self.push_run(subnet, majority.0);
         if self.split_subnets.binary_search(&subnet).is_ok() {
             for &(first, last, list) in &self.pending_ranges {

@@ -375,8 +375,16 @@ pub(super) mod tests {
                 as u64
         };
         assert_eq!(remaining_ms(now - hour, 0), hour);
-        assert_eq!(remaining_ms(now + 5 * hour, 5), 2 * hour, "issued just now, and the clock is still ahead");
-        assert_eq!(remaining_ms(now + 5 * hour, 0), 2 * hour, "the clock has been corrected since the command was issued");
+        assert_eq!(
+            remaining_ms(now + 5 * hour, 5),
+            2 * hour,
+            "issued just now, and the clock is still ahead"
+        );
+        assert_eq!(
+            remaining_ms(now + 5 * hour, 0),
+            2 * hour,
+            "the clock has been corrected since the command was issued"
+        );
         assert_eq!(remaining_ms(now - hour, 5), hour, "the clock jumped ahead after the command was issued");
         let slow = issued_at(now - 4 * minute).remaining_time(now + minute, now, -3 * minute as i64);
         assert_eq!(slow.as_millis() as u64, 4 * minute, "an offset of a few minutes is compensated for");

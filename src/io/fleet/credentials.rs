@@ -297,7 +297,8 @@ impl FleetCredentials {
     /// # Errors
     /// Fails if `token` is not a join token or is incomplete.
     pub fn parse_join_token(token: &str) -> Result<FleetCredentials, CredentialsError> {
-        let invalid = || "invalid or incomplete join token; copy the whole line from `steerdns fleet add`".to_owned();
+        let invalid =
+            || "invalid or incomplete join token; copy the whole line from `steerdns fleet add`".to_owned();
         let token: String = token.chars().filter(|c| !c.is_whitespace()).collect();
         let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid())?;
         let credentials: FleetCredentials = serde_json::from_slice(&bytes).map_err(|_| invalid())?;
@@ -435,7 +436,11 @@ mod tests {
     fn renewed_certificate_must_have_the_same_key() {
         let first = FleetCredentials::create_fleet("ns1").unwrap();
         let mut second = first.issue_credentials("ns2").unwrap();
-        assert_eq!(first.renew_certificate(&second.certificate), None, "the certificate is valid for another year");
+        assert_eq!(
+            first.renew_certificate(&second.certificate),
+            None,
+            "the certificate is valid for another year"
+        );
         assert!(second.remaining_validity() > CERT_VALIDITY - Duration::from_secs(3 * SECS_PER_DAY));
         let member = first.verify_member(&second.certificate).unwrap();
         let renewed = first.issue_certificate("ns2", &member.key).unwrap();

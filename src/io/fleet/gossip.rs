@@ -486,7 +486,9 @@ mod tests {
                     }
                 }
             };
-            tokio::time::timeout(Duration::from_secs(5), heartbeat).await.expect("the heartbeat should arrive");
+            tokio::time::timeout(Duration::from_secs(5), heartbeat)
+                .await
+                .expect("the heartbeat should arrive");
         }
     }
 }

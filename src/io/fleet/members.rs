@@ -328,7 +328,11 @@ mod tests {
         };
         let signer = other.signer().unwrap();
         let value = |key: &str, stamp, value: &str| sign_value(&signer, key, stamp, value);
-        assert_eq!(receive("ns2", "a", &value("a", 1, "x"), 0), None, "the certificate has not been received yet");
+        assert_eq!(
+            receive("ns2", "a", &value("a", 1, "x"), 0),
+            None,
+            "the certificate has not been received yet"
+        );
         assert_eq!(receive("ns2", CERTIFICATE_KEY, &certificate_base64(&third), 0), None);
         assert!(receive("ns2", CERTIFICATE_KEY, &certificate_base64(&other), 0).is_some());
         assert_eq!(

@@ -303,7 +303,8 @@ impl FleetMesh {
         });
         let (stream, to) = handshake.await.map_err(|_| "timed out after 10s".to_owned())??;
         let stream = TlsStream::from(stream);
-        let peer_name = self.authenticate_peer(&stream).ok_or("the peer's certificate is not valid for this fleet")?;
+        let peer_name =
+            self.authenticate_peer(&stream).ok_or("the peer's certificate is not valid for this fleet")?;
         lock_ignore_poison(&self.dialed).insert(address.to_owned(), Some(peer_name));
         self.run_connection(stream, to, true).await;
         Ok(())
@@ -335,7 +336,10 @@ impl FleetMesh {
         if peer == self.name {
             // Either our own address is among the peers, or a second server has our name.
             if !is_outbound {
-                self.log_rejection(remote.ip(), &format!("the peer has the same name as this nameserver (`{peer}`)"));
+                self.log_rejection(
+                    remote.ip(),
+                    &format!("the peer has the same name as this nameserver (`{peer}`)"),
+                );
             }
             return;
         }

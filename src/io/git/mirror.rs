@@ -98,7 +98,9 @@ impl GitMirror {
             .iter()
             .find(|directory| directory.is_symlink())
         {
-            Some(link) => Err(io::Error::other(format!("`{}` must be a directory, but is a symlink", link.display()))),
+            Some(link) => {
+                Err(io::Error::other(format!("`{}` must be a directory, but is a symlink", link.display())))
+            }
             None => Ok(()),
         }
     }

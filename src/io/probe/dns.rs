@@ -60,9 +60,7 @@ fn evaluate_message(
 ) -> Option<Result<(), ProbeError>> {
     match question.parse_response(message) {
         Ok(response) => Some(validate_response(&response, check)),
-        Err(ResponseParseError::Malformed) => {
-            Some(Err(ProbeError::at_layer(LAYER, "malformed response")))
-        }
+        Err(ResponseParseError::Malformed) => Some(Err(ProbeError::at_layer(LAYER, "malformed response"))),
         Err(ResponseParseError::Unrelated) => None,
     }
 }
@@ -87,10 +85,15 @@ fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<
         true => Ok(()),
         false if response.truncated => Err(ProbeError::at_layer(
             LAYER,
-            format!("truncated response has too few records (expected at least {expected}, got {records}); \
-                 set `tcp = true`"),
+            format!(
+                "truncated response has too few records (expected at least {expected}, got {records}); \
+                 set `tcp = true`"
+            ),
         )),
-        false => Err(ProbeError::at_layer(LAYER, format!("too few records (expected at least {expected}, got {records})"))),
+        false => Err(ProbeError::at_layer(
+            LAYER,
+            format!("too few records (expected at least {expected}, got {records})"),
+        )),
     }
 }
 
@@ -156,7 +159,10 @@ mod tests {
             "answer: expected NOERROR, got SERVFAIL"
         );
         let truncated = evaluate_to_string(&build_response([0x82, 0], [0, 0, 0], &[]), &dns_check());
-        assert_eq!(truncated, "answer: truncated response has too few records (expected at least 1, got 0); set `tcp = true`");
+        assert_eq!(
+            truncated,
+            "answer: truncated response has too few records (expected at least 1, got 0); set `tcp = true`"
+        );
     }
 
     #[test]

@@ -71,9 +71,9 @@ pub(super) async fn probe_exec(
         false => (&slots.normal, MAX_CONCURRENT),
     };
     // Without a free slot, the probe learns nothing about the target.
-    let _slot = tokio::time::timeout(deadline.remaining() / 2, slots.acquire())
-        .await
-        .map_err(|_| local_error(&format!("limit of {limit} concurrent commands reached for this health check")))?;
+    let _slot = tokio::time::timeout(deadline.remaining() / 2, slots.acquire()).await.map_err(|_| {
+        local_error(&format!("limit of {limit} concurrent commands reached for this health check"))
+    })?;
     // The command's timeout starts when it gets its slot. A timeout is therefore the target's failure even
     // after waiting for a slot, so when many targets fail at once, all of them are detected.
     let mut output = CommandOutput::default();
@@ -122,7 +122,9 @@ fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) 
     match (status.code(), status.signal()) {
         (Some(0 | 1), _) => Ok(()),
         (Some(2), _) => Err(ProbeError::at_layer(LAYER, reason("exited with status 2 (CRITICAL)".into()))),
-        (Some(3), _) if unknown_fails => Err(ProbeError::at_layer(LAYER, reason("exited with status 3 (UNKNOWN)".into()))),
+        (Some(3), _) if unknown_fails => {
+            Err(ProbeError::at_layer(LAYER, reason("exited with status 3 (UNKNOWN)".into())))
+        }
         // The plugin could not check the target.
         (Some(3), _) => Err(local_error(&reason("command exited with status 3 (UNKNOWN)".into()))),
         // Outside the conventions: not found, not executable, a script error or a crash.
@@ -162,8 +164,7 @@ async fn run_command(
         status = child.wait() => (status, true),
         () = &mut reading => (child.wait().await, false),
     };
-    let status =
-        status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))?;
+    let status = status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))?;
     // Kill leftover child processes, which would keep the pipe open.
     drop(group);
     if is_open {

@@ -187,10 +187,7 @@ mod tests {
     fn other_formats_are_rejected() {
         assert_eq!(count_media_tags(b"<html>", 1000), Err("not an FLV stream (missing `FLV` signature)"));
         assert_eq!(count_media_tags(b"FLX", 1000), Err("not an FLV stream (missing `FLV` signature)"));
-        assert_eq!(
-            count_media_tags(b"FLV\x01\x05\xFF\xFF\xFF\xFF", 1000),
-            Err("invalid FLV header length")
-        );
+        assert_eq!(count_media_tags(b"FLV\x01\x05\xFF\xFF\xFF\xFF", 1000), Err("invalid FLV header length"));
     }
 
     proptest! {

@@ -70,13 +70,16 @@ pub(super) async fn probe_grpc(
     };
     let collected = probe.deadline.run_step("body", read_body).await?;
     let trailers = collected.trailers().cloned().unwrap_or_default();
-    let status = parse_grpc_status(&trailers)
-        .ok_or_else(|| ProbeError::at_layer(LAYER, "response has no `grpc-status`; check that this is a gRPC server"))?;
+    let status = parse_grpc_status(&trailers).ok_or_else(|| {
+        ProbeError::at_layer(LAYER, "response has no `grpc-status`; check that this is a gRPC server")
+    })?;
     validate_grpc_status(status, &trailers, check)?;
     match parse_serving_status(&collected.to_bytes()) {
         Some(1) => Ok(()),
         Some(0) => Err(ProbeError::at_layer(LAYER, format!("{} reported UNKNOWN", describe_service(check)))),
-        Some(2) => Err(ProbeError::at_layer(LAYER, format!("{} reported NOT_SERVING", describe_service(check)))),
+        Some(2) => {
+            Err(ProbeError::at_layer(LAYER, format!("{} reported NOT_SERVING", describe_service(check))))
+        }
         Some(3) => {
             Err(ProbeError::at_layer(LAYER, format!("{} reported SERVICE_UNKNOWN", describe_service(check))))
         }
@@ -106,7 +109,9 @@ fn validate_grpc_status(status: usize, headers: &HeaderMap, check: &GrpcCheck) -
     let name = STATUS_NAMES.get(status).map_or_else(|| format!("status {status}"), |name| (*name).to_owned());
     let reason = match status {
         OK => return Ok(()),
-        NOT_FOUND => format!("{} is not registered with the health service ({name})", describe_service(check)),
+        NOT_FOUND => {
+            format!("{} is not registered with the health service ({name})", describe_service(check))
+        }
         UNIMPLEMENTED => format!("the server does not implement grpc.health.v1 ({name})"),
         _ => match headers.get("grpc-message").and_then(|message| message.to_str().ok()) {
             Some(message) => format!("{name}: {message}"),

@@ -85,7 +85,10 @@ async fn fetch_playlist(
                 let location = uri::encode_target(location);
                 ProbeError::at_layer(
                     "status",
-                    format!("cannot follow {} redirect from `{path}` to `{location}`: {reason}", status.as_u16()),
+                    format!(
+                        "cannot follow {} redirect from `{path}` to `{location}`: {reason}",
+                        status.as_u16()
+                    ),
                 )
             })?;
             continue;
@@ -166,8 +169,9 @@ fn validate_playlist(
         count => format!(" ({count} parts so far)"),
     };
     let next = media.next_sequence();
-    let reason =
-        format!("has not advanced for {stale_for} (limit {max_age}); still waiting for segment {next}{parts}");
+    let reason = format!(
+        "has not advanced for {stale_for} (limit {max_age}); still waiting for segment {next}{parts}"
+    );
     Err(ProbeError::at_layer(LAYER, reason))
 }
 

@@ -75,8 +75,7 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     if expects_variant {
         return Err("master playlist has no variants");
     }
-    media.target_duration =
-        target_duration.ok_or("missing EXT-X-TARGETDURATION or EXT-X-STREAM-INF")?;
+    media.target_duration = target_duration.ok_or("missing EXT-X-TARGETDURATION or EXT-X-STREAM-INF")?;
     Ok(HlsPlaylist::Media(media))
 }
 

@@ -146,7 +146,10 @@ mod tests {
         let stale = observe_staleness((0..40).map(|second| second % 5 / 2));
         assert!(stale[10..].iter().all(|is_stale| *is_stale), "{stale:?}");
         let stale = observe_staleness((0..40).map(|second| 1000 - second));
-        assert!(stale[10..].iter().all(|is_stale| *is_stale), "a playlist that only moves backward: {stale:?}");
+        assert!(
+            stale[10..].iter().all(|is_stale| *is_stale),
+            "a playlist that only moves backward: {stale:?}"
+        );
     }
 
     #[test]

@@ -132,7 +132,10 @@ fn validate_json(body: &[u8], expected: &[(String, ExpectedJsonValue)]) -> Resul
             return Err(ProbeError::at_layer("body", format!("`{pointer}` not found in the JSON response")));
         };
         if !expected.matches(actual) {
-            return Err(ProbeError::at_layer("body", format!("`{pointer}` is {actual} (expected {expected})")));
+            return Err(ProbeError::at_layer(
+                "body",
+                format!("`{pointer}` is {actual} (expected {expected})"),
+            ));
         }
     }
     Ok(())

@@ -115,9 +115,9 @@ fn validate_response(
                 let preceding = &datagram[..datagram.len() - rest.len()];
                 return match compute_integrity(preceding, &remote.password).verify_slice(value) {
                     Ok(()) => Some(Ok(())),
-                    Err(_) => {
-                        Some(Err("invalid MESSAGE-INTEGRITY in the response (not signed with the ICE password)".into()))
-                    }
+                    Err(_) => Some(Err(
+                        "invalid MESSAGE-INTEGRITY in the response (not signed with the ICE password)".into(),
+                    )),
                 };
             }
             ERROR_CODE => error_code = value.split_first_chunk::<4>(),
@@ -206,7 +206,10 @@ mod tests {
         let mut message =
             [&BINDING_ERROR.to_be_bytes()[..], &[0, 0], &MAGIC_COOKIE, &RESPONSE[8..20]].concat();
         append_attribute(&mut message, ERROR_CODE, &[&[0, 0, 4, 1][..], b"Unauthorized"].concat());
-        assert_eq!(validate_with_password(&message, "p"), Some(Err("connectivity check rejected: 401 Unauthorized".into())));
+        assert_eq!(
+            validate_with_password(&message, "p"),
+            Some(Err("connectivity check rejected: 401 Unauthorized".into()))
+        );
     }
 
     proptest! {

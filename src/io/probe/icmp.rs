@@ -89,7 +89,10 @@ pub(super) async fn probe_icmp(
     match (&check.loss, target_state.echo_loss_ratio(check)) {
         (Some(loss), Some(loss_ratio)) if loss_ratio > loss.max => {
             let percent = (loss_ratio * 100.0).round();
-            Err(ProbeError::at_layer(LAYER, format!("{percent}% packet loss over the last {} probes", loss.window)))
+            Err(ProbeError::at_layer(
+                LAYER,
+                format!("{percent}% packet loss over the last {} probes", loss.window),
+            ))
         }
         _ => Ok(()),
     }
@@ -160,9 +163,11 @@ impl Drop for PendingReply<'_> {
 /// Explains why an ICMP socket could not be opened, and what the operator can do about it.
 fn describe_open_error(error: &std::io::Error) -> String {
     match error.raw_os_error() {
-        Some(libc::EPERM | libc::EACCES) => "no permission to open an ICMP socket; add the server's group to \
+        Some(libc::EPERM | libc::EACCES) => {
+            "no permission to open an ICMP socket; add the server's group to \
              the `net.ipv4.ping_group_range` sysctl, or grant CAP_NET_RAW"
-            .into(),
+                .into()
+        }
         _ => format!("cannot open an ICMP socket: {error}"),
     }
 }

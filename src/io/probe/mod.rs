@@ -213,7 +213,9 @@ async fn dispatch_probe(
         CheckKind::Whip(whip) => whip::probe_whip(probe, whip, details).await,
         CheckKind::Grpc(grpc) => grpc::probe_grpc(probe, grpc, details).await,
         // A composite check has no targets of its own: they belong to the checks that it combines.
-        CheckKind::Composite(_) => Err(ProbeError::Local("a composite health check cannot be probed directly".into())),
+        CheckKind::Composite(_) => {
+            Err(ProbeError::Local("a composite health check cannot be probed directly".into()))
+        }
     };
     result.map(|()| deadline.elapsed())
 }

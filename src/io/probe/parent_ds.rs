@@ -28,7 +28,8 @@ pub async fn lookup_parent_ds(
     let server_groups: Vec<&[SocketAddr]> =
         if nameservers.is_empty() { vec![resolvers] } else { nameservers.chunks(1).collect() };
     for servers in server_groups {
-        let resolver = build_resolver(servers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
+        let resolver =
+            build_resolver(servers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
         let answer = resolver.lookup(zone.to_string().as_str(), RecordType::DS).await;
         let mut ds_records = Vec::new();
         match answer {

@@ -93,9 +93,7 @@ impl TargetResolver {
                 Some(Ok(Err(error))) => error.to_string(),
                 _ => format!("no response {deadline}"),
             };
-            return Err(ProbeError::Local(
-                format!("cannot resolve `{}`: {reason}", hostname.name).into(),
-            ));
+            return Err(ProbeError::Local(format!("cannot resolve `{}`: {reason}", hostname.name).into()));
         };
         let addresses = cached.answer.map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
         let cursor = target_state.address_cursor.fetch_add(1, Relaxed) as usize;

@@ -109,7 +109,10 @@ async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result
     stream.write_all(&c0_c1).await.map_err(to_error)?;
     let version = stream.read_u8().await.map_err(to_error)?;
     if version != VERSION {
-        return Err(ProbeError::at_layer("handshake", format!("unsupported RTMP version {version} in S0 (expected {VERSION})")));
+        return Err(ProbeError::at_layer(
+            "handshake",
+            format!("unsupported RTMP version {version} in S0 (expected {VERSION})"),
+        ));
     }
     let mut s1_s2 = vec![0; 2 * HANDSHAKE_LEN];
     stream.read_exact(&mut s1_s2).await.map_err(to_error)?;
@@ -138,7 +141,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
             }
             if !self.receive_more(layer).await? {
                 let hint = if command_name == "connect" { "; check that the application exists" } else { "" };
-                return Err(ProbeError::at_layer(layer, format!("connection closed after `{command_name}`{hint}")));
+                return Err(ProbeError::at_layer(
+                    layer,
+                    format!("connection closed after `{command_name}`{hint}"),
+                ));
             }
         }
         Err(ProbeError::at_layer(layer, format!("no response to `{command_name}` after reading 64 KiB")))
@@ -158,8 +164,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         let created = deadline
             .run_step("application", self.call_command("createStream", transaction_id, &commands))
             .await?;
-        parse_stream_id(&created)
-            .ok_or_else(|| ProbeError::at_layer("application", "`createStream` response has no valid stream ID"))
+        parse_stream_id(&created).ok_or_else(|| {
+            ProbeError::at_layer("application", "`createStream` response has no valid stream ID")
+        })
     }
 
     /// Returns an error for the command `command_name` if `message` is its `_error`, or an `onStatus` with

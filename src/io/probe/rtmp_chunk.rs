@@ -179,8 +179,10 @@ impl ChunkDecoder {
 
 /// Parses the payload of a Set Chunk Size message.
 fn parse_chunk_size(body: &[u8]) -> Result<usize, &'static str> {
-    let size =
-        body.try_into().map(u32::from_be_bytes).map_err(|_| "invalid Set Chunk Size message (expected 4 bytes)")?;
+    let size = body
+        .try_into()
+        .map(u32::from_be_bytes)
+        .map_err(|_| "invalid Set Chunk Size message (expected 4 bytes)")?;
     // At least 1; the top bit must be zero (§5.4.1).
     match size {
         1..=0x7FFF_FFFF => Ok(size as usize),
@@ -330,7 +332,10 @@ mod tests {
             "RTMP message exceeds 64 KiB"
         );
         assert_eq!(decode_error(&[0xC3]), "continuation chunk for an unknown chunk stream");
-        assert_eq!(decode_error(&encode_message(2, 1, 0, &[0; 4])), "invalid chunk size (zero or more than 31 bits)");
+        assert_eq!(
+            decode_error(&encode_message(2, 1, 0, &[0; 4])),
+            "invalid chunk size (zero or more than 31 bits)"
+        );
         assert_eq!(
             decode_error(&encode_message(2, 1, 0, &[0xFF; 4])),
             "invalid chunk size (zero or more than 31 bits)"

@@ -126,9 +126,10 @@ async fn expect_message<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<(), ProbeError> {
     match read_until(session, is_expected).await? {
         true => Ok(()),
-        false => {
-            Err(ProbeError::at_layer(LAYER, "connection closed after `NetStream.Publish.Start`; check the stream key"))
-        }
+        false => Err(ProbeError::at_layer(
+            LAYER,
+            "connection closed after `NetStream.Publish.Start`; check the stream key",
+        )),
     }
 }
 
@@ -161,9 +162,10 @@ async fn start_publishing<S: AsyncRead + AsyncWrite + Unpin>(
     .await?
     {
         true => Ok(()),
-        false => {
-            Err(ProbeError::at_layer(LAYER, "connection closed after `publish`; check that the server allows the probe to publish"))
-        }
+        false => Err(ProbeError::at_layer(
+            LAYER,
+            "connection closed after `publish`; check that the server allows the probe to publish",
+        )),
     }
 }
 

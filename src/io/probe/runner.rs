@@ -241,7 +241,9 @@ impl ProbeRunner {
             }
             // The result of a canceled probe is ignored. Any other error here is a bug in a probe and reveals
             // nothing about the target.
-            Err(error) => (error.id(), ProbeResult::Local("probe panicked; this is a bug in steerdns".into())),
+            Err(error) => {
+                (error.id(), ProbeResult::Local("probe panicked; this is a bug in steerdns".into()))
+            }
         };
         if let Some(probe) = self.probe_by_task.remove(&task) {
             self.in_flight.remove(&probe);

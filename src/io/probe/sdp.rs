@@ -45,7 +45,8 @@ pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> Str
         "v=0\r\no=- 1 1 IN IP4 127.0.0.1\r\ns=-\r\nt=0 0\r\na=group:BUNDLE 0 1\r\na=msid-semantic:WMS *\r\n",
     );
     let mut add_media = |media: &str, mid: u32, codec: &str, source: &str| {
-        write!(text, "{media}\r\n{transport}a=mid:{mid}\r\n{codec}{source}").expect("writing to a String cannot fail");
+        write!(text, "{media}\r\n{transport}a=mid:{mid}\r\n{codec}{source}")
+            .expect("writing to a String cannot fail");
     };
     let opus = "a=rtpmap:111 opus/48000/2\r\na=fmtp:111 minptime=10;useinbandfec=1\r\n";
     add_media("m=audio 9 UDP/TLS/RTP/SAVPF 111", 0, opus, &source(1001, "audio"));

@@ -90,10 +90,7 @@ impl SrtSender<'_> {
         deadline: &ProbeDeadline,
     ) -> Result<(), ProbeError> {
         let not_read_error = || {
-            ProbeError::at_layer(
-                LAYER,
-                format!("server accepted the stream but did not read it {deadline}"),
-            )
+            ProbeError::at_layer(LAYER, format!("server accepted the stream but did not read it {deadline}"))
         };
         let mut index = 1;
         loop {
@@ -184,5 +181,8 @@ impl SrtSender<'_> {
 
 /// Returns the probe failure for an SRT server that accepted the connection and then shut it down.
 fn shutdown_error() -> ProbeError {
-    ProbeError::at_layer(LAYER, "server accepted the stream, then shut it down; check that the server allows the probe to publish")
+    ProbeError::at_layer(
+        LAYER,
+        "server accepted the stream, then shut it down; check that the server allows the probe to publish",
+    )
 }

@@ -63,7 +63,8 @@ fn create_socket(address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// Connects `socket` to `address`. A failure to create the socket is a local error.
 async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> Result<TcpStream, ProbeError> {
-    let socket = socket.map_err(|error| ProbeError::Local(format!("cannot create a TCP socket: {error}").into()))?;
+    let socket =
+        socket.map_err(|error| ProbeError::Local(format!("cannot create a TCP socket: {error}").into()))?;
     let stream = socket.connect(address).await.map_err(|error| classify_socket_error(&error, address))?;
     // Detect a self-connection: the probed local port is closed, and the kernel chose it as our source port.
     match stream.local_addr() {

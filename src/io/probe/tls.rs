@@ -95,9 +95,10 @@ pub(super) async fn probe_tls(
     }
     match has_alpn || protocols.is_empty() {
         true => Ok(()),
-        false => {
-            Err(ProbeError::at_layer("tls", format!("server did not select an ALPN protocol (offered {})", protocols.join(", "))))
-        }
+        false => Err(ProbeError::at_layer(
+            "tls",
+            format!("server did not select an ALPN protocol (offered {})", protocols.join(", ")),
+        )),
     }
 }
 

@@ -32,7 +32,8 @@ pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeErr
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((unspecified, 0)).await;
-    let socket = socket.map_err(|error| ProbeError::Local(format!("cannot create a UDP socket: {error}").into()))?;
+    let socket =
+        socket.map_err(|error| ProbeError::Local(format!("cannot create a UDP socket: {error}").into()))?;
     socket.connect(peer).await.map_err(|error| tcp::classify_socket_error(&error, peer))?;
     // The kernel may have chosen the probed local port as our source port, in which case we would receive our
     // own packets.

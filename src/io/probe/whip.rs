@@ -90,10 +90,14 @@ async fn probe_session(
         ));
     }
     let location = response.headers().get(LOCATION);
-    let location = location
-        .ok_or_else(|| ProbeError::at_layer("header", "missing `Location`, which is required to end the session"))?;
+    let location = location.ok_or_else(|| {
+        ProbeError::at_layer("header", "missing `Location`, which is required to end the session")
+    })?;
     let path = origin.resolve_uri(location.as_bytes(), &check.resource.path).map_err(|reason| {
-        ProbeError::at_layer("header", format!("cannot use `Location` value `{}`: {reason}", uri::encode_target(location)))
+        ProbeError::at_layer(
+            "header",
+            format!("cannot use `Location` value `{}`: {reason}", uri::encode_target(location)),
+        )
     })?;
     // From here on, the session is always ended.
     let _session = WhipSessionGuard { origin: origin.clone(), path, headers };

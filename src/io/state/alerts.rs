@@ -79,15 +79,20 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
 /// Returns a message if the file is unusable.
 pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
     type ParsedFile = AlertsFile<StoredAlerts, Arc<Notification>>;
-    read_json(directory, ALERTS_FILE, "notifications for firing alerts will be sent again", |file: ParsedFile| {
-        let AlertsFile { steerdns_alerts, state: mut stored, notifications, undelivered } = file;
-        check_version("alert state", steerdns_alerts)?;
-        for (receiver, indices) in undelivered {
-            let queue = indices.iter().filter_map(|index| notifications.get(*index).cloned());
-            stored.waiting.entry(receiver).or_default().extend(queue);
-        }
-        Ok(stored)
-    })
+    read_json(
+        directory,
+        ALERTS_FILE,
+        "notifications for firing alerts will be sent again",
+        |file: ParsedFile| {
+            let AlertsFile { steerdns_alerts, state: mut stored, notifications, undelivered } = file;
+            check_version("alert state", steerdns_alerts)?;
+            for (receiver, indices) in undelivered {
+                let queue = indices.iter().filter_map(|index| notifications.get(*index).cloned());
+                stored.waiting.entry(receiver).or_default().extend(queue);
+            }
+            Ok(stored)
+        },
+    )
 }
 
 #[cfg(test)]
@@ -156,7 +161,11 @@ mod tests {
         write_alerts(directory.path(), &stored).unwrap();
         assert_eq!(read_alerts(directory.path()).unwrap(), stored);
         let text = fs::read_to_string(directory.path().join(ALERTS_FILE)).unwrap();
-        assert_eq!(text.matches(&*first.summary).count(), 4, "once in each notification and once in its alert");
+        assert_eq!(
+            text.matches(&*first.summary).count(),
+            4,
+            "once in each notification and once in its alert"
+        );
     }
 
     #[test]

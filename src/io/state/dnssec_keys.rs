@@ -91,7 +91,11 @@ pub fn read_listed_zone_keys(
         let public_path = path.with_extension("key");
         let public = read_key_file(&public_path).and_then(|text| parse_public_key_file(&text)).and_then(
             |(owner, key)| {
-                if owner == *origin { Ok(key) } else { Err(format!("belongs to a different zone (`{owner}`)")) }
+                if owner == *origin {
+                    Ok(key)
+                } else {
+                    Err(format!("belongs to a different zone (`{owner}`)"))
+                }
             },
         );
         let public = public.map_err(|reason| key_error(&public_path, reason + RESTORE_HINT))?;
@@ -288,12 +292,16 @@ mod tests {
             use std::os::unix::fs::PermissionsExt;
             fs::set_permissions(&private, fs::Permissions::from_mode(0o640)).unwrap();
             assert!(
-                read_zone_keys(state_dir, &origin).unwrap_err().contains("is accessible to other users (mode 640)")
+                read_zone_keys(state_dir, &origin)
+                    .unwrap_err()
+                    .contains("is accessible to other users (mode 640)")
             );
             fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
         }
         fs::write(&private, "Algorithm: 13").unwrap();
-        assert!(read_zone_keys(state_dir, &origin).unwrap_err().contains("has no `PrivateKey`; restore the key"));
+        assert!(
+            read_zone_keys(state_dir, &origin).unwrap_err().contains("has no `PrivateKey`; restore the key")
+        );
         let [corrupt, intact] =
             [state_dir, other.path()].map(|state_dir| read_key_bundles(state_dir).remove(0));
         assert!(!corrupt.is_valid() && intact.is_valid());

@@ -44,7 +44,12 @@ pub struct StoredFleetState {
 /// # Errors
 /// Returns a message if the file is unusable.
 pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
-    read_json(directory, FLEET_STATE_FILE, "fleet members will not be listed until they are reachable again", Ok)
+    read_json(
+        directory,
+        FLEET_STATE_FILE,
+        "fleet members will not be listed until they are reachable again",
+        Ok,
+    )
 }
 
 /// Saves what this fleet server needs in its next run: the other servers, and the keys and highest timestamp

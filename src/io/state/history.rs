@@ -124,9 +124,8 @@ pub fn read_history_page(
     cursor: u64,
     max_bytes: usize,
 ) -> Result<HistoryPage, String> {
-    let read_error = |path: &Path, reason: &dyn std::fmt::Display| {
-        format!("cannot read `{}`: {reason}", path.display())
-    };
+    let read_error =
+        |path: &Path, reason: &dyn std::fmt::Display| format!("cannot read `{}`: {reason}", path.display());
     let segments = list_segments(directory).map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => {
             read_error(directory, &"permission denied; use sudo or run as the server's user")

@@ -121,7 +121,10 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
             (line_number == 1).then(|| serde_json::from_slice::<JournalHeader>(&line).ok()).flatten()
         {
             if ![LEGACY_VERSION, JOURNAL_VERSION].contains(&header.version) {
-                return Err(format!("unsupported journal format version {} (expected {JOURNAL_VERSION})", header.version));
+                return Err(format!(
+                    "unsupported journal format version {} (expected {JOURNAL_VERSION})",
+                    header.version
+                ));
             }
             (replay.version, replay.legacy_head) = (Some(header.version), header.before);
             stored.is_legacy = header.version == LEGACY_VERSION;

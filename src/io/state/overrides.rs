@@ -110,7 +110,9 @@ pub fn read_overrides(
     for row in rows {
         match parse_override(row, now, instant) {
             Ok(stored) => overrides.push(stored),
-            Err(reason) => errors.push(format!("discarded an invalid override in {}: {reason}", path.display())),
+            Err(reason) => {
+                errors.push(format!("discarded an invalid override in {}: {reason}", path.display()))
+            }
         }
     }
     if !errors.is_empty() {
@@ -217,10 +219,7 @@ mod tests {
         assert_eq!(read_overrides(directory.path(), time_at(30), second(30)), (overrides.into(), vec![]));
         fs::write(directory.path().join(OVERRIDES_FILE), "[").unwrap();
         let (stored, problems) = read_overrides(directory.path(), time_at(0), start);
-        assert!(
-            stored.is_empty() && problems[0].ends_with("all runtime overrides are lost"),
-            "{problems:?}"
-        );
+        assert!(stored.is_empty() && problems[0].ends_with("all runtime overrides are lost"), "{problems:?}");
     }
 
     #[test]

@@ -40,7 +40,9 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
     (
         ALERTS_FILE,
         |state_dir, _| read_alerts(state_dir).map(drop),
-        Some("notifications for firing alerts will be sent again, and some resolved notifications may be lost"),
+        Some(
+            "notifications for firing alerts will be sent again, and some resolved notifications may be lost",
+        ),
     ),
     (
         COMMITS_FILE,
@@ -50,8 +52,10 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
     (
         FAILBACKS_FILE,
         |state_dir, now| read_failbacks(state_dir, now).map(drop),
-        Some("clients will return to clusters that were awaiting manual failback; to prevent this, run \
-             `steerdns down CLUSTER`"),
+        Some(
+            "clients will return to clusters that were awaiting manual failback; to prevent this, run \
+             `steerdns down CLUSTER`",
+        ),
     ),
     (
         LEGACY_CHALLENGES_FILE,
@@ -109,9 +113,7 @@ pub fn preserve_corrupt_file(path: &Path) -> Result<String, String> {
     let _ = fs::remove_file(&quarantine_path);
     match fs::hard_link(path, &quarantine_path) {
         Ok(()) => Ok(format!("saved the corrupt file as {}", quarantine_path.display())),
-        Err(error) => {
-            Err(format!("cannot save the corrupt file as {}: {error}", quarantine_path.display()))
-        }
+        Err(error) => Err(format!("cannot save the corrupt file as {}: {error}", quarantine_path.display())),
     }
 }
 

@@ -185,7 +185,10 @@ mod tests {
             assert!(message.starts_with("not a valid steerdns state file: "), "{message}");
         }
         let newer = json.replace("\"steerdns_state\": 1", "\"steerdns_state\": 2");
-        assert_eq!(parse_verdicts(&newer, time_at(0)).unwrap_err(), "unsupported health status format version 2 (expected 1)");
+        assert_eq!(
+            parse_verdicts(&newer, time_at(0)).unwrap_err(),
+            "unsupported health status format version 2 (expected 1)"
+        );
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join(VERDICTS_FILE), [0xFF; 10]).unwrap();
         assert!(read_verdicts(directory.path(), time_at(0)).is_err());

@@ -81,7 +81,10 @@ pub(super) async fn handle_get(
         request.client.endpoints.peer.ip(),
     );
     if subnet.is_none() && base_param.is_none() {
-        return text_response(StatusCode::BAD_REQUEST, "invalid `edns_client_subnet`: expected an IP address or CIDR prefix");
+        return text_response(
+            StatusCode::BAD_REQUEST,
+            "invalid `edns_client_subnet`: expected an IP address or CIDR prefix",
+        );
     }
     let network = subnet.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
     let player =
@@ -262,7 +265,11 @@ mod tests {
     fn frequent_polling_increases_the_ttl_up_to_five_minutes() {
         assert_eq!(apply_polling_backoff(30, None, 1000), 30);
         assert_eq!(apply_polling_backoff(30, Some(1000), 1001), 30);
-        assert_eq!(apply_polling_backoff(30, Some(1010), 1000), 30, "a slightly early reload causes no backoff");
+        assert_eq!(
+            apply_polling_backoff(30, Some(1010), 1000),
+            30,
+            "a slightly early reload causes no backoff"
+        );
         let (mut ttl_secs, mut ttls) = (30, Vec::new());
         for _ in 0..12 {
             ttl_secs = apply_polling_backoff(30, Some(1000 + u64::from(ttl_secs)), 1001);
@@ -271,7 +278,11 @@ mod tests {
         assert_eq!(ttls[..3], [59, 88, 117]);
         assert_eq!(ttls[11], 300);
         assert_eq!(apply_polling_backoff(30, Some(1000 + 3600), 1000), 30, "the clock was ahead");
-        assert_eq!(apply_polling_backoff(600, Some(2000), 1000), 600, "a service's own TTL may exceed the limit");
+        assert_eq!(
+            apply_polling_backoff(600, Some(2000), 1000),
+            600,
+            "a service's own TTL may exceed the limit"
+        );
     }
 
     #[test]

@@ -21,11 +21,17 @@ const MAX_QUERY_LEN: usize = 4096;
 /// Answers the base64url-encoded DNS query in the `dns` parameter.
 pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRequestInfo) -> HttpResponse {
     let Some(text) = request.param("dns") else {
-        return text_response(StatusCode::BAD_REQUEST, "missing parameter `dns` (or `name`, for a JSON response)");
+        return text_response(
+            StatusCode::BAD_REQUEST,
+            "missing parameter `dns` (or `name`, for a JSON response)",
+        );
     };
     match URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')) {
         Ok(query) => build_doh_response(context, request.client, &query).await,
-        Err(_) => text_response(StatusCode::BAD_REQUEST, "invalid `dns` parameter: expected base64url (RFC 4648 §5)"),
+        Err(_) => text_response(
+            StatusCode::BAD_REQUEST,
+            "invalid `dns` parameter: expected base64url (RFC 4648 §5)",
+        ),
     }
 }
 
@@ -42,9 +48,13 @@ pub(super) async fn handle_post(
         .and_then(|content_type| content_type.to_str().ok())
         .unwrap_or_default();
     if !content_type.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(DNS_MESSAGE_TYPE) {
-        return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Content-Type must be application/dns-message");
+        return text_response(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "Content-Type must be application/dns-message",
+        );
     }
-    let too_large = || text_response(StatusCode::PAYLOAD_TOO_LARGE, "query too large (the maximum is 4,096 bytes)");
+    let too_large =
+        || text_response(StatusCode::PAYLOAD_TOO_LARGE, "query too large (the maximum is 4,096 bytes)");
     let mut body = request.into_body();
     if body.size_hint().lower() > MAX_QUERY_LEN as u64 {
         return too_large();

@@ -42,7 +42,8 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
         let question =
             HttpDnsQuestion { name: owner.clone(), qtype, dnssec_ok: false, client_subnet: client };
         // An empty list would wrongly imply that there are no addresses.
-        let unavailable = || text_response(StatusCode::SERVICE_UNAVAILABLE, "temporarily unable to resolve the hostname");
+        let unavailable =
+            || text_response(StatusCode::SERVICE_UNAVAILABLE, "temporarily unable to resolve the hostname");
         let Some(ResolvedResponse { message, ttl_secs: answer_ttl_secs }) =
             resolve_question(context, question, request.client).await
         else {

@@ -52,8 +52,12 @@ fn parse_question(request: &HttpRequestInfo) -> Result<HttpDnsQuestion, String> 
             .map_err(|_| format!("unknown record type `{text}`"))
     })?;
     let subnet_param = request.non_empty_param("edns_client_subnet");
-    let client = select_client_subnet(subnet_param, request.client.endpoints.peer.ip())
-        .ok_or_else(|| format!("invalid `edns_client_subnet`: expected an IP address or CIDR prefix, found `{}`", subnet_param.unwrap_or_default()))?;
+    let client = select_client_subnet(subnet_param, request.client.endpoints.peer.ip()).ok_or_else(|| {
+        format!(
+            "invalid `edns_client_subnet`: expected an IP address or CIDR prefix, found `{}`",
+            subnet_param.unwrap_or_default()
+        )
+    })?;
     let dnssec_ok = request.param("do").is_some_and(|value| matches!(value, "1" | "true" | ""));
     Ok(HttpDnsQuestion { name, qtype, dnssec_ok, client_subnet: client })
 }

@@ -161,7 +161,10 @@ impl HttpConnectionContext {
         let (method, headers) = (request.method().clone(), request.headers());
         if request.version() == Version::HTTP_11 && !has_valid_host(headers) {
             // RFC 9112 §3.2.
-            return text_response(StatusCode::BAD_REQUEST, "an HTTP/1.1 request must have exactly one valid Host header");
+            return text_response(
+                StatusCode::BAD_REQUEST,
+                "an HTTP/1.1 request must have exactly one valid Host header",
+            );
         }
         let origin = headers.get(header::ORIGIN).filter(|origin| origin.len() <= MAX_ORIGIN_LEN).cloned();
         if method == Method::POST && request.uri().path().trim_matches('/') == "dns-query" {
@@ -182,9 +185,10 @@ impl HttpConnectionContext {
         }
         let mut response = match *parts {
             _ if method == Method::OPTIONS => allowed_methods_response(StatusCode::NO_CONTENT, ""),
-            _ if !is_get_or_head => {
-                allowed_methods_response(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET, or POST for /dns-query")
-            }
+            _ if !is_get_or_head => allowed_methods_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method not allowed; use GET, or POST for /dns-query",
+            ),
             ["dns-query"] if info.param("name").is_none() => doh::handle_get(self, &info).await,
             ["dns-query" | "resolve"] => json::handle_get(self, &info).await,
             ["steering", service] => content_steering::handle_get(self, &info, service).await,
@@ -319,8 +323,8 @@ fn build_response(status: StatusCode, content_type: &'static str, body: Vec<u8>)
 /// Builds a 200 response that the client may cache for `ttl_secs`, but shared caches may not (RFC 8484 §5.1).
 fn privately_cacheable_response(content_type: &'static str, ttl_secs: u32, body: Vec<u8>) -> HttpResponse {
     let mut response = build_response(StatusCode::OK, content_type, body);
-    let cache_control =
-        HeaderValue::try_from(format!("private, max-age={ttl_secs}")).expect("the header value is printable ASCII");
+    let cache_control = HeaderValue::try_from(format!("private, max-age={ttl_secs}"))
+        .expect("the header value is printable ASCII");
     response.headers_mut().insert(header::CACHE_CONTROL, cache_control);
     response
 }

@@ -58,7 +58,9 @@ impl XdpError {
             XdpError::NoInterface => format!("interface `{interface}` not found"),
             XdpError::NotEthernet => format!("`{interface}` is not an Ethernet interface"),
             XdpError::Bond => {
-                format!("`{interface}` is a bond, which AF_XDP does not support (use one of its member interfaces)")
+                format!(
+                    "`{interface}` is a bond, which AF_XDP does not support (use one of its member interfaces)"
+                )
             }
             XdpError::StripsVlanTags => format!(
                 "interface `{interface}` strips VLAN tags, so responses would be sent untagged \
@@ -229,8 +231,7 @@ impl DestinationMap {
     /// Updates the BPF map of addresses whose packets the XDP filter redirects to us, so that it contains
     /// exactly `destinations`.
     fn replace_entries(&mut self, destinations: BTreeSet<SocketAddr>) -> Result<(), XdpError> {
-        let update_error =
-            |error| XdpError::Syscall("failed to update the XDP filter's address list", error);
+        let update_error = |error| XdpError::Syscall("failed to update the XDP filter's address list", error);
         for removed in self.entries.difference(&destinations) {
             self.map.remove(&filter::destination_key(*removed)).map_err(update_error)?;
         }

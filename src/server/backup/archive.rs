@@ -180,7 +180,9 @@ impl BackupArchive {
         self.file.read_exact_at(&mut bytes, self.files[index].1)?;
         // Verify again, because the archive may have changed since `open`.
         let is_intact = sha256_hex(&bytes) == manifest_entry.sha256;
-        is_intact.then_some(bytes).ok_or_else(|| io::Error::other("the archive changed while it was being read"))
+        is_intact
+            .then_some(bytes)
+            .ok_or_else(|| io::Error::other("the archive changed while it was being read"))
     }
 }
 
@@ -210,21 +212,25 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     let manifest: serde_json::Value = serde_json::from_slice(&manifest_json).map_err(|_| not_a_backup())?;
     match manifest["steerdns_backup"].as_u64() {
         Some(version) if version == u64::from(FORMAT_VERSION) => {}
-        Some(version) => return Err(format!("unsupported backup format version {version} (expected {FORMAT_VERSION})")),
+        Some(version) => {
+            return Err(format!("unsupported backup format version {version} (expected {FORMAT_VERSION})"));
+        }
         None => return Err(not_a_backup()),
     }
-    let manifest: BackupManifest =
-        serde_json::from_value(manifest).map_err(|error| format!("corrupt archive (invalid manifest: {error})"))?;
+    let manifest: BackupManifest = serde_json::from_value(manifest)
+        .map_err(|error| format!("corrupt archive (invalid manifest: {error})"))?;
     let mut files = Vec::new();
     let mut total_bytes = 0;
     for (manifest_entry, index) in manifest.files.iter().zip(0..) {
         let name = &manifest_entry.name;
         let entry_name =
             manifest_entry.entry.as_ref().map_or_else(|| name.clone(), |_| placeholder_name(index));
-        let entry_path =
-            EntryPath::parse(name).ok_or_else(|| format!("the archive contains an invalid path, {name:?}"))?;
-        let mut entry =
-            entries.next().ok_or_else(|| format!("corrupt archive (`{name}` is missing)"))?.map_err(corrupt)?;
+        let entry_path = EntryPath::parse(name)
+            .ok_or_else(|| format!("the archive contains an invalid path, {name:?}"))?;
+        let mut entry = entries
+            .next()
+            .ok_or_else(|| format!("corrupt archive (`{name}` is missing)"))?
+            .map_err(corrupt)?;
         total_bytes = manifest_entry.size_bytes.saturating_add(total_bytes);
         if manifest_entry.size_bytes > MAX_FILE_BYTES || total_bytes > MAX_TOTAL_BYTES {
             return Err(format!("the archive exceeds the backup size limit at `{name}`"));

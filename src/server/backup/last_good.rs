@@ -62,11 +62,12 @@ pub(crate) fn save_last_good(
     let unusable = unusable.iter().map(|fault| Path::new(&*fault.file));
     let mut unusable = unusable.filter(|path| is_archived(path)).peekable();
     if unusable.peek().is_some() {
-        let previous = open_last_good(&path, &config)?.ok_or("the last known good versions of the unusable files are not available")?;
+        let previous = open_last_good(&path, &config)?
+            .ok_or("the last known good versions of the unusable files are not available")?;
         for path in unusable {
-            let bytes = previous
-                .read_file(path)
-                .ok_or_else(|| format!("the last known good version of `{}` is not available", path.display()))?;
+            let bytes = previous.read_file(path).ok_or_else(|| {
+                format!("the last known good version of `{}` is not available", path.display())
+            })?;
             collector.add_content(path, bytes)?;
         }
     }
@@ -182,7 +183,11 @@ fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, 
     let roots = ServerDirs::new(config, &server);
     let paths =
         archive.files.iter().map(|(entry_path, _)| roots.local_path(entry_path)).collect::<Option<_>>();
-    Ok(Some(LastGoodConfig { paths: paths.ok_or("the archive unexpectedly contains Git repository files")?, archive, server }))
+    Ok(Some(LastGoodConfig {
+        paths: paths.ok_or("the archive unexpectedly contains Git repository files")?,
+        archive,
+        server,
+    }))
 }
 
 /// Calls `read` with a loader that substitutes the last good versions of the GeoIP databases, geofeeds and

@@ -78,8 +78,9 @@ pub(super) fn read_server_config(
     config: &Path,
 ) -> Result<(ServerConfig, Option<(GitMirror, String)>), String> {
     let index = archive.files.iter().position(|(entry_path, _)| *entry_path == EntryPath::Config);
-    let text =
-        archive.read_file(index.ok_or("the archive does not contain steerdns.toml")?).map_err(|error| error.to_string())?;
+    let text = archive
+        .read_file(index.ok_or("the archive does not contain steerdns.toml")?)
+        .map_err(|error| error.to_string())?;
     let text = String::from_utf8(text).map_err(|_| "the archived steerdns.toml is not valid UTF-8")?;
     let source = SourceFile { path: config.to_string_lossy().into(), text };
     // Errors in this file are reported later, with those of the other files.
@@ -115,9 +116,9 @@ fn resolve_destinations(
     let allowed_dirs: Vec<PathBuf> = allowed_dirs.iter().map(|directory| normalize_path(directory)).collect();
     let (mut paths, mut is_certificate_outside) = (Vec::new(), false);
     for (entry_path, _) in &archive.files {
-        let path = roots
-            .local_path(entry_path)
-            .ok_or_else(|| format!("`{entry_path}` belongs to a Git repository that is not configured in steerdns.toml"))?;
+        let path = roots.local_path(entry_path).ok_or_else(|| {
+            format!("`{entry_path}` belongs to a Git repository that is not configured in steerdns.toml")
+        })?;
         // A working copy may contain hidden files, because it has its own directory.
         let allow_hidden = matches!(entry_path, EntryPath::Config | EntryPath::WorkingCopy(..));
         let is_permitted = |relative: &Path| allow_hidden || !is_hidden(relative);
@@ -255,11 +256,12 @@ impl RestorePlan {
         }
         if let Some(link) = self.find_symlinked_dir() {
             let link = link.display();
-            return Err(format!("`{link}` is a symlink and could point to another user's files; remove it first"));
+            return Err(format!(
+                "`{link}` is a symlink and could point to another user's files; remove it first"
+            ));
         }
-        let conflicts = self
-            .find_conflicts(replace)
-            .map_err(|error| format!("cannot list existing files: {error}"))?;
+        let conflicts =
+            self.find_conflicts(replace).map_err(|error| format!("cannot list existing files: {error}"))?;
         if let (Some(first), false) = (conflicts.first(), replace) {
             let more = if conflicts.len() > 1 {
                 format!(" (and {} more)", conflicts.len() - 1)
@@ -430,7 +432,10 @@ fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
         conflicts.iter().all(|path| append_suffix(path, suffix).symlink_metadata().is_err())
     };
     let numbered = (2..).map(|index: u32| format!("{DISPLACED_SUFFIX}-{index}"));
-    std::iter::once(DISPLACED_SUFFIX.to_owned()).chain(numbered).find(is_free).expect("the sequence of suffixes is infinite")
+    std::iter::once(DISPLACED_SUFFIX.to_owned())
+        .chain(numbered)
+        .find(is_free)
+        .expect("the sequence of suffixes is infinite")
 }
 
 /// The files and directories that a restore has created so far.

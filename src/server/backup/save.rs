@@ -136,9 +136,11 @@ impl FileCollector {
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(format!("cannot read `{}`: {error}", path.display())),
-            Ok(read) if read as u64 > MAX_FILE_BYTES => {
-                Err(format!("cannot back up `{}`: the file is larger than {} MiB", path.display(), MAX_FILE_BYTES >> 20))
-            }
+            Ok(read) if read as u64 > MAX_FILE_BYTES => Err(format!(
+                "cannot back up `{}`: the file is larger than {} MiB",
+                path.display(),
+                MAX_FILE_BYTES >> 20
+            )),
             Ok(_) => self.add_content(path, bytes).map(|()| true),
         }
     }

@@ -369,7 +369,8 @@ impl GitSync {
                 {
                     let (rejected_id, active_id) =
                         (short_commit_id(newest), short_commit_id(&self.status.active_commit));
-                    let log_line = format!("commit {rejected_id} was rejected ({active_id} is still active): {message}");
+                    let log_line =
+                        format!("commit {rejected_id} was rejected ({active_id} is still active): {message}");
                     tracing::error!(target: "steerdns::server::following", commit = %newest, "{log_line}");
                     self.emit_event(EventKind::Rejected, newest, &log_line);
                     self.audit_commit(newest, Err(message.clone()));

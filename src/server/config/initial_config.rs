@@ -94,8 +94,11 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
             }
         }
     };
-    let reason =
-        if pending_removals.is_some() { "the configuration contains an unconfirmed destructive change" } else { "the configuration has errors" };
+    let reason = if pending_removals.is_some() {
+        "the configuration contains an unconfirmed destructive change"
+    } else {
+        "the configuration has errors"
+    };
     if let Some(loaded) = load_last_good(config_path, reason) {
         tracing::error!(
             target: "steerdns::server::first",
@@ -202,7 +205,12 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
     {
         let chown_result =
             privileges::create_and_chown(&server_config.state, user.uid.into(), user.gid.into());
-        chown_result.map_err(|error| StartError(format!("cannot create or change the owner of `{}`: {error}", server_config.state.display())))?;
+        chown_result.map_err(|error| {
+            StartError(format!(
+                "cannot create or change the owner of `{}`: {error}",
+                server_config.state.display()
+            ))
+        })?;
     }
     let limit = GitLimits { timeout: GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     if mirror.last_active_commit().is_some_and(|id| mirror.check_out(&id, limit).is_ok()) {

@@ -120,8 +120,7 @@ impl ConfigReloader {
                     self.stage = ReloadStage::Loading;
                 }
                 Err(error) => {
-                    let message =
-                        format!("reload failed: cannot start the loader thread: {error}");
+                    let message = format!("reload failed: cannot start the loader thread: {error}");
                     tracing::error!(target: "steerdns::server::reloading", "{message}");
                     let _ = reload.reply.send(Err(AdminError::internal(message).into()));
                 }
@@ -370,8 +369,9 @@ impl ConfigReloader {
 /// Loads the last good configuration from its copy in the state directory.
 fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     let found = last_good::find_last_good(Path::new(&*config.zones.span.source.path));
-    let found =
-        found.and_then(|found| found.ok_or_else(|| "no last known good configuration found in the state directory".into()));
+    let found = found.and_then(|found| {
+        found.ok_or_else(|| "no last known good configuration found in the state directory".into())
+    });
     let loaded = found
         .map_err(|message: String| vec![Diagnostic::global_error(message)])
         .and_then(|found| found.load());
@@ -410,9 +410,7 @@ fn report_reload(
 ) -> String {
     let mut message = String::from("reloaded");
     let removed_zones = zones_only_in(old_plan, &loaded.plan);
-    for (zones, label) in
-        [(&removed_zones, "removed"), (&zones_only_in(&loaded.plan, old_plan), "added")]
-    {
+    for (zones, label) in [(&removed_zones, "removed"), (&zones_only_in(&loaded.plan, old_plan), "added")] {
         let mut listed = zones[..zones.len().min(MAX_LISTED_ZONES)].join(", ");
         if zones.len() > MAX_LISTED_ZONES {
             listed += &format!(" and {} more", zones.len() - MAX_LISTED_ZONES);
@@ -431,7 +429,9 @@ fn report_reload(
         |signer: &ZoneSigner| old_plan.signing.zones.iter().flatten().any(|old| old.origin == signer.origin);
     for signer in loaded.plan.signing.zones.iter().flatten().filter(|signer| !is_known(signer)) {
         let zone = &signer.origin;
-        message += &format!("; {zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)");
+        message += &format!(
+            "; {zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)"
+        );
     }
     if !removals.overrides.is_empty() {
         message += &format!(
@@ -493,8 +493,10 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.record_reload(false, Instant::now());
     let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
-    let message =
-        format!("reload failed; still running the last known good configuration:\n{}", diagnostics.trim_end());
+    let message = format!(
+        "reload failed; still running the last known good configuration:\n{}",
+        diagnostics.trim_end()
+    );
     tracing::error!(target: "steerdns::server::reloading", "{message}");
     stats.events().publish(unix_now(), EventKind::Rejected, &message, json!({}));
     diagnostics

@@ -84,8 +84,10 @@ impl RemovalCheck {
             is_from_repository: config.git.is_some(),
         });
         Err(vec![
-            Diagnostic::global_error(format!("destructive change requires confirmation: with this configuration, {summary}"))
-                .with_hint(format!("run `{CONFIRM_COMMAND}` to apply it")),
+            Diagnostic::global_error(format!(
+                "destructive change requires confirmation: with this configuration, {summary}"
+            ))
+            .with_hint(format!("run `{CONFIRM_COMMAND}` to apply it")),
         ])
     }
 }

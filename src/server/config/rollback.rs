@@ -18,7 +18,9 @@ impl GitSync {
     pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
-            return Err(AdminError::invalid("a reason is required, such as --why \"c0ffee routes Asia to Europe\""));
+            return Err(AdminError::invalid(
+                "a reason is required, such as --why \"c0ffee routes Asia to Europe\"",
+            ));
         }
         let who = if who.is_empty() { "unknown".into() } else { who };
         let id: Arc<str> = match &*request.commit {
@@ -31,9 +33,10 @@ impl GitSync {
                     if other_errors > 0 { format!(" (and {other_errors} more)") } else { String::new() };
                 let (rejected_id, active_id) =
                     (short_commit_id(&id), short_commit_id(&self.status.active_commit));
-                let message =
-                    format!("commit {rejected_id} was rejected: {error}{more}; commit {active_id} is still \
-                        active");
+                let message = format!(
+                    "commit {rejected_id} was rejected: {error}{more}; commit {active_id} is still \
+                        active"
+                );
                 AdminError { kind, message }
             },
         )?;

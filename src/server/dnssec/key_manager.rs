@@ -168,7 +168,10 @@ impl KeyManager {
                 may_generate && old_signer.is_none(),
             ) {
                 Ok(None) if old_signer.is_some() => {
-                    format!("the zone's key files have disappeared from `{}`", self.state_dir.join(KEYS_DIR).display())
+                    format!(
+                        "the zone's key files have disappeared from `{}`",
+                        self.state_dir.join(KEYS_DIR).display()
+                    )
                 }
                 Ok(signer) => return signer.map(Arc::new),
                 Err(message) => message,
@@ -244,8 +247,10 @@ impl KeyManager {
         };
         (created_at > now + self.signatures.clock_lag_secs() + 86_400 && is_plausible()).then(|| {
             let days = format_count(((created_at - now) / 86_400) as usize, "day");
-            format!("a key's creation time is {days} in the future; check the system clock, because \
-                 validating resolvers may reject all signatures")
+            format!(
+                "a key's creation time is {days} in the future; check the system clock, because \
+                 validating resolvers may reject all signatures"
+            )
         })
     }
 
@@ -304,8 +309,7 @@ pub fn generate_zone_keys(
         let key = DnssecKey::generate(policy.algorithm, *flags, &keys).map_err(|error| error.to_string())?;
         let times = KeyTiming { created: Some(now), ..KeyTiming::default() };
         let result = write_key(state_dir, origin, &key, &times);
-        result
-            .map_err(|error| format!("cannot save the new key in `{}`: {error}", state_dir.display()))?;
+        result.map_err(|error| format!("cannot save the new key in `{}`: {error}", state_dir.display()))?;
         keys.push(ZoneKey { key: key.into(), times });
     }
     Ok(keys)

@@ -271,8 +271,7 @@ impl ParentDsTracker {
             })
         };
         let broken = zones.filter(|(zone, signer)| is_broken(&zone.origin, signer));
-        let fault = |zone: &ServedZone| {
-            SigningFault {
+        let fault = |zone: &ServedZone| SigningFault {
             zone: zone.origin.to_string().into(),
             kind: AlertKind::ZoneUntrusted,
             since: unix_now(),
@@ -282,7 +281,6 @@ impl ParentDsTracker {
                 zone.origin
             )
             .into(),
-        }
         };
         broken.map(|(zone, _)| fault(zone)).collect()
     }

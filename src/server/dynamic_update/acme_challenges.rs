@@ -23,8 +23,9 @@ impl UpdateService {
         audit: AuditContext,
     ) -> Result<String, AdminError> {
         let found = find_challenge(&self.context.snapshot_cell.load(), &request.name);
-        let (name, lifetime) =
-            found.ok_or_else(|| AdminError::not_found("the name is not listed in any zone's `[challenge]` table"))?;
+        let (name, lifetime) = found.ok_or_else(|| {
+            AdminError::not_found("the name is not listed in any zone's `[challenge]` table")
+        })?;
         let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
         let step = match (request.publish, rdata) {
             (true, Some(rdata)) => TokenChange::Add(rdata, None),

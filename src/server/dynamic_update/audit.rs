@@ -140,7 +140,10 @@ impl UpdateAuditor {
         let message = match count {
             0 => return,
             1 => format_rejection(rejection),
-            count => format!("{count} rejections since the last log entry; most recent: {}", format_rejection(rejection)),
+            count => format!(
+                "{count} rejections since the last log entry; most recent: {}",
+                format_rejection(rejection)
+            ),
         };
         log_change(action, false, &actor, &message);
         self.audit_log.record(action, actor, request, Err(message)).await;
@@ -180,7 +183,9 @@ pub(super) fn format_rejection(UpdateRejection { response: updated, record }: &U
         (Some(error), _) => error.text.to_owned(),
         (None, rcode::NXDOMAIN) => "prerequisite failed (the name does not exist)".into(),
         (None, rcode::YXDOMAIN) => "prerequisite failed (the name already exists)".into(),
-        (None, rcode::NXRRSET) => "prerequisite failed (the RRset is missing or has different records)".into(),
+        (None, rcode::NXRRSET) => {
+            "prerequisite failed (the RRset is missing or has different records)".into()
+        }
         (None, rcode::YXRRSET) => "prerequisite failed (the RRset already exists)".into(),
         (None, rcode::FORMERR) => "malformed UPDATE message".into(),
         (None, other) => format!("rcode {other}"),

@@ -161,8 +161,7 @@ impl UpdateService {
             );
             if !unconfirmed.is_empty() {
                 let unconfirmed = format_list(&unconfirmed, "and");
-                let message =
-                    format!("{action}: replication to {unconfirmed} was not confirmed");
+                let message = format!("{action}: replication to {unconfirmed} was not confirmed");
                 if action == "challenge" {
                     tracing::error!(target: "steerdns::server::challenging", "{message}");
                 } else {

@@ -220,7 +220,8 @@ impl Fleet {
         if !silent.is_empty() && silent.len() == view.members.iter().count() {
             let since = silent.iter().map(|(_, member)| silence(member)).min().unwrap_or_default();
             let summary =
-                "this nameserver cannot reach any other fleet member and is relying on its own health checks".to_owned();
+                "this nameserver cannot reach any other fleet member and is relying on its own health checks"
+                    .to_owned();
             conditions.push(condition(AlertKind::NameserverAlone, server(&self.signer.name), since, summary));
         } else {
             conditions.extend(silent.into_iter().map(|(name, member)| {

@@ -190,7 +190,8 @@ impl Fleet {
                 Ok("applied".into())
             }
             FleetCommand::Commit { pin } => {
-                let follower = self.shared.git_sync.as_ref().ok_or("`[git]` is not configured in steerdns.toml")?;
+                let follower =
+                    self.shared.git_sync.as_ref().ok_or("`[git]` is not configured in steerdns.toml")?;
                 let (reply, outcome) = oneshot::channel();
                 let (commit, resume) = (pin.clone().unwrap_or_default(), pin.is_none());
                 let (reason, who) = (envelope.why.clone(), envelope.who.clone());
@@ -261,7 +262,11 @@ impl Fleet {
         let credentials = {
             let mut current = lock_ignore_poison(&self.credentials);
             if current.extract_public_key(&current.certificate).as_ref() == Some(key) {
-                return self.faults.raise(FleetFault::NotJoined, &self.signer.name, "this nameserver was removed from the fleet");
+                return self.faults.raise(
+                    FleetFault::NotJoined,
+                    &self.signer.name,
+                    "this nameserver was removed from the fleet",
+                );
             }
             let mut updated = (**current).clone();
             updated.removed.insert(key.clone());
@@ -326,7 +331,10 @@ fn format_command(envelope: &CommandEnvelope) -> String {
             )
         }
         FleetCommand::AcmeChallenge { name, until_ms, .. } => {
-            format!("{} an ACME challenge at `{name}`", if until_ms.is_some() { "adding" } else { "removing" })
+            format!(
+                "{} an ACME challenge at `{name}`",
+                if until_ms.is_some() { "adding" } else { "removing" }
+            )
         }
         FleetCommand::Commit { pin: Some(pin) } => format!("`rollback {pin}`"),
         FleetCommand::Commit { pin: None } => "`rollback --resume`".into(),

@@ -84,7 +84,9 @@ impl FleetFaultDetail {
         let (server, reason) = (&self.server, &self.reason);
         match fault {
             FleetFault::NotJoined => {
-                format!("nameserver {server} is not connected to its fleet and is running standalone: {reason}")
+                format!(
+                    "nameserver {server} is not connected to its fleet and is running standalone: {reason}"
+                )
             }
             FleetFault::NotListening => {
                 format!("nameserver {server} cannot accept fleet connections: {reason}")
@@ -176,10 +178,7 @@ mod tests {
         let outside = "nameserver ns2 is not connected to its fleet and is running standalone: no fleet certificate found";
         assert_eq!(summaries(&handle), [outside]);
         handle.faults.clear(FleetFault::NotJoined);
-        assert_eq!(
-            summaries(&handle),
-            ["nameserver ns2 cannot accept fleet connections: address in use"]
-        );
+        assert_eq!(summaries(&handle), ["nameserver ns2 cannot accept fleet connections: address in use"]);
         assert_eq!((handle.status_json(), handle.join_error()), (Value::Null, None));
     }
 }

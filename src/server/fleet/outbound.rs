@@ -58,7 +58,9 @@ impl Fleet {
         reason: &str,
     ) -> Result<String, AdminError> {
         if *server == *self.signer.name {
-            return Err(AdminError::invalid(format!("`{server}` cannot remove itself from the fleet; run the command on another nameserver")));
+            return Err(AdminError::invalid(format!(
+                "`{server}` cannot remove itself from the fleet; run the command on another nameserver"
+            )));
         }
         let guard = self.lock_commands().await;
         let (name, key) = {
@@ -71,10 +73,7 @@ impl Fleet {
             let (name, member) = found.ok_or_else(|| {
                 AdminError::not_found(match names.len() {
                     0 => format!("unknown nameserver `{server}`; the fleet has no other known members"),
-                    _ => format!(
-                        "unknown nameserver `{server}`; expected {}",
-                        format_list(&names, "or")
-                    ),
+                    _ => format!("unknown nameserver `{server}`; expected {}", format_list(&names, "or")),
                 })
             })?;
             let key = credentials.extract_public_key(member.certificate());
@@ -98,9 +97,7 @@ impl Fleet {
             .await;
         drop(guard);
         let propagation = self.report_propagation(&[subject]).await;
-        Ok(format!(
-            "removed {server} from the fleet and revoked its certificate\n{propagation}"
-        ))
+        Ok(format!("removed {server} from the fleet and revoked its certificate\n{propagation}"))
     }
 
     /// Gossips an operator command (such as a drain or rollback) that this server has applied. This both
@@ -180,8 +177,10 @@ impl Fleet {
             message += &format!("; still pending on {}", format_list(&lagging, "and"));
         }
         if !unreachable.is_empty() {
-            message +=
-                &format!("; {} cannot be reached and will catch up after reconnecting", format_list(&unreachable, "and"));
+            message += &format!(
+                "; {} cannot be reached and will catch up after reconnecting",
+                format_list(&unreachable, "and")
+            );
         }
         message
     }

@@ -164,12 +164,18 @@ fn udp_thread_count(config: &ServerConfig) -> usize {
 /// Describes why `address` could not be bound.
 pub(crate) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> String {
     match error.kind() {
-        std::io::ErrorKind::AddrInUse => format!("cannot bind `{address}`: address already in use by another process"),
-        std::io::ErrorKind::PermissionDenied => {
-            format!("cannot bind `{address}`: permission denied (ports below 1024 require \
-                CAP_NET_BIND_SERVICE or root)")
+        std::io::ErrorKind::AddrInUse => {
+            format!("cannot bind `{address}`: address already in use by another process")
         }
-        std::io::ErrorKind::AddrNotAvailable => format!("cannot bind `{address}`: the address is not assigned to this machine"),
+        std::io::ErrorKind::PermissionDenied => {
+            format!(
+                "cannot bind `{address}`: permission denied (ports below 1024 require \
+                CAP_NET_BIND_SERVICE or root)"
+            )
+        }
+        std::io::ErrorKind::AddrNotAvailable => {
+            format!("cannot bind `{address}`: the address is not assigned to this machine")
+        }
         _ => format!("cannot bind `{address}`: {error}"),
     }
 }
@@ -187,6 +193,7 @@ pub(crate) fn log_thread_error(result: std::io::Result<()>) {
 /// Returns a random number from the OS.
 pub(crate) fn random_u64() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))?;
     Ok(u64::from_ne_bytes(bytes))
 }

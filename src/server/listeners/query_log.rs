@@ -81,8 +81,9 @@ impl QueryTapSet {
         stats: Arc<ServerStats>,
     ) -> Result<QueryLoggerHandle, StartError> {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime
-            .map_err(|error| StartError(format!("cannot start the runtime for dnstap and the query log: {error}")))?;
+        let runtime = runtime.map_err(|error| {
+            StartError(format!("cannot start the runtime for dnstap and the query log: {error}"))
+        })?;
         let (shutdown_tx, mut shutdown_rx) = oneshot::channel();
         let thread = spawn_named("shown", move || {
             runtime.block_on(async {

@@ -142,7 +142,8 @@ pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Resul
     let mut line = format!("UDP will use XDP on `{name}`: {queues}, {mib} MiB of locked memory");
     let missing = capabilities::missing_for_xdp();
     if !missing.is_empty() {
-        line += &format!(", provided that the server has {} (not granted to this command)", missing.join(", "));
+        line +=
+            &format!(", provided that the server has {} (not granted to this command)", missing.join(", "));
     }
     Ok(line)
 }

@@ -154,8 +154,9 @@ pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, S
     if uid.is_root() {
         return Ok(state_dir.clone());
     }
-    let format_error =
-        |error: &dyn fmt::Display| format!("cannot switch to the user that owns `{}`: {error}", state_dir.display());
+    let format_error = |error: &dyn fmt::Display| {
+        format!("cannot switch to the user that owns `{}`: {error}", state_dir.display())
+    };
     // Only root can traverse /var/lib/private, where systemd stores the state of a `DynamicUser`.
     std::env::set_current_dir(state_dir).map_err(|error| format_error(&error))?;
     let result = setgroups(&[gid]).and_then(|()| setgid(gid)).and_then(|()| setuid(uid));

@@ -69,6 +69,7 @@ pub(crate) fn spawn_dedicated_task(
     task: impl Future<Output = ()> + Send + 'static,
 ) -> Result<JoinHandle<()>, StartError> {
     let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| StartError(format!("cannot start the `{name}` runtime: {error}")))?;
+    let runtime =
+        runtime.map_err(|error| StartError(format!("cannot start the `{name}` runtime: {error}")))?;
     Ok(spawn_named(name, move || runtime.block_on(task)))
 }

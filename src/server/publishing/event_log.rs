@@ -90,7 +90,9 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
                  time and {canaries}/{of} canaries are failing; using the last known health status"
             ),
             (false, _) => {
-                format!("{family} network isolation is no longer suspected; health checks are in effect again")
+                format!(
+                    "{family} network isolation is no longer suspected; health checks are in effect again"
+                )
             }
         };
         if *began {
@@ -113,8 +115,10 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             "{from} -> {to}"
         );
         let suffix = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
-        let message =
-            format!("{}/{} {} (health check \"{}\"): {from} -> {to}{suffix}", key.cluster, key.node, address, key.check);
+        let message = format!(
+            "{}/{} {} (health check \"{}\"): {from} -> {to}{suffix}",
+            key.cluster, key.node, address, key.check
+        );
         let mut details = target_details(&transition.spec);
         (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
         emit(EventKind::Verdict, &message, details);

@@ -31,8 +31,7 @@ pub struct ServerHandle {
 const RELOAD_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error returned for `--last-good` when zones come from a git repository.
-const LAST_GOOD_UNAVAILABLE: &str =
-    "`--last-good` is not available when zones come from a Git repository; run \
+const LAST_GOOD_UNAVAILABLE: &str = "`--last-good` is not available when zones come from a Git repository; run \
      `steerdns rollback --why …` to return to the previous commit\n";
 
 impl ServerHandle {
@@ -113,13 +112,17 @@ impl ServerHandle {
             let (server, operator, reason) =
                 (sanitize_line(&request.server), sanitize_line(&request.who), sanitize_line(&request.why));
             let not_in_fleet = || match self.fleet.join_error() {
-                Some(reason) => AdminError::conflict(format!("this nameserver is not connected to its fleet: {reason}")),
+                Some(reason) => {
+                    AdminError::conflict(format!("this nameserver is not connected to its fleet: {reason}"))
+                }
                 None => AdminError::conflict("this nameserver is not part of a fleet"),
             };
             let fleet = self.fleet.get().ok_or_else(not_in_fleet)?;
             match (&*server, &*reason) {
                 ("", _) => Err(AdminError::invalid("missing nameserver name")),
-                (_, "") => Err(AdminError::invalid("a reason is required, for example `--why \"decommissioned\"`")),
+                (_, "") => {
+                    Err(AdminError::invalid("a reason is required, for example `--why \"decommissioned\"`"))
+                }
                 _ => fleet.remove_member(&server, &operator, &reason).await,
             }
         };
@@ -168,7 +171,9 @@ impl ServerHandle {
         };
         let message = message.await;
         let message = message.unwrap_or_else(|error| {
-            Err(AdminError::internal(format!("the change was applied, but its impact could not be determined: {error}")))
+            Err(AdminError::internal(format!(
+                "the change was applied, but its impact could not be determined: {error}"
+            )))
         })?;
         match replication {
             Some(replication) => Ok(format!("{message}\n{replication}")),
@@ -180,7 +185,9 @@ impl ServerHandle {
     fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
         match self.fleet.join_error().filter(|_| !local_only) {
             Some(reason) => {
-                format!("{message}\napplied only on this nameserver, which is not connected to its fleet: {reason}")
+                format!(
+                    "{message}\napplied only on this nameserver, which is not connected to its fleet: {reason}"
+                )
             }
             None => message,
         }

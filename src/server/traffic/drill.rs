@@ -113,7 +113,9 @@ impl DrillRunner {
     /// Fails unless the latest drill (a simulated node failure) has this ID.
     fn check_id(&self, id: u64) -> Result<(), AdminError> {
         let is_latest = self.latest.as_ref().is_some_and(|run| run.id == id);
-        is_latest.then_some(()).ok_or_else(|| AdminError::not_found("no such drill; it may have already ended"))
+        is_latest
+            .then_some(())
+            .ok_or_else(|| AdminError::not_found("no such drill; it may have already ended"))
     }
 
     /// Returns the latest drill (a simulated node failure), unless it has ended.
@@ -246,7 +248,11 @@ impl DrillRunner {
         };
         let (kill, who, drill_duration) =
             (run.kill.join(", "), &run.operator, duration::format_duration(drill_duration));
-        self.log_event(&kill, who, &format!("drill started: all probes of {kill} will fail for {drill_duration}"));
+        self.log_event(
+            &kill,
+            who,
+            &format!("drill started: all probes of {kill} will fail for {drill_duration}"),
+        );
         let description = format!("simulated by {who} for {drill_duration}");
         self.drilled_nodes.send_replace(Some(Arc::new(DrilledNodes::new(
             nodes,
@@ -318,7 +324,10 @@ impl DrillRunner {
     /// Returns the status of the latest drill (a simulated node failure): whether it is running, and when its
     /// nodes changed health and left or rejoined the answers. Fails if there has been no drill.
     fn build_status(&self, now: Instant) -> Result<DrillStatus, AdminError> {
-        let run = self.latest.as_ref().ok_or_else(|| AdminError::not_found("no drill has run since the server started"))?;
+        let run = self
+            .latest
+            .as_ref()
+            .ok_or_else(|| AdminError::not_found("no drill has run since the server started"))?;
         let elapsed_secs = |time: Instant| time.saturating_duration_since(run.started_at).as_secs_f64();
         let targets = run.targets.iter().take(MAX_REPORT_ENTRIES).map(|(key, timeline)| DrillTargetTimes {
             cluster: key.cluster.to_string(),

@@ -64,8 +64,9 @@ async fn try_start_drill(
         .ok_or_else(|| AdminError::conflict("this nameserver has no DNS listeners"))?;
     let queries =
         tokio::task::spawn_blocking(move || build_test_queries(&snapshot, &kill, query_addr.ip())).await;
-    let queries =
-        queries.map_err(|error| AdminError::internal(format!("cannot select test queries for the drill: {error}")))?;
+    let queries = queries.map_err(|error| {
+        AdminError::internal(format!("cannot select test queries for the drill: {error}"))
+    })?;
     let description =
         handle.context.requests.call(|reply| PublisherRequest::StartDrill(request.clone(), reply)).await?;
     Ok(DrillDescription { queries, query_addr: Some(query_addr), ..description })
@@ -113,7 +114,9 @@ pub(crate) fn resolve_selectors(
     match kill.len() {
         0 => Err(AdminError::invalid("a target is required, such as --kill sin/sin-1")),
         1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
-        _ => Err(AdminError::invalid(format!("too many targets (maximum {MAX_KILL_TARGETS}): use a pattern"))),
+        _ => {
+            Err(AdminError::invalid(format!("too many targets (maximum {MAX_KILL_TARGETS}): use a pattern")))
+        }
     }
 }
 

@@ -133,7 +133,8 @@ pub(crate) fn validate_request(
             if request.here { ClearScope::Local } else { ClearScope::All },
         ));
     }
-    let invalid_verdict = || format!("invalid override `{verdict}`: expected `drain`, `down`, `up` or `clear`");
+    let invalid_verdict =
+        || format!("invalid override `{verdict}`: expected `drain`, `down`, `up` or `clear`");
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
     let reason = sanitize_line(&request.why);
     if reason.is_empty() {
@@ -148,8 +149,11 @@ pub(crate) fn validate_request(
         text => {
             let length = duration::parse_duration(text)
                 .filter(|length| !length.is_zero() && *length <= MAX_OVERRIDE_DURATION);
-            let invalid_duration =
-                || format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year");
+            let invalid_duration = || {
+                format!(
+                    "invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year"
+                )
+            };
             Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
         }
     };
@@ -268,7 +272,10 @@ pub(crate) fn prepare_change(
                             .scheduled_start
                             .map(|start| start_time::format_start_time(start.unix_ms))
                             .unwrap_or_default();
-                        format!("{target}: canceled the `{}` override scheduled for {start}", entry.kind.keyword())
+                        format!(
+                            "{target}: canceled the `{}` override scheduled for {start}",
+                            entry.kind.keyword()
+                        )
                     });
                     let failbacks = Some(failbacks).filter(|failbacks| !failbacks.is_empty());
                     let summary = cleared.into_iter().chain(canceled).chain(failbacks);
@@ -318,8 +325,9 @@ fn describe_traffic_shift(before: &Snapshot, after: &Snapshot) -> String {
     let FailoverEstimate { takeovers: other_clusters, degraded: same_clusters } =
         estimate_failover(before, after);
     let format_cluster = |destination: &ClusterEstimate, share: Option<String>| {
-        let utilization =
-            destination.utilization.map(|utilization| format!("projected utilization {:.0}%", utilization * 100.0));
+        let utilization = destination
+            .utilization
+            .map(|utilization| format!("projected utilization {:.0}%", utilization * 100.0));
         let details: Vec<String> = share.into_iter().chain(utilization).collect();
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
         format!("{}{details}", inventory.cluster(destination.cluster).key)

@@ -158,9 +158,10 @@ pub(crate) fn build_zone_versions(
             Some(max_used) => format!("{max_used}, which was already used for different records"),
             None => continue,
         };
-        let warning =
-            format!("zone `{zone}` changed, but its serial {serial} is not higher than {detail}; \
-             increase the serial so that secondaries pick up the change");
+        let warning = format!(
+            "zone `{zone}` changed, but its serial {serial} is not higher than {detail}; \
+             increase the serial so that secondaries pick up the change"
+        );
         tracing::warn!(target: "steerdns::server::exporting", %zone, serial, "{warning}");
         warnings.push(warning);
     }

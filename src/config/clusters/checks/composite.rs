@@ -58,8 +58,10 @@ pub(super) fn parse_composite_check(
     for reference in references {
         match members.iter().find(|member| member.value == reference.value) {
             Some(first) => {
-                let diagnostic =
-                    Diagnostic::error(reference.span, format!("duplicate check `{}` in `of`", reference.value));
+                let diagnostic = Diagnostic::error(
+                    reference.span,
+                    format!("duplicate check `{}` in `of`", reference.value),
+                );
                 diagnostics.push(diagnostic.with_related(first.span.clone(), "first listed here"));
             }
             None => members.push(reference),

@@ -28,13 +28,23 @@ pub(super) fn parse_proxy_protocol(
     const NAME: &str = "proxy_protocol";
     if !kind.uses_tcp() {
         let (reason, hint) = match kind {
-            CheckKind::Composite(_) => {
-                ("a composite check opens no connections".into(), "set `proxy_protocol` on the checks listed in `of` instead")
+            CheckKind::Composite(_) => (
+                "a composite check opens no connections".into(),
+                "set `proxy_protocol` on the checks listed in `of` instead",
+            ),
+            CheckKind::Dns(_) => {
+                ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove `proxy_protocol`")
             }
-            CheckKind::Dns(_) => ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove `proxy_protocol`"),
-            _ => (format!("a check of kind `{}` does not open one", kind.as_str()), "remove `proxy_protocol`"),
+            _ => {
+                (format!("a check of kind `{}` does not open one", kind.as_str()), "remove `proxy_protocol`")
+            }
         };
-        table.reject_key(NAME, &format!("`{NAME}` requires a TCP connection, but {reason}"), hint, diagnostics);
+        table.reject_key(
+            NAME,
+            &format!("`{NAME}` requires a TCP connection, but {reason}"),
+            hint,
+            diagnostics,
+        );
         if !matches!(kind, CheckKind::Dns(_)) {
             return None;
         }
@@ -69,8 +79,10 @@ fn parse_pem_path(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<SpannedValue<PathBuf>> {
     if value.as_str().is_some_and(|text| text.contains("-----BEGIN")) {
-        let diagnostic =
-            Diagnostic::error(value.span.clone(), format!("`{}` must be a file path, not inline PEM data", value.key));
+        let diagnostic = Diagnostic::error(
+            value.span.clone(),
+            format!("`{}` must be a file path, not inline PEM data", value.key),
+        );
         diagnostics.push(diagnostic.with_hint("save the PEM data to a file and use that file's path"));
         return None;
     }

@@ -62,7 +62,10 @@ fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> O
     let text = arg.parse_string(diagnostics)?;
     for part in text.split("${").skip(1) {
         let Some((name, _)) = part.split_once('}') else {
-            diagnostics.push(Diagnostic::warning(arg.span.clone(), "unclosed `${` in `command` is passed literally"));
+            diagnostics.push(Diagnostic::warning(
+                arg.span.clone(),
+                "unclosed `${` in `command` is passed literally",
+            ));
             break;
         };
         if !EXEC_VARIABLES.contains(&name) {
@@ -73,12 +76,17 @@ fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> O
                     format_list(&EXEC_VARIABLES.map(|name| format!("${{{name}}}")), "and")
                 ),
             };
-            diagnostics.push(Diagnostic::error(arg.span.clone(), "unknown `${…}` variable in `command`").with_hint(hint));
+            diagnostics.push(
+                Diagnostic::error(arg.span.clone(), "unknown `${…}` variable in `command`").with_hint(hint),
+            );
             return None;
         }
     }
     if let Some(name) = EXEC_VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
-        let diagnostic = Diagnostic::error(arg.span.clone(), format!("`${name}` is not expanded because `command` does not run in a shell"));
+        let diagnostic = Diagnostic::error(
+            arg.span.clone(),
+            format!("`${name}` is not expanded because `command` does not run in a shell"),
+        );
         diagnostics.push(diagnostic.with_hint(format!("use `${{{name}}}`")));
         return None;
     }

@@ -118,7 +118,8 @@ pub(super) fn parse_load_source(
             if series.is_none() {
                 let diagnostic = prometheus.invalid_value_error("a metric name with optional labels");
                 diagnostics.push(
-                    diagnostic.with_hint("for example, `'node_network_transmit_bytes_total{device=\"eth0\"}'`"),
+                    diagnostic
+                        .with_hint("for example, `'node_network_transmit_bytes_total{device=\"eth0\"}'`"),
                 );
             }
             series
@@ -128,10 +129,8 @@ pub(super) fn parse_load_source(
             None
         }
         (Some(_), Some(prometheus)) => {
-            let diagnostic = Diagnostic::error(
-                prometheus.key_span,
-                "`load` cannot have both `json` and `prometheus`",
-            );
+            let diagnostic =
+                Diagnostic::error(prometheus.key_span, "`load` cannot have both `json` and `prometheus`");
             diagnostics.push(diagnostic.with_hint("remove one of them"));
             None
         }

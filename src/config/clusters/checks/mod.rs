@@ -195,7 +195,12 @@ fn parse_port(
 ) -> Option<u16> {
     match kind_tag? {
         CheckKindTag::Icmp => {
-            table.reject_key("port", "key `port` is not valid for a check of kind `icmp`", "remove `port`", diagnostics);
+            table.reject_key(
+                "port",
+                "key `port` is not valid for a check of kind `icmp`",
+                "remove `port`",
+                diagnostics,
+            );
             None
         }
         CheckKindTag::Tcp | CheckKindTag::Srt | CheckKindTag::Grpc | CheckKindTag::Agent => {
@@ -225,8 +230,10 @@ fn parse_hold_down(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic
     let Some(value) = raw else { return HoldDown { initial: initial.min(max), max } };
     if initial > max {
         let message = format!("`hold_down` must not exceed `hold_down_max` ({})", format_duration(max));
-        diagnostics
-            .push(Diagnostic::error(value.span, message).with_hint("decrease `hold_down` or increase `hold_down_max`"));
+        diagnostics.push(
+            Diagnostic::error(value.span, message)
+                .with_hint("decrease `hold_down` or increase `hold_down_max`"),
+        );
     }
     HoldDown { initial, max }
 }

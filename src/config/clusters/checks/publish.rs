@@ -22,8 +22,9 @@ pub(super) fn parse_publish_name(
     } else {
         return Some(text.into());
     };
-    diagnostics
-        .push(value.invalid_value_error(expected).with_hint("for example, `\"probe\"` or `\"probe?key=${KEY}\"`"));
+    diagnostics.push(
+        value.invalid_value_error(expected).with_hint("for example, `\"probe\"` or `\"probe?key=${KEY}\"`"),
+    );
     None
 }
 

@@ -23,7 +23,8 @@ pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
         table.take("play").and_then(|value| value.parse_non_empty_string(diagnostics)).map(String::from);
     let raw_publish = table.take("publish");
     if let Some(value) = raw_publish.as_ref().filter(|_| play.is_some()) {
-        let diagnostic = Diagnostic::error(value.key_span.clone(), "a check cannot have both `play` and `publish`");
+        let diagnostic =
+            Diagnostic::error(value.key_span.clone(), "a check cannot have both `play` and `publish`");
         diagnostics.push(
             diagnostic.with_hint("define two checks, and combine them in a third with `kind = \"all\"`"),
         );

@@ -16,15 +16,15 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
         if let Some(value) = &raw_rejected {
             let diagnostic =
                 Diagnostic::error(value.key_span.clone(), "`rejected` requires `streamid` or `publish`");
-            diagnostics.push(
-                diagnostic.with_hint("set `streamid` to the stream to request, or remove `rejected`"),
-            );
+            diagnostics
+                .push(diagnostic.with_hint("set `streamid` to the stream to request, or remove `rejected`"));
         }
         if let Some(value) = &passphrase {
-            let diagnostic =
-                Diagnostic::error(value.key_span.clone(), "`passphrase_file` requires `publish` or `streamid`");
-            diagnostics
-                .push(diagnostic.with_hint("add one of them, or remove `passphrase_file`"));
+            let diagnostic = Diagnostic::error(
+                value.key_span.clone(),
+                "`passphrase_file` requires `publish` or `streamid`",
+            );
+            diagnostics.push(diagnostic.with_hint("add one of them, or remove `passphrase_file`"));
         }
     }
     let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
@@ -32,8 +32,12 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
     match raw_rejected {
         None if raw_publish.is_some() || passphrase.is_some() => rejected = SrtRejectPolicy::Fail,
         Some(value) if raw_publish.is_some() && value.as_str() == Some("succeeds") => {
-            let diagnostic = Diagnostic::error(value.span, "`rejected = \"succeeds\"` cannot be used with `publish`");
-            diagnostics.push(diagnostic.with_hint("remove `rejected`; a probe always fails if the server rejects its stream"));
+            let diagnostic =
+                Diagnostic::error(value.span, "`rejected = \"succeeds\"` cannot be used with `publish`");
+            diagnostics.push(
+                diagnostic
+                    .with_hint("remove `rejected`; a probe always fails if the server rejects its stream"),
+            );
         }
         _ => {}
     }
@@ -61,14 +65,16 @@ fn parse_stream_id(
             value.span.clone(),
             "`streamid` must contain the stream name placeholder when `publish` is set",
         );
-        diagnostics.push(diagnostic.with_hint(format!("use `{STREAM_PLACEHOLDER}` in place of the stream name")));
+        diagnostics
+            .push(diagnostic.with_hint(format!("use `{STREAM_PLACEHOLDER}` in place of the stream name")));
     }
     if !has_publish
         && (text.contains("m=publish") || text.starts_with("publish:") || text.contains(STREAM_PLACEHOLDER))
     {
         let message = "without `publish`, all probes request the same stream and send no data; \
                        servers reject a stream name that is already in use";
-        let hint = format!("add `publish = \"probe\"`, and use `{STREAM_PLACEHOLDER}` in place of the stream name");
+        let hint =
+            format!("add `publish = \"probe\"`, and use `{STREAM_PLACEHOLDER}` in place of the stream name");
         diagnostics.push(Diagnostic::note(value.span.clone(), message).with_hint(hint));
     }
     Some(text.into())

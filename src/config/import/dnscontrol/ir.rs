@@ -11,8 +11,7 @@ use crate::zonefile::normalize::quote_character_string;
 use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones with records that DNSControl does not manage.
-const UNMANAGED_HINT: &str =
-    "the zone may have records that are not in this file; export all of them with `dnscontrol get-zones \
+const UNMANAGED_HINT: &str = "the zone may have records that are not in this file; export all of them with `dnscontrol get-zones \
      --format=zone`";
 
 /// Parses the zones and their records from DNSControl's `print-ir` JSON. Returns those with the split-horizon
@@ -47,14 +46,16 @@ pub(super) fn parse_zones(
                 format_value(zone_name),
                 format_value(zone_tag)
             );
-            diagnostics.push(
-                domain.warning(message, "select a tag with `--view`, and import each tag into a separate directory"),
-            );
+            diagnostics.push(domain.warning(
+                message,
+                "select a tag with `--view`, and import each tag into a separate directory",
+            ));
             continue;
         }
         let Ok(origin) = Name::parse(zone_name, Some(&Name::root())) else {
-            diagnostics
-                .push(domain.warning(format!("invalid zone name `{}`", format_value(zone_name)), "not imported"));
+            diagnostics.push(
+                domain.warning(format!("invalid zone name `{}`", format_value(zone_name)), "not imported"),
+            );
             continue;
         };
         let list = |key: &str| domain.get(key).map(SourceValue::elements).unwrap_or_default();

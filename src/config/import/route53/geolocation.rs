@@ -56,12 +56,10 @@ pub(super) fn parse_geoproximity(
 ) -> Option<GeoPoint> {
     if location.get_number::<i32>("Bias").is_some_and(|bias| bias != 0) {
         let message = "geoproximity bias is not supported";
-        diagnostics.push(
-            location.warning(
-                message,
-                "clients get the nearest cluster; add a rule for clients that should go elsewhere",
-            ),
-        );
+        diagnostics.push(location.warning(
+            message,
+            "clients get the nearest cluster; add a rule for clients that should go elsewhere",
+        ));
     }
     let coordinates = location.get("Coordinates");
     let degrees = |key: &str| coordinates?.get_number::<f64>(key);

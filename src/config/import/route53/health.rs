@@ -24,9 +24,8 @@ impl Route53Converter<'_> {
         let Some(id) = record.get_str("HealthCheckId") else { return };
         let Some(check) = self.checks.iter().find(|check| check.get_str("Id") == Some(id)) else {
             let message = format!("health check `{}` not found in the input files", format_value(id));
-            diagnostics.push(
-                record.warning(message, "also pass the output of `aws route53 list-health-checks`"),
-            );
+            diagnostics
+                .push(record.warning(message, "also pass the output of `aws route53 list-health-checks`"));
             return;
         };
         let Some(config) = check.get("HealthCheckConfig") else { return };
@@ -40,8 +39,7 @@ impl Route53Converter<'_> {
                     "health check `{}` is inverted (healthy when the probe fails), which is not supported",
                     format_value(id)
                 );
-                let hint =
-                    "imported with the nodes forced up; add an `exec` check that inverts the result, then \
+                let hint = "imported with the nodes forced up; add an `exec` check that inverts the result, then \
                      remove `override`";
                 diagnostics.push(config.warning(message, hint));
                 Some(("up", "inverted"))

@@ -106,10 +106,11 @@ pub(super) fn import_files(
     for root in &roots {
         // SDKs list 300 records at a time, and the CLI stops at `--max-items`.
         if root.is_enabled("IsTruncated") || root.get_str("NextToken").is_some() {
-            let next = root.get_str("NextRecordName").map(|name| format!(" (the next record is `{}`)", format_value(name)));
+            let next = root
+                .get_str("NextRecordName")
+                .map(|name| format!(" (the next record is `{}`)", format_value(name)));
             let message = format!("the list is truncated{}", next.unwrap_or_default());
-            let hint =
-                "export the full list with `aws route53 list-resource-record-sets --hosted-zone-id ID`, \
+            let hint = "export the full list with `aws route53 list-resource-record-sets --hosted-zone-id ID`, \
                  without `--max-items`";
             diagnostics.push(Diagnostic::error(root.span.clone(), message).with_hint(hint));
             continue;
@@ -124,17 +125,17 @@ pub(super) fn import_files(
                     root.span.clone(),
                     "no zone found: expected a `ResourceRecordSets` list with an SOA record",
                 );
-                diagnostics.push(
-                    diagnostic
-                        .with_hint(
-                            "export the zone with `aws route53 list-resource-record-sets --hosted-zone-id \
-                             ID`"),
-                );
+                diagnostics.push(diagnostic.with_hint(
+                    "export the zone with `aws route53 list-resource-record-sets --hosted-zone-id \
+                             ID`",
+                ));
             }
             continue;
         };
         let Some(origin) = record_owner(soa) else {
-            diagnostics.push(soa.warning("the SOA record has a missing or invalid `Name`", "the zone is not imported"));
+            diagnostics.push(
+                soa.warning("the SOA record has a missing or invalid `Name`", "the zone is not imported"),
+            );
             continue;
         };
         let mut builder = ImportedZoneBuilder::new(origin, soa.span.clone());
@@ -270,9 +271,9 @@ pub(super) fn add_record_sets(
         if is_steered(&record) {
             let message = format!(
                 "the {record_type} record for `{owner}` has a routing policy or is an alias, which is not \
-                 supported for this type");
-            diagnostics
-                .push(record.warning(message, "not imported; add a static record to the zone file"));
+                 supported for this type"
+            );
+            diagnostics.push(record.warning(message, "not imported; add a static record to the zone file"));
             continue;
         }
         let ttl_secs = record.get_number("TTL").unwrap_or(DEFAULT_TTL_SECS);
@@ -322,7 +323,9 @@ fn report_record_problems(
         );
         diagnostics.push(record.warning(message, hint));
     } else if !has_data {
-        diagnostics.push(record.warning(format!("the {record_type} record for `{owner}` has no values"), "not imported"));
+        diagnostics.push(
+            record.warning(format!("the {record_type} record for `{owner}` has no values"), "not imported"),
+        );
     }
     if has_values && record.get("TTL").is_none() {
         diagnostics.push(record.warning(
@@ -334,7 +337,8 @@ fn report_record_problems(
         && !has_routing_policy(record)
         && record.get("AliasTarget").is_none()
     {
-        let message = format!("the {record_type} record for `{owner}` has a health check, but no routing policy");
+        let message =
+            format!("the {record_type} record for `{owner}` has a health check, but no routing policy");
         diagnostics
             .push(record.warning(message, "as in Route 53, the record is served regardless of its health"));
     }

@@ -227,13 +227,11 @@ impl Route53Converter<'_> {
             let first = weights.next();
             if weights.any(|weight| Some(weight) != first) {
                 let message = format!("`{owner}` has nested weights, which are not supported");
-                diagnostics.push(
-                    record.warning(
-                        message,
-                        "the outer weight is split evenly between the addresses; review each `weight` in \
+                diagnostics.push(record.warning(
+                    message,
+                    "the outer weight is split evenly between the addresses; review each `weight` in \
                          zones/clusters.toml",
-                    ),
-                );
+                ));
             }
             // The weight applies to the record, regardless of how many addresses it has.
             let node = match &site.nodes[..] {
@@ -281,9 +279,10 @@ impl Route53Converter<'_> {
             .ne(site.probes.iter().map(|probe| &probe.check))
         {
             let message = format!("the records for `{owner}` have different health checks");
-            diagnostics.push(
-                record.warning(message, "all nodes of a cluster share one health check, so the first record's check is used"),
-            );
+            diagnostics.push(record.warning(
+                message,
+                "all nodes of a cluster share one health check, so the first record's check is used",
+            ));
         }
     }
 
@@ -321,10 +320,10 @@ impl Route53Converter<'_> {
         let prefixes: Vec<Prefix> =
             blocks.filter_map(|block| Prefix::parse(block.get_str("CidrBlock")?)).collect();
         if prefixes.is_empty() && location != "*" {
-            let message = format!("CIDR blocks for location `{}` not found in the input files", format_value(location));
-            diagnostics.push(
-                config.warning(message, "also pass the output of `aws route53 list-cidr-blocks`"),
-            );
+            let message =
+                format!("CIDR blocks for location `{}` not found in the input files", format_value(location));
+            diagnostics
+                .push(config.warning(message, "also pass the output of `aws route53 list-cidr-blocks`"));
             return None;
         }
         Some(ClientMatch { prefixes, ..ClientMatch::default() })

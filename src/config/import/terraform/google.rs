@@ -50,9 +50,9 @@ pub(super) fn import_record_set(
     if !["A", "AAAA", "CNAME"].contains(&record_type) {
         let message = format!(
             "the {record_type} record for `{owner}` has a `routing_policy`, which is not supported for this \
-             type");
-        diagnostics
-            .push(value.warning(message, "not imported; add a static record to the zone file"));
+             type"
+        );
+        diagnostics.push(value.warning(message, "not imported; add a static record to the zone file"));
         return;
     }
     let service =
@@ -131,14 +131,12 @@ fn apply_routing_policy(
     if policy.is_enabled("enable_geo_fencing")
         || failover.is_some_and(|block| block.is_enabled("enable_geo_fencing_for_backups"))
     {
-        let message =
-            format!("`enable_geo_fencing` is not imported for `{}`", service.owner);
-        diagnostics.push(
-            policy
-                .warning(message,
-                    "clients fail over to the next region when theirs is down; add rules with `only` to \
-                     prevent this"),
-        );
+        let message = format!("`enable_geo_fencing` is not imported for `{}`", service.owner);
+        diagnostics.push(policy.warning(
+            message,
+            "clients fail over to the next region when theirs is down; add rules with `only` to \
+                     prevent this",
+        ));
     }
     service
 }
@@ -166,8 +164,7 @@ fn build_site(
             .get_number("port")
             .filter(|port| *port > 0 && string_attr(balancer, "ip_protocol") != Some("udp"));
         site.probes.extend(port.map(|port| pools::build_probe(CheckKind::Tcp, port, (5, 5, 2), balancer)));
-        let message =
-            "Cloud DNS uses the backend health of `internal_load_balancers`, which is not available to \
+        let message = "Cloud DNS uses the backend health of `internal_load_balancers`, which is not available to \
              steerdns";
         diagnostics.push(balancer.warning(
             message,

@@ -103,15 +103,15 @@ fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diag
         let is_supported =
             RECORD_TYPES.iter().chain(&RELATED_TYPES).any(|types| types.contains(&&*resource.resource_type));
         if is_supported && !resource.pending.is_empty() {
-            let message =
-                format!("the plan has values that are known only after apply: {}", format_truncated_list(&resource.pending));
-            diagnostics.push(
-                resource
-                    .value
-                    .warning(message,
-                        "anything that depends on them is not imported; import the state after `terraform \
-                         apply`"),
+            let message = format!(
+                "the plan has values that are known only after apply: {}",
+                format_truncated_list(&resource.pending)
             );
+            diagnostics.push(resource.value.warning(
+                message,
+                "anything that depends on them is not imported; import the state after `terraform \
+                         apply`",
+            ));
         } else if !is_supported && DNS_TYPE_FRAGMENTS.iter().any(|part| resource.resource_type.contains(part))
         {
             unsupported.entry(&resource.resource_type).or_default().push(resource);

@@ -92,7 +92,8 @@ pub(super) fn fill_unknown_values(
         );
         diagnostics.push(global_warning(message).with_hint(
             "plans do not show conditionals or function calls; verify the answers, or import the state after \
-             `terraform apply`"));
+             `terraform apply`",
+        ));
     }
 }
 

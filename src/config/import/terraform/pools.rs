@@ -70,8 +70,10 @@ pub(super) fn merge_weighted_sites(
                 "the addresses of `{}` share one weight, and are returned or fail as a group",
                 format_value(&site.name)
             );
-            diagnostics
-                .push(context.warning(message, "steerdns returns one address per answer and fails over each address separately"));
+            diagnostics.push(context.warning(
+                message,
+                "steerdns returns one address per answer and fails over each address separately",
+            ));
         }
         let is_only_node = site.nodes.len() == 1;
         for mut node in site.nodes {
@@ -89,7 +91,12 @@ pub(super) fn merge_weighted_sites(
     };
     if !probes.windows(2).all(is_same) {
         let message = "addresses in the same weighted set have different health checks";
-        diagnostics.push(context.warning(message, "all nodes of a cluster share one health check, so the first check is used"));
+        diagnostics.push(
+            context.warning(
+                message,
+                "all nodes of a cluster share one health check, so the first check is used",
+            ),
+        );
     }
     let mut merged = ImportedSite {
         max_answers: 1,

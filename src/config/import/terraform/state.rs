@@ -18,8 +18,7 @@ use crate::text::wording::format_value;
 use crate::zonefile::encoding;
 
 /// The hint on how to export a supported file.
-const EXPORT_HINT: &str =
-    "export the state with `terraform show -json >state.json`, or a plan with `terraform show -json PLAN \
+const EXPORT_HINT: &str = "export the state with `terraform show -json >state.json`, or a plan with `terraform show -json PLAN \
      >plan.json`";
 /// Attributes of any resource that do not affect answers.
 const IGNORED_ATTRIBUTES: &str = "id arn name tags tags_all timeouts description comment project account_id resource_group_name created_on \
@@ -116,10 +115,10 @@ impl TerraformState {
                 "referenced resource `{}` not found in the input files",
                 format_value(id.rsplit('/').next().unwrap_or(id))
             );
-            diagnostics.push(
-                referrer
-                    .warning(message, format!("{consequence}; also pass the state file that contains the referenced resource")),
-            );
+            diagnostics.push(referrer.warning(
+                message,
+                format!("{consequence}; also pass the state file that contains the referenced resource"),
+            ));
         }
         found
     }

@@ -105,16 +105,19 @@ impl<'s> TerraformZones<'s> {
                 .any(|dnssec| dnssec.get_str("state").is_some_and(|state| state != "off"))
             {
                 let hint = "remove the DS record from the parent zone before you change the delegation";
-                diagnostics.push(
-                    value.warning(format!("zone `{origin}` is signed, but its DNSSEC keys are not imported"), hint),
-                );
+                diagnostics.push(value.warning(
+                    format!("zone `{origin}` is signed, but its DNSSEC keys are not imported"),
+                    hint,
+                ));
             }
             for key in ["forwarding_config", "peering_config"]
                 .into_iter()
                 .filter(|key| value.get(key).is_some_and(is_set))
             {
-                diagnostics
-                    .push(value.warning(format!("zone `{origin}` sets `{key}`, which applies only to resolvers"), "the setting is not imported"));
+                diagnostics.push(value.warning(
+                    format!("zone `{origin}` sets `{key}`, which applies only to resolvers"),
+                    "the setting is not imported",
+                ));
             }
             zones.known.push(origin.clone());
             if *is_data {
@@ -166,8 +169,10 @@ impl<'s> TerraformZones<'s> {
         let span = &records[0].value.span;
         let Some(origin) = declared.clone().or_else(|| common_ancestor(&names)) else { return };
         if declared.is_none() {
-            let message =
-                format!("no zone for {} found in the input files; assuming `{origin}`", format_truncated_list(&names));
+            let message = format!(
+                "no zone for {} found in the input files; assuming `{origin}`",
+                format_truncated_list(&names)
+            );
             diagnostics.push(
                 Diagnostic::warning(span.clone(), message)
                     .with_hint("set the zone with `--zone`, or also pass the state file that contains it"),
@@ -212,13 +217,15 @@ impl<'s> TerraformZones<'s> {
         };
         let Some(origin) = origin else {
             let message = format!("no zone for `{}` found in the input files", format_value(raw));
-            diagnostics.push(
-                value.warning(message, "not imported; set the zone with `--zone`, or also pass the state file that contains it"),
-            );
+            diagnostics.push(value.warning(
+                message,
+                "not imported; set the zone with `--zone`, or also pass the state file that contains it",
+            ));
             return None;
         };
         let Some(owner) = parse_owner(raw, &origin) else {
-            diagnostics.push(value.warning(format!("invalid record name `{}`", format_value(raw)), "not imported"));
+            diagnostics
+                .push(value.warning(format!("invalid record name `{}`", format_value(raw)), "not imported"));
             return None;
         };
         Some((owner, self.get_or_create(&origin, &value.span)))

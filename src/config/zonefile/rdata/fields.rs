@@ -86,12 +86,8 @@ impl<'a> RdataCursor<'a> {
 
     /// Like [`RdataCursor::require_token`], but does not consume the token.
     pub(super) fn peek_required(&self, field_name: &str) -> Result<ZoneToken, ZoneSyntaxError> {
-        let missing = || {
-            ZoneSyntaxError::new(
-                self.last_range(),
-                format!("incomplete record: missing {field_name}"),
-            )
-        };
+        let missing =
+            || ZoneSyntaxError::new(self.last_range(), format!("incomplete record: missing {field_name}"));
         self.peek().ok_or_else(missing)
     }
 
@@ -102,7 +98,9 @@ impl<'a> RdataCursor<'a> {
             .filter(|&number| number <= u64::from(max))
             .and_then(|number| u32::try_from(number).ok())
             .ok_or_else(|| {
-                self.error_at_last_token(&format!("invalid {field_name} `%`: expected an integer from 0 to {max}"))
+                self.error_at_last_token(&format!(
+                    "invalid {field_name} `%`: expected an integer from 0 to {max}"
+                ))
             })
     }
 
@@ -110,7 +108,9 @@ impl<'a> RdataCursor<'a> {
     pub(super) fn parse_name(&mut self, field_name: &str, out: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
         let token = self.require_token(field_name)?;
         if !token.is_unquoted() {
-            return Err(self.error_at_last_token(&format!("invalid {field_name} `%`: names must not be quoted")));
+            return Err(
+                self.error_at_last_token(&format!("invalid {field_name} `%`: names must not be quoted"))
+            );
         }
         let text = token.raw_text(self.text);
         name::encode_name(text.as_bytes(), Some(self.origin), out)
@@ -196,7 +196,8 @@ pub(super) fn read_number_or_mnemonic<T: Copy + TryFrom<u64>>(
     mnemonics: &[(&str, T)],
 ) -> Result<T, ZoneSyntaxError> {
     parse_number_or_mnemonic(fields.require_text(field_name)?, mnemonics).ok_or_else(|| {
-        fields.error_at_last_token(&format!("invalid {field_name} `%`: expected a number or a known mnemonic"))
+        fields
+            .error_at_last_token(&format!("invalid {field_name} `%`: expected a number or a known mnemonic"))
     })
 }
 

@@ -119,8 +119,9 @@ impl RdataField {
             RdataField::U32 => parse_integer(fields, field_name, rtype, 4, out)?,
             RdataField::Time => {
                 let seconds = parse_seconds(fields.require_text(field_name)?).map_err(|_| {
-                    fields
-                        .error_at_last_token(&format!("invalid {field_name} `%`: expected a duration, such as `3600` or `1h30m`"))
+                    fields.error_at_last_token(&format!(
+                        "invalid {field_name} `%`: expected a duration, such as `3600` or `1h30m`"
+                    ))
                 })?;
                 out.extend(seconds.to_be_bytes());
             }
@@ -157,7 +158,8 @@ impl RdataField {
                 fields.parse_character_string(field_name, out)?;
                 if !out[start..].iter().all(u8::is_ascii_alphanumeric) {
                     let type_name = mnemonic_with_article(rtype);
-                    let message = format!("invalid tag `%` in {type_name} record: only letters and digits are allowed");
+                    let message =
+                        format!("invalid tag `%` in {type_name} record: only letters and digits are allowed");
                     return Err(fields.error_at_last_token(&message));
                 }
             }
@@ -185,9 +187,9 @@ impl RdataField {
                 3 => fields.parse_name(field_name, out)?,
                 kind => {
                     if fields.require_text(field_name)? != "." || kind != 0 {
-                        return Err(
-                            fields.error_at_last_token(&format!("invalid {field_name} `%` for gateway type {kind}"))
-                        );
+                        return Err(fields.error_at_last_token(&format!(
+                            "invalid {field_name} `%` for gateway type {kind}"
+                        )));
                     }
                 }
             },
@@ -252,9 +254,8 @@ fn parse_integer(
     let mut number: u64 = 0;
     for digit in fields.require_text(field_name)?.bytes() {
         if !digit.is_ascii_digit() {
-            return Err(
-                fields.error_at_last_token(&format!("invalid {field_name} `%`: expected a non-negative integer"))
-            );
+            return Err(fields
+                .error_at_last_token(&format!("invalid {field_name} `%`: expected a non-negative integer")));
         }
         number = number.saturating_mul(10).saturating_add(u64::from(digit - b'0'));
     }

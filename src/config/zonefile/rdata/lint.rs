@@ -18,9 +18,13 @@ pub(crate) fn lint_rdata(rtype: u16, rdata: &[u8], zone: &Name) -> Option<(Strin
                 lint_digest_length(rtype, rdata[offset - 1], bytes.len(), digest_types)
             }
             RdataField::ServiceBinding if svcb::lacks_protocol(bytes) => Some((
-                format!("{} record has `no-default-alpn` but no `alpn`, so it offers no protocols", type_mnemonic(rtype)),
+                format!(
+                    "{} record has `no-default-alpn` but no `alpn`, so it offers no protocols",
+                    type_mnemonic(rtype)
+                ),
                 "add a protocol, such as `alpn=h2`, or clients will ignore the record \
-                 (RFC 9460 §7.1.1)".into(),
+                 (RFC 9460 §7.1.1)"
+                    .into(),
             )),
             _ => None,
         };

@@ -73,7 +73,10 @@ pub(crate) fn parse_rdata(
     if fields.next_token().is_some() {
         return Err(with_syntax_hint(
             rtype,
-            fields.error_at_last_token(&format!("unexpected `%` at the end of {} record", mnemonic_with_article(rtype))),
+            fields.error_at_last_token(&format!(
+                "unexpected `%` at the end of {} record",
+                mnemonic_with_article(rtype)
+            )),
         ));
     }
     Ok(out.into())

@@ -74,8 +74,7 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
         } else {
             encode_param_value(key, &bytes)
         };
-        let value = value
-            .ok_or_else(|| param_error("invalid value").with_hint(value_syntax_hint(key)))?;
+        let value = value.ok_or_else(|| param_error("invalid value").with_hint(value_syntax_hint(key)))?;
         if params.insert(key, value).is_some() {
             return Err(
                 param_error("duplicate key").with_hint("each key can appear only once (RFC 9460 §2.1)")
@@ -86,8 +85,10 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
     for pair in listed.chunks_exact(2) {
         let key = u16::from_be_bytes([pair[0], pair[1]]);
         if !params.contains_key(&key) {
-            let message =
-                format!("`mandatory` lists `{}`, which is missing from the record", self::format_param_key(key));
+            let message = format!(
+                "`mandatory` lists `{}`, which is missing from the record",
+                self::format_param_key(key)
+            );
             return Err(ZoneSyntaxError::new(mandatory_range, message)
                 .with_hint("add the key, or remove it from `mandatory` (RFC 9460 §8)"));
         }
@@ -154,7 +155,9 @@ fn format_param_key(key: u16) -> String {
 /// Returns a hint that describes the value syntax of a SvcParamKey.
 fn value_syntax_hint(key: u16) -> &'static str {
     match key {
-        MANDATORY => "`mandatory` must be a comma-separated list of other keys in the record, without duplicates",
+        MANDATORY => {
+            "`mandatory` must be a comma-separated list of other keys in the record, without duplicates"
+        }
         ALPN => "`alpn` must be a comma-separated list of protocol IDs, each 1 to 255 bytes long",
         NO_DEFAULT_ALPN | OHTTP => "this key must not have a value",
         PORT => "`port` must be an integer from 0 to 65535",

@@ -22,8 +22,10 @@ pub(super) static FALLBACK: ExtendedError =
 /// All nodes are down, and the service is set to SERVFAIL.
 pub(super) static ALL_DOWN: ExtendedError = ExtendedError { code: EDE_OTHER, text: "all nodes are down" };
 /// All addresses of the queried family are down, and the other family works.
-pub(super) static FAMILY_DOWN: ExtendedError =
-    ExtendedError { code: EDE_OTHER, text: "all nodes are down in this address family; use the other family" };
+pub(super) static FAMILY_DOWN: ExtendedError = ExtendedError {
+    code: EDE_OTHER,
+    text: "all nodes are down in this address family; use the other family",
+};
 /// The zone should be signed, but its keys cannot be read.
 pub(super) static NO_KEYS: ExtendedError =
     ExtendedError { code: EDE_OTHER, text: "cannot read the zone's DNSSEC keys" };
@@ -40,15 +42,11 @@ pub(super) static STRICT_TLS_REQUIRED: ExtendedError = ExtendedError {
 pub(super) static HEALTH_UNKNOWN: ExtendedError =
     ExtendedError { code: EDE_OTHER, text: "server is starting; health status is not available yet" };
 /// The first version of a dynamic zone has not been built yet.
-pub(super) static ZONE_NOT_READY: ExtendedError = ExtendedError {
-    code: EDE_OTHER,
-    text: "zone was just loaded and is not ready for transfer yet",
-};
+pub(super) static ZONE_NOT_READY: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "zone was just loaded and is not ready for transfer yet" };
 /// A dynamic zone may still be missing records after startup.
-pub(super) static CATCHING_UP: ExtendedError = ExtendedError {
-    code: EDE_OTHER,
-    text: "server is starting and still syncing records from the fleet",
-};
+pub(super) static CATCHING_UP: ExtendedError =
+    ExtendedError { code: EDE_OTHER, text: "server is starting and still syncing records from the fleet" };
 /// The name is not the apex of a zone.
 pub(super) static NOT_A_ZONE: ExtendedError =
     ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "not authoritative for this zone" };

@@ -321,8 +321,10 @@ impl TapReceiver {
             query_len,
             response_len,
         } = self.headers.pop().ok()?;
-        let chunk =
-            self.messages.read_chunk(query_len + response_len).expect("messages are queued before their header");
+        let chunk = self
+            .messages
+            .read_chunk(query_len + response_len)
+            .expect("messages are queued before their header");
         let (front, rest) = chunk.as_slices();
         bytes.clear();
         bytes.extend_from_slice(front);

@@ -119,7 +119,8 @@ impl DynamicZones {
         let format_warning =
             |((origin, writer, reason), count): ((&Name, &RrsetWriter, UnservedReason), usize)| {
                 let (sets, are) = if count == 1 { ("RRset", "is") } else { ("RRsets", "are") };
-                let writer_name = writer.cluster().map_or("the zone's `keys`".into(), |key| format!("cluster `{key}`"));
+                let writer_name =
+                    writer.cluster().map_or("the zone's `keys`".into(), |key| format!("cluster `{key}`"));
                 format!(
                     "{count} {sets} written to {origin} by {writer_name} {are} no longer served: {}",
                     reason.description()

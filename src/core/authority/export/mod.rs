@@ -93,7 +93,8 @@ pub fn attach_zone_versions(
         })
     });
     let versions = versions.collect();
-    let mut plan = Arc::into_inner(snapshot.plan).expect("the local snapshot holds the only reference to the plan");
+    let mut plan =
+        Arc::into_inner(snapshot.plan).expect("the local snapshot holds the only reference to the plan");
     plan.zone_versions = versions;
     plan
 }

@@ -340,8 +340,12 @@ impl SecondaryProblem {
                 )
             }
             SecondaryProblem::NoZone => format!("does not serve {zone}"),
-            SecondaryProblem::Unresponsive => format!("is not responding and has not transferred serial {serial} of {zone}"),
-            SecondaryProblem::RejectsNotify => format!("rejects NOTIFY and has not transferred serial {serial} of {zone}"),
+            SecondaryProblem::Unresponsive => {
+                format!("is not responding and has not transferred serial {serial} of {zone}")
+            }
+            SecondaryProblem::RejectsNotify => {
+                format!("rejects NOTIFY and has not transferred serial {serial} of {zone}")
+            }
         }
     }
 }

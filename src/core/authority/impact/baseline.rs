@@ -181,7 +181,9 @@ impl<'s> ImpactBaseline<'s> {
         };
         let spaces: Vec<f64> = plan.inventory.ids().map(space).collect();
         let source = match demand {
-            DemandModel::AddressSpace => "estimated (services weighted by `demand`, client addresses equally)",
+            DemandModel::AddressSpace => {
+                "estimated (services weighted by `demand`, client addresses equally)"
+            }
             DemandModel::AnswerCounts(counts) => {
                 let (total_count, total_space): (u64, f64) = (counts.values().sum(), spaces.iter().sum());
                 let mean = total_space / (total_count as f64).max(1.0);
@@ -208,7 +210,10 @@ impl<'s> ImpactBaseline<'s> {
             .map(|max_ratio| peak_utilization / max_ratio);
         self.demand_source = match self.load_per_demand {
             Some(_) => {
-                format!("{source}; the busiest cluster is assumed to be at {:.0}% of capacity", peak_utilization * 100.0)
+                format!(
+                    "{source}; the busiest cluster is assumed to be at {:.0}% of capacity",
+                    peak_utilization * 100.0
+                )
             }
             None => format!("{source}; no cluster with traffic has `capacity` set"),
         };

@@ -211,8 +211,10 @@ impl RemovalBaseline {
         if removed > 0 && removed * 2 >= old {
             let keys: Vec<_> = self.clusters.keys().filter(|key| !next.clusters.contains_key(*key)).collect();
             let verb = if removed == 1 { "is" } else { "are" };
-            destructive
-                .push(format!("{removed} of {old} clusters {verb} no longer used ({})", format_name_list(&keys)));
+            destructive.push(format!(
+                "{removed} of {old} clusters {verb} no longer used ({})",
+                format_name_list(&keys)
+            ));
         }
         for (key, old) in &self.clusters {
             destructive

@@ -75,7 +75,8 @@ impl ImpactReport {
         let immediate = if self.balanced { "   on failover" } else { "" };
         out.push('\n');
         if self.clusters_with_load_change().next().is_some() {
-            let _ = writeln!(out, "cluster       demand before   after   utilization before{immediate}   after");
+            let _ =
+                writeln!(out, "cluster       demand before   after   utilization before{immediate}   after");
         }
         for cluster in self.clusters_with_load_change() {
             let [before, after] = [cluster.share_before, cluster.share_after].map(format_percent);
@@ -97,8 +98,7 @@ impl ImpactReport {
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.services.is_empty() {
-            let (title, line) =
-                if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
+            let (title, line) = if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
                 out,
                 "\n| Services | From | To | Clients |{title} Added RTT |\n\
@@ -111,7 +111,8 @@ impl ImpactReport {
                 group.iter().map(|affected| format_impact_heading(affected)).collect();
             let heading = escape_sentence(&headings.join("; "));
             for movement in &affected.moves {
-                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
+                let [from, to] =
+                    [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
                 let (share, added) = (
                     format_percent(movement.part.share),
                     movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms")),

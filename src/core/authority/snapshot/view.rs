@@ -102,7 +102,9 @@ impl Snapshot {
                 format!("`{name}` is not steered: all clients get the same CNAME")
             }
             Some(entry) if entry.unsteered_rrset(qtype).is_some() => {
-                format!("`{name}` is not steered: its {type_name} records were not written with a cluster's key")
+                format!(
+                    "`{name}` is not steered: its {type_name} records were not written with a cluster's key"
+                )
             }
             Some(_) => format!("no cluster has added {type_name} records for `{name}`"),
             None => format!("`{name}` does not exist; run `steerdns records` to list dynamic records"),

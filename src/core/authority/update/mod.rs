@@ -31,8 +31,10 @@ static NOT_A_CHALLENGE: ExtendedError = ExtendedError {
     code: EDE_PROHIBITED,
     text: "only TXT records of ACME challenge names can be updated; see the zone's `[challenge]` settings",
 };
-static UNSUPPORTED_PREREQUISITE: ExtendedError =
-    ExtendedError { code: EDE_NOT_SUPPORTED, text: "prerequisites on RDATA that contains domain names are not supported" };
+static UNSUPPORTED_PREREQUISITE: ExtendedError = ExtendedError {
+    code: EDE_NOT_SUPPORTED,
+    text: "prerequisites on RDATA that contains domain names are not supported",
+};
 static TOO_MANY_TEXTS: ExtendedError =
     ExtendedError { code: EDE_PROHIBITED, text: "too many TXT records at this name" };
 static TEXT_TOO_LONG: ExtendedError =

@@ -90,7 +90,9 @@ impl PublicKey {
     /// # Errors
     /// Returns why steerdns cannot use the key, as a sentence without a subject.
     pub(crate) fn from_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
-        let [high, low, 3, number, bytes @ ..] = rdata else { return Err("has an invalid DNSKEY record".into()) };
+        let [high, low, 3, number, bytes @ ..] = rdata else {
+            return Err("has an invalid DNSKEY record".into());
+        };
         let flags = u16::from_be_bytes([*high, *low]);
         let Some(algorithm) = DnssecAlgorithm::from_number(*number) else {
             return Err(format!(
@@ -98,7 +100,9 @@ impl PublicKey {
             ));
         };
         if bytes.len() != algorithm.public_key_len() || ![ZSK, KSK].contains(&flags) {
-            return Err("has a DNSKEY record with the wrong key length, or with flags other than 256 or 257".into());
+            return Err(
+                "has a DNSKEY record with the wrong key length, or with flags other than 256 or 257".into()
+            );
         }
         Ok(PublicKey { flags, algorithm, bytes: bytes.into() })
     }

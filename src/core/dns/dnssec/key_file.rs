@@ -149,9 +149,12 @@ pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
         return Err("has a truncated DNSKEY record".into());
     };
     let parse_number = |token: &str| {
-        token.parse::<u16>().map_err(|_| format!("has an invalid number `{}` in its DNSKEY record", token.escape_default()))
+        token
+            .parse::<u16>()
+            .map_err(|_| format!("has an invalid number `{}` in its DNSKEY record", token.escape_default()))
     };
-    let bytes = BASE64_STANDARD.decode(key.concat()).map_err(|_| "has a public key that is not valid base64")?;
+    let bytes =
+        BASE64_STANDARD.decode(key.concat()).map_err(|_| "has a public key that is not valid base64")?;
     let algorithm = match DnssecAlgorithm::ALL
         .into_iter()
         .find(|(_, candidate)| candidate.mnemonic().eq_ignore_ascii_case(algorithm))
@@ -193,7 +196,10 @@ pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKe
             let time =
                 DateTime::strptime("%Y%m%d%H%M%S", token).and_then(|time| time.to_zoned(TimeZone::UTC));
             let time = time.map_err(|_| {
-                format!("has an invalid `{name}` timestamp `{}` (expected a value such as 20261231235959)", token.escape_default())
+                format!(
+                    "has an invalid `{name}` timestamp `{}` (expected a value such as 20261231235959)",
+                    token.escape_default()
+                )
             })?;
             *field = Some(time.timestamp().as_second().max(0).cast_unsigned());
         }

@@ -115,13 +115,10 @@ impl EdnsError {
     /// Returns the extended error that explains the problem to the client.
     pub(crate) fn extended_error(self) -> &'static ExtendedError {
         match self {
-            EdnsError::TruncatedOption => {
-                &ExtendedError { code: EDE_OTHER, text: "truncated EDNS option" }
+            EdnsError::TruncatedOption => &ExtendedError { code: EDE_OTHER, text: "truncated EDNS option" },
+            EdnsError::InvalidSubnet => {
+                &ExtendedError { code: EDE_OTHER, text: "invalid client subnet option (RFC 7871 section 6)" }
             }
-            EdnsError::InvalidSubnet => &ExtendedError {
-                code: EDE_OTHER,
-                text: "invalid client subnet option (RFC 7871 section 6)",
-            },
             EdnsError::InvalidCookie => {
                 &ExtendedError { code: EDE_OTHER, text: "invalid cookie length (RFC 7873 section 4)" }
             }
@@ -515,7 +512,11 @@ mod tests {
         assert_eq!(out[len..end], [&cookie[..], rest].concat());
         assert_eq!(usize::from(out[10]), end - EMPTY_OPT_LEN);
         let len_without_error = len + options.len();
-        assert_eq!(options.append_to_opt(&mut out[..end - 1], len), len_without_error + 6, "only the code fits");
+        assert_eq!(
+            options.append_to_opt(&mut out[..end - 1], len),
+            len_without_error + 6,
+            "only the code fits"
+        );
         assert_eq!(
             options.append_to_opt(&mut out[..len_without_error + 5], len),
             len_without_error,

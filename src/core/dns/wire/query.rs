@@ -110,7 +110,8 @@ pub fn parse_query_into(
         return Err(reject_other_opcode(buf, prefix, len, name, query));
     }
     let formerr = QueryRejection::Respond { rcode: rcode::FORMERR, question_end: HEADER_LEN, error: None };
-    let [_, _, _, _, counts @ ..] = prefix.first_chunk::<HEADER_LEN>().expect("the prefix is longer than a header");
+    let [_, _, _, _, counts @ ..] =
+        prefix.first_chunk::<HEADER_LEN>().expect("the prefix is longer than a header");
     let counts = u64::from_be_bytes(*counts);
     if counts >> 48 != 1 {
         return Err(reject_bad_question_count(buf, len, query));

@@ -174,9 +174,15 @@ pub fn encode_txt_rdata(text: &str) -> Option<Box<[u8]>> {
 impl fmt::Display for AddTokenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            AddTokenError::TooManyTokens => write!(f, "the name already has the maximum of {TOKENS_PER_NAME_MAX} ACME challenge tokens"),
+            AddTokenError::TooManyTokens => {
+                write!(f, "the name already has the maximum of {TOKENS_PER_NAME_MAX} ACME challenge tokens")
+            }
             AddTokenError::InvalidRdata => {
-                write!(f, "an ACME challenge token must be valid TXT data of at most {} bytes", TOKEN_RDATA_LEN_MAX - 1)
+                write!(
+                    f,
+                    "an ACME challenge token must be valid TXT data of at most {} bytes",
+                    TOKEN_RDATA_LEN_MAX - 1
+                )
             }
         }
     }

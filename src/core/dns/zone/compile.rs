@@ -39,7 +39,11 @@ pub struct RrsetTooLargeError {
 
 impl fmt::Display for RrsetTooLargeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a response for `{}` is too large for a DNS message (65,535 bytes, including overhead)", self.owner)
+        write!(
+            f,
+            "a response for `{}` is too large for a DNS message (65,535 bytes, including overhead)",
+            self.owner
+        )
     }
 }
 
@@ -64,7 +68,8 @@ impl CompiledZones {
         let mut any_builder =
             TemplateBuilder::new(&mut templates, NO_ZONE, &Name::root(), TemplateScope::Exact);
         any_builder.add_record(&Name::root(), rtype::HINFO, ANY_TTL_SECS, ANY_RDATA);
-        let any_template = any_builder.finish(0, true, false).expect("a single HINFO record fits in a message");
+        let any_template =
+            any_builder.finish(0, true, false).expect("a single HINFO record fits in a message");
         let mut compiler = ZoneCompiler {
             tree: &tree,
             additional,

@@ -296,7 +296,10 @@ mod tests {
             first.next_version(soa_record(), 6, host_records(0..9)).diffs_since(7).is_none(),
             "the serial decreased"
         );
-        assert!(first.next_version(soa_record(), 7, host_records(0..9)).diffs_since(7).is_none(), "the serial is unchanged");
+        assert!(
+            first.next_version(soa_record(), 7, host_records(0..9)).diffs_since(7).is_none(),
+            "the serial is unchanged"
+        );
         let many =
             (8..300).fold(ZoneVersion::new(soa_record(), 7, host_records(0..200)), |version, serial| {
                 version.next_version(soa_record(), serial, host_records((serial % 2) as u8..200))

@@ -32,7 +32,11 @@ fn pool_fails_only_if_it_was_up_and_only_because_of_verdicts() {
     assert_eq!(failed(&[Enough, TooFew, Enough, TooFew]), Some(2), "the time of the first failure is kept");
     assert_eq!(failed(&[Unknown, TooFew]), None, "a pool that is down at startup has not failed");
     assert_eq!(failed(&[Enough, Unknown, TooFew]), Some(3));
-    assert_eq!(failed(&[Enough, Withdrawn, TooFew]), None, "an override had already removed the pool from rotation");
+    assert_eq!(
+        failed(&[Enough, Withdrawn, TooFew]),
+        None,
+        "an override had already removed the pool from rotation"
+    );
 }
 
 #[test]

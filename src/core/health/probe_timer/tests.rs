@@ -154,7 +154,9 @@ fn server_that_always_stalls_still_learns_that_a_target_became_slower() {
 fn unresponsive_target_is_down_1550_ms_after_the_first_failed_probe_starts() {
     let mut fixture = TimerFixture::with_healthy_target(make_check(1000, 2500, 5));
     let probes = [0, 200, 400, 600, 800].map(|ms| fixture.tick_at(ms)[0]);
-    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else { panic!("expected a suspect target") };
+    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else {
+        panic!("expected a suspect target")
+    };
     assert_eq!(until, fixture.instant_at(1550));
     for (probe, ms) in probes.into_iter().zip([750, 950, 1150, 1350, 1550]) {
         assert_eq!(fixture.raw_verdict_name(), "suspect");
@@ -289,7 +291,9 @@ fn without_budget_the_regular_probes_decide() {
     fixture.tick_at(0);
     assert!(fixture.budget.try_reserve(MAX_REPROBE_BURST, fixture.instant_at(199)));
     assert_eq!(fixture.tick_at(200), NO_PROBES);
-    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else { panic!("expected a suspect target") };
+    let Verdict::Suspect { until } = fixture.timer.tracker.raw_verdict().verdict else {
+        panic!("expected a suspect target")
+    };
     assert_eq!(until, fixture.instant_at(4750));
     assert_eq!(fixture.next_wakeup_ms(), 400);
     assert_eq!(fixture.tick_at(400).len(), 1, "the budget has refilled");

@@ -92,7 +92,10 @@ fn a_reload_does_not_restart_the_probes_of_targets_that_stay() {
     // One target is renamed, and one gets a different kind of check.
     let (renamed, other) = (tcp_spec("edge-1", "192.0.2.1"), make_spec("c", "192.0.2.3", CheckKind::Stun, 1));
     scheduler.set_targets(&make_list(&[b, renamed.clone(), other], now), later, &mut actions);
-    assert!(matches!(actions[..], [SchedulerAction::Cancel(_)]), "only the probe of the target whose check changed is canceled");
+    assert!(
+        matches!(actions[..], [SchedulerAction::Cancel(_)]),
+        "only the probe of the target whose check changed is canceled"
+    );
     actions.clear();
     for probe in in_flight {
         scheduler.complete_probe(probe, SUCCESS, later, &mut actions);

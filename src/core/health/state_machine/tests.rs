@@ -111,7 +111,10 @@ fn cleared_suspicion_does_not_reset_the_up_time() {
     let up = fixture.0.dated_verdict().since;
     assert_eq!(fixture.apply_result(ProbeResult::Late), "suspect");
     assert_eq!(fixture.0.dated_verdict().since, fixture.1);
-    assert_eq!(fixture.0.dated_verdict().cause.as_ref().unwrap().to_string(), "late: no response after 200 ms");
+    assert_eq!(
+        fixture.0.dated_verdict().cause.as_ref().unwrap().to_string(),
+        "late: no response after 200 ms"
+    );
     fixture.apply_result(SUCCESS);
     assert_eq!(fixture.0.dated_verdict().since, up);
 }

@@ -363,7 +363,10 @@ mod tests {
         assert!(state.load[1] <= 96.5 && state.load[2] <= 96.5, "{:?}", state.load);
         let at_home = state.groups.iter().filter(|group| group.list == 1 && group.rank == 0);
         let at_home: u32 = at_home.map(|group| group.slots.count_ones()).sum();
-        assert!((47..=49).contains(&at_home), "{at_home} slots at home; expected about 48 after shedding an eighth of the load");
+        assert!(
+            (47..=49).contains(&at_home),
+            "{at_home} slots at home; expected about 48 after shedding an eighth of the load"
+        );
         assert!(prices_ms[1] > 5.0 && prices_ms[0] == 0.0, "{prices_ms:?}");
     }
 }

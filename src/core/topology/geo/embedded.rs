@@ -186,7 +186,10 @@ mod tests {
 
     #[test]
     fn the_region_table_fits_its_budget_and_has_an_attribution_link() {
-        assert!(BuiltinTable::Regions.size() < 1450 << 10, "the table and its decoder must stay below 1.5 MiB");
+        assert!(
+            BuiltinTable::Regions.size() < 1450 << 10,
+            "the table and its decoder must stay below 1.5 MiB"
+        );
         assert!(BuiltinTable::Regions.info().link.is_some_and(|(_, url)| url.starts_with("https://")));
     }
 
@@ -217,7 +220,10 @@ mod tests {
             let located = ranges.windows(2).filter(|pair| pair[0].location_id != 0);
             located.map(|pair| pair[1].start - pair[0].start).sum::<u64>()
         });
-        assert!(regions < countries + countries / 10, "{regions} /64s located, but only {countries} allocated");
+        assert!(
+            regions < countries + countries / 10,
+            "{regions} /64s located, but only {countries} allocated"
+        );
     }
 
     #[test]

@@ -355,7 +355,10 @@ mod tests {
         };
         assert!(LocationTable::decode(&encode(&[(0, 0), (1, 1)])).is_some());
         assert!(LocationTable::decode(&encode(&[(0, 0), (1, 2)])).is_none(), "invalid location ID");
-        assert!(LocationTable::decode(&encode(&[(0, 1), (1, 1)])).is_none(), "adjacent ranges with the same location");
+        assert!(
+            LocationTable::decode(&encode(&[(0, 1), (1, 1)])).is_none(),
+            "adjacent ranges with the same location"
+        );
         assert!(LocationTable::decode(&encode(&[])).is_none(), "no ranges");
     }
 }

@@ -194,8 +194,8 @@ impl LocationInterner {
         match ids.entry(hash(&location), is_match, |id| hash(&locations[*id as usize])) {
             Entry::Occupied(occupied) => *occupied.get(),
             Entry::Vacant(vacant) => {
-                let id = u32::try_from(locations.len())
-                    .expect("there are fewer than 2^32 distinct locations");
+                let id =
+                    u32::try_from(locations.len()).expect("there are fewer than 2^32 distinct locations");
                 vacant.insert(id);
                 locations.push(location);
                 id

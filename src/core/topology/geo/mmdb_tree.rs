@@ -440,7 +440,11 @@ mod tests {
         };
         assert_eq!(walk(&node(1, 1), 2), Err(SearchTreeError::Truncated));
         assert_eq!(walk(&node(1, 2), 1), Err(SearchTreeError::InvalidOffset), "offset inside the separator");
-        assert_eq!(walk(&node(1, 99), 1), Err(SearchTreeError::InvalidOffset), "offset past the end of the file");
+        assert_eq!(
+            walk(&node(1, 99), 1),
+            Err(SearchTreeError::InvalidOffset),
+            "offset past the end of the file"
+        );
         assert_eq!(walk(&node(0, 1), 1), Err(SearchTreeError::TooDeep), "the node points to itself");
         assert_eq!(walk(&node(1, 1), 1), Ok(()));
         let empty_tree: Vec<u8> = (1..=32).flat_map(|next| node(next, next)).collect();

@@ -417,7 +417,8 @@ impl PrefixMapBuilder {
     /// Stores a trie node whose subnetworks are all assigned, and links it as the next entry of its parent
     /// node or of the root table.
     fn close_node(&mut self, mut full: PartialNode) {
-        let to_index = |len: usize| u32::try_from(len).expect("the map has fewer than 2^32 entries and nodes");
+        let to_index =
+            |len: usize| u32::try_from(len).expect("the map has fewer than 2^32 entries and nodes");
         let (first_run, first_child) = (to_index(self.runs.len()), to_index(self.nodes.len()));
         let mut sum = 0;
         let runs_before = full.run_starts.map(|word| {
@@ -445,7 +446,10 @@ impl PrefixMapBuilder {
 
     /// Builds the map. Panics unless the address ranges added so far cover the entire address space.
     fn finish(self) -> PrefixMap {
-        assert!(self.open.is_empty() && self.root.len() == 1 << ROOT_BITS, "the runs must cover the entire address space");
+        assert!(
+            self.open.is_empty() && self.root.len() == 1 << ROOT_BITS,
+            "the runs must cover the entire address space"
+        );
         let entries = RunTable::new(&self.runs);
         PrefixMap {
             root: self.root.into(),

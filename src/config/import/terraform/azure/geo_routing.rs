@@ -24,10 +24,10 @@ pub(super) fn convert_geographic_routing(
         // Subdivisions, countries, the Middle East, continents, all clients.
         let mut ranks: [Option<ClientMatch>; 5] = Default::default();
         if string_list_attr(endpoint, "geo_mappings").is_empty() {
-            diagnostics.push(
-                endpoint
-                    .warning("the endpoint has no `geo_mappings`", "not imported; Traffic Manager does not serve it either"),
-            );
+            diagnostics.push(endpoint.warning(
+                "the endpoint has no `geo_mappings`",
+                "not imported; Traffic Manager does not serve it either",
+            ));
         }
         for code in string_list_attr(endpoint, "geo_mappings") {
             let continent = code
@@ -76,12 +76,10 @@ pub(super) fn convert_subnet_routing(
             Some(parsed) => combined.append_rules(
                 routing.restrict_to(&ClientMatch { prefixes: parsed.concat(), ..ClientMatch::default() }),
             ),
-            None => {
-                diagnostics.push(endpoint.warning(
-                    "the endpoint has a `subnet` that is not a valid address range",
-                    "the endpoint is not imported",
-                ))
-            }
+            None => diagnostics.push(endpoint.warning(
+                "the endpoint has a `subnet` that is not a valid address range",
+                "the endpoint is not imported",
+            )),
         }
     }
     if !fallback.sites.is_empty() {

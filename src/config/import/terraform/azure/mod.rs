@@ -54,7 +54,8 @@ pub(super) fn import_record_set(
         if traffic_managers.try_add_service(zone, &owner, id, value, diagnostics) {
             return;
         }
-        let Some(target) = state.resolve_reference(id, value, "the alias is not imported", diagnostics) else {
+        let Some(target) = state.resolve_reference(id, value, "the alias is not imported", diagnostics)
+        else {
             return;
         };
         rdatas = format_rdatas(&record_type, &target.value);
@@ -64,9 +65,10 @@ pub(super) fn import_record_set(
         );
     }
     if rdatas.is_empty() && resource.pending.is_empty() {
-        diagnostics.push(
-            value.warning(format!("the {record_type} record for `{owner}` has no data in the input files"), "not imported"),
-        );
+        diagnostics.push(value.warning(
+            format!("the {record_type} record for `{owner}` has no data in the input files"),
+            "not imported",
+        ));
     }
     for data in rdatas {
         if record_type != "CNAME"

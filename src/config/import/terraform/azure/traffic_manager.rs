@@ -120,11 +120,10 @@ impl<'s> TrafficManagers<'s> {
         diagnostics: &mut Vec<Diagnostic>,
     ) {
         for endpoint in self.endpoints.get("").into_iter().flatten() {
-            diagnostics.push(
-                endpoint
-                    .value
-                    .warning("the endpoint's profile was not found in the input files", "not imported; also pass the state file that contains the profile"),
-            );
+            diagnostics.push(endpoint.value.warning(
+                "the endpoint's profile was not found in the input files",
+                "not imported; also pass the state file that contains the profile",
+            ));
         }
         let state = self.state;
         let nested = state
@@ -146,8 +145,9 @@ impl<'s> TrafficManagers<'s> {
             )
             .ok();
             let Some((origin, owner)) = origin.zip(owner).filter(|_| !name.is_empty()) else {
-                diagnostics
-                    .push(value.warning("the profile has a missing or invalid `relative_name`", "not imported"));
+                diagnostics.push(
+                    value.warning("the profile has a missing or invalid `relative_name`", "not imported"),
+                );
                 continue;
             };
             let message = format!(
@@ -190,15 +190,18 @@ impl<'s> TrafficManagers<'s> {
         self.profiles_followed += 1;
         warn_unsupported_attributes(value, PROFILE_ATTRIBUTES, diagnostics);
         if depth > MAX_PROFILE_DEPTH || self.profiles_followed > MAX_PROFILES_FOLLOWED {
-            diagnostics.push(
-                value.warning("profiles are circular or nested too deeply", "the innermost profile is not imported"),
-            );
+            diagnostics.push(value.warning(
+                "profiles are circular or nested too deeply",
+                "the innermost profile is not imported",
+            ));
             return SiteRouting::default();
         }
         if string_attr(value, "profile_status").is_some_and(|status| status.eq_ignore_ascii_case("disabled"))
         {
-            diagnostics
-                .push(value.warning("the profile is disabled", "not imported; Traffic Manager does not serve it either"));
+            diagnostics.push(value.warning(
+                "the profile is disabled",
+                "not imported; Traffic Manager does not serve it either",
+            ));
             return SiteRouting::default();
         }
         let method = string_attr(value, "traffic_routing_method").unwrap_or_default();
@@ -251,7 +254,8 @@ impl<'s> TrafficManagers<'s> {
             "Weighted" | "MultiValue" => {
                 let sites = routings.into_iter().map(|(endpoint, mut routing)| {
                     if routing.sites.len() > 1 {
-                        let message = "the weighted endpoint has a nested profile that routes between several sites";
+                        let message =
+                            "the weighted endpoint has a nested profile that routes between several sites";
                         diagnostics.push(endpoint.warning(
                             message,
                             "only the first site is imported; add the others with `share` and rules",
@@ -269,10 +273,9 @@ impl<'s> TrafficManagers<'s> {
             }
             "Geographic" => combined = convert_geographic_routing(routings, diagnostics),
             "Subnet" => combined = convert_subnet_routing(routings, diagnostics),
-            _ => diagnostics.push(value.warning(
-                format!("unknown routing method `{}`", format_value(method)),
-                "not imported",
-            )),
+            _ => diagnostics.push(
+                value.warning(format!("unknown routing method `{}`", format_value(method)), "not imported"),
+            ),
         }
         combined
     }
@@ -324,12 +327,10 @@ impl<'s> TrafficManagers<'s> {
         let Some(target) = target else {
             let message =
                 format!("endpoint `{}` has no address or hostname in the input files", format_value(name));
-            diagnostics.push(
-                value.warning(
-                    message,
-                    "not imported; import the state after `terraform apply`, or add the cluster manually",
-                ),
-            );
+            diagnostics.push(value.warning(
+                message,
+                "not imported; import the state after `terraform apply`, or add the cluster manually",
+            ));
             return SiteRouting::default();
         };
         let mut site = ImportedSite { name: name.into(), ..ImportedSite::default() };

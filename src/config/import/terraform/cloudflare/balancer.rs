@@ -34,8 +34,12 @@ impl<'a> BalancerPools<'a> {
     fn find_or_add_sites(&mut self, ids: &[&'a str], diagnostics: &mut Vec<Diagnostic>) -> Vec<usize> {
         let site = |id: &&'a str| {
             self.ids.iter().position(|known| known == id).or_else(|| {
-                let pool =
-                    self.state.resolve_reference(id, self.balancer, "the pool is not imported", diagnostics)?;
+                let pool = self.state.resolve_reference(
+                    id,
+                    self.balancer,
+                    "the pool is not imported",
+                    diagnostics,
+                )?;
                 self.ids.push(id);
                 self.sites.push(pool::convert_pool(&pool.value, self.state, diagnostics));
                 Some(self.sites.len() - 1)
@@ -78,10 +82,10 @@ pub(super) fn build_service(
             "`region_pools` and `country_pools` are not imported, because `steering_policy` is `{}`",
             format_value(policy)
         );
-        diagnostics.push(
-            balancer
-                .warning(message, "all clients get the default pools; add rules to send some clients to other pools"),
-        );
+        diagnostics.push(balancer.warning(
+            message,
+            "all clients get the default pools; add rules to send some clients to other pools",
+        ));
     }
     if !["off", "geo", "proximity", "random"].contains(&policy) {
         let outcome = if policy == "dynamic_latency" {
@@ -90,7 +94,8 @@ pub(super) fn build_service(
             "clients are distributed by weight only"
         };
         diagnostics.push(
-            balancer.warning(format!("unsupported `steering_policy` value `{}`", format_value(policy)), outcome),
+            balancer
+                .warning(format!("unsupported `steering_policy` value `{}`", format_value(policy)), outcome),
         );
     }
     let is_weighted = !["off", "geo", "proximity", "dynamic_latency"].contains(&policy);
@@ -160,7 +165,10 @@ fn build_geo_rules(
 ) -> Vec<ImportedRule> {
     let (balancer, mut rules) = (pools.balancer, Vec::new());
     let unknown_location = |code: &str| {
-        balancer.warning(format!("unknown location `{}`", format_value(code)), "not imported, because it matches no clients")
+        balancer.warning(
+            format!("unknown location `{}`", format_value(code)),
+            "not imported, because it matches no clients",
+        )
     };
     for (code, ids) in pool_lists(balancer, "country_pools", "country") {
         match Country::parse(code).filter(countries::is_known_country) {
@@ -202,8 +210,7 @@ fn build_geo_rules(
             "Cloudflare regions ({}) are groups of data centers and can only be approximated",
             format_truncated_list(region_pools.iter().map(|(code, _)| code))
         );
-        let hint =
-            "imported as the countries near those data centers; review the rules (`WNAM` requires a GeoIP \
+        let hint = "imported as the countries near those data centers; review the rules (`WNAM` requires a GeoIP \
              database with subdivisions)";
         diagnostics.push(balancer.warning(message, hint));
     }

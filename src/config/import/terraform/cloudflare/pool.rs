@@ -134,10 +134,14 @@ fn convert_monitor(
         }
     };
     if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
-        let hint =
-            "imported with `verify = false`, because only Cloudflare trusts its origin certificates; remove \
+        let hint = "imported with `verify = false`, because only Cloudflare trusts its origin certificates; remove \
              it if your certificates are publicly trusted";
-        diagnostics.push(monitor.warning("the monitor verifies TLS certificates, but the imported health check does not", hint));
+        diagnostics.push(
+            monitor.warning(
+                "the monitor verifies TLS certificates, but the imported health check does not",
+                hint,
+            ),
+        );
     }
     if let Some(http) = pools::http_settings_mut(&mut kind) {
         let codes: Vec<&str> =
@@ -148,9 +152,10 @@ fn convert_monitor(
         match string_attr(monitor, "method").unwrap_or("GET") {
             "GET" => {}
             "HEAD" if body.is_none() => http.method = HttpMethod::Head,
-            other => diagnostics.push(
-                monitor.warning(format!("cannot import monitor method `{}`", format_value(other)), "the health check uses GET instead"),
-            ),
+            other => diagnostics.push(monitor.warning(
+                format!("cannot import monitor method `{}`", format_value(other)),
+                "the health check uses GET instead",
+            )),
         }
     }
     let number =

@@ -115,7 +115,9 @@ impl DiffSide<'_> {
     /// Returns the policy that `map` was compiled from.
     fn policy(&self, map: &RoutingMap) -> &Policy {
         let mut policies = self.snapshot.plan.policies.iter();
-        policies.find(|policy| policy.key == map.policy).expect("every map is compiled from a policy in the plan")
+        policies
+            .find(|policy| policy.key == map.policy)
+            .expect("every map is compiled from a policy in the plan")
     }
 
     /// Returns a calculator for the latency from clients to the clusters of `map`, under its policy in this

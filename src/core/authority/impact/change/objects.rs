@@ -186,7 +186,9 @@ fn describe_clusters(inventory: &Inventory) -> BTreeMap<String, Vec<String>> {
     let cluster_details = |cluster: &Cluster| {
         let mut details = Vec::new();
         details.extend(
-            cluster.location.map(|location| format!("location ({:.2}, {:.2})", location.lat(), location.lon())),
+            cluster
+                .location
+                .map(|location| format!("location ({:.2}, {:.2})", location.lat(), location.lon())),
         );
         details.extend(cluster.target.as_ref().map(|target| format!("target {target}")));
         details.extend(cluster.region.as_ref().map(|region| format!("region {region}")));

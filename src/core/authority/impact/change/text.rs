@@ -117,8 +117,7 @@ impl ChangeReport {
             self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", escape_sentence(broken)));
         }
         if !self.moves.is_empty() {
-            let (title, rule) =
-                if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
+            let (title, rule) = if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
                 out,
                 "\n| Services | From | To | Clients |{title} Added RTT | Top countries and ASNs |\n\
@@ -130,7 +129,8 @@ impl ChangeReport {
                 escape_sentence(&format_heading(&group.services, &group.types.join(" and "), &group.policy));
             let (listed, others) = select_listed_moves(&group.moves);
             for movement in listed {
-                let [from, to] = [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
+                let [from, to] =
+                    [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
                 let outcome = if movement.gets == "answered" {
                     String::new()
                 } else {
