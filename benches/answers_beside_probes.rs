@@ -24,7 +24,7 @@ const NODES_PER_CLUSTER: u32 = 125;
 const QUERY_INTERVAL: Duration = Duration::from_micros(500);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(100);
 /// The label and the check interval of each kind of slice.
-const SLICE_KINDS: [(&str, &str); 2] = [("alone", "1h"), ("probing", "2s")];
+const SLICE_KINDS: [(&str, &str); 2] = [("idle", "1h"), ("probing", "2s")];
 const SLICE_DURATION: Duration = Duration::from_secs(4);
 /// The pause after a reload.
 const SETTLE_TIME: Duration = Duration::from_millis(2500);
@@ -50,10 +50,10 @@ fn main() {
     client.set_read_timeout(Some(QUERY_TIMEOUT)).unwrap();
     // Wait for the first probe of every target.
     thread::sleep(SETTLE_TIME);
-    println!("{targets} targets, {} questions a second", 1.0 / QUERY_INTERVAL.as_secs_f64());
+    println!("{targets} targets, {} queries per second", 1.0 / QUERY_INTERVAL.as_secs_f64());
     println!(
         "{:>8} {:>10} {:>10} {:>10} {:>9} {:>8}",
-        "", "median us", "99 % us", "99.9 % us", "asked", "cpu"
+        "", "median us", "p99 us", "p99.9 us", "queries", "cpu"
     );
     let mut all_latencies: [Vec<Duration>; 2] = Default::default();
     let mut ratios = Vec::new();
@@ -81,7 +81,7 @@ fn main() {
     ratios.sort_by(f64::total_cmp);
     let quantile = |fraction: f64| ratios[((ratios.len() - 1) as f64 * fraction).round() as usize];
     println!(
-        "medians of a pair, probing to alone: lower quartile {:.3}, median {:.3}, upper quartile {:.3}",
+        "median latency ratio per pair (probing/idle): lower quartile {:.3}, median {:.3}, upper quartile {:.3}",
         quantile(0.25),
         quantile(0.5),
         quantile(0.75)
@@ -106,8 +106,8 @@ fn measure_slice(client: &UdpSocket) -> Vec<Duration> {
         client.send(&query).unwrap();
         while let Ok(len) = client.recv(&mut response) {
             if len > 12 && response[..2] == id.to_be_bytes() {
-                assert_eq!(response[3] & 0x0f, 0, "an RCODE that is not NOERROR");
-                assert!(response[7] > 0, "no record in the answer");
+                assert_eq!(response[3] & 0x0f, 0, "expected NOERROR");
+                assert!(response[7] > 0, "the answer section is empty");
                 break;
             }
         }
@@ -121,7 +121,7 @@ fn measure_slice(client: &UdpSocket) -> Vec<Duration> {
 /// Prints quantiles of the sorted `latencies`, and the CPU usage in percent if given. Returns the median in
 /// µs.
 fn print_latencies(label: &str, latencies: &[Duration], cpu: Option<f64>) -> f64 {
-    let cpu = cpu.map(|cpu| format!("{cpu:.1} %")).unwrap_or_default();
+    let cpu = cpu.map(|cpu| format!("{cpu:.1}%")).unwrap_or_default();
     let quantile =
         |fraction: f64| latencies[(latencies.len() as f64 * fraction) as usize].as_secs_f64() * 1e6;
     println!(
@@ -149,7 +149,7 @@ fn start_server(directory: &Path) -> (Child, SocketAddr) {
         address.parse().ok()
     });
     thread::spawn(move || log.for_each(drop));
-    (server, listen_addr.expect("it says where it answers"))
+    (server, listen_addr.expect("the server should log its listen address"))
 }
 
 /// Writes all configuration files except clusters.toml.

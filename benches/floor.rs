@@ -22,7 +22,7 @@ fn main() {
     #[cfg(target_os = "linux")]
     linux::run_benchmark();
     #[cfg(not(target_os = "linux"))]
-    println!("floor: the engine that it measures is for Linux");
+    println!("floor: this benchmark requires Linux");
 }
 
 #[cfg(target_os = "linux")]
@@ -99,15 +99,15 @@ mod linux {
             ratios[1].push(ns[1] / baseline_ns);
         }
         stop.store(true, Ordering::Relaxed);
-        let batches = servers.map(|server| server.thread.join().expect("a server's thread ends in order"));
-        println!("{}", kind.map_or("nothing but QR", |kind| kind.label));
+        let batches = servers.map(|server| server.thread.join().expect("the server thread panicked"));
+        println!("{}", kind.map_or("QR bit only", |kind| kind.label));
         println!("{rounds} rounds of {QUERIES_PER_SLICE} queries; lower quartile, median, upper quartile");
         println!("  echo     ns per query    {}", format_quartiles(&mut cpu_ns_per_query[0], 0));
         println!("  steerdns ns per query    {}", format_quartiles(&mut cpu_ns_per_query[1], 0));
-        println!("  echo     to itself       {}", format_quartiles(&mut ratios[0], 3));
-        println!("  steerdns to echo         {}", format_quartiles(&mut ratios[1], 3));
+        println!("  echo / echo              {}", format_quartiles(&mut ratios[0], 3));
+        println!("  steerdns / echo          {}", format_quartiles(&mut ratios[1], 3));
         println!(
-            "full batches of {BATCH_SIZE}, µs of their thread's clock: median, 90, 99, 99.9 %, the dearest"
+            "thread CPU time per full batch of {BATCH_SIZE}, in µs: median, p90, p99, p99.9, max"
         );
         for (server, mut batches) in ["echo", "steerdns", "echo"].into_iter().zip(batches) {
             batches.sort_unstable();
@@ -166,7 +166,7 @@ mod linux {
     ) -> ServerThread {
         let local_addr = SocketAddr::from(([127, 0, 0, 1], 0));
         let listeners = listen::bind_listeners(local_addr, 1, 0).expect("loopback has free ports");
-        let socket = listeners.udp.into_iter().next().expect("one was asked for");
+        let socket = listeners.udp.into_iter().next().expect("one UDP socket was requested");
         let stop = Arc::clone(stop);
         let thread = thread::spawn(move || {
             if let Some(core) = core {
@@ -225,7 +225,7 @@ mod linux {
         };
         let counters = QueryCounters::new(Transport::Udp, IpFamily::V4);
         udp::serve(&Arc::new(socket), &context, Worker::default(), &counters, 1232)
-            .expect("the socket is good");
+            .expect("the UDP engine failed");
     }
 
     /// Buffers and headers for recvmmsg and sendmmsg. Self-referential, so it must never move.
@@ -317,7 +317,7 @@ mod linux {
         fn measure_slice(&mut self, server: &ServerThread) -> f64 {
             let client = UdpSocket::bind("127.0.0.1:0").expect("loopback has free ports");
             client.connect(server.address).expect("loopback is reachable");
-            client.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout that is not zero");
+            client.set_read_timeout(Some(Duration::from_millis(200))).expect("the timeout is not zero");
             let (mut queries, mut answers) = (MessageBatch::new(false), MessageBatch::new(false));
             for i in 0..BATCH_SIZE {
                 queries.buffers[i][..self.query.len()].copy_from_slice(&self.query);

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let result = match args.as_slice() {
         [CHILD_FLAG, label] => {
-            run_queries(QUERY_CASES.into_iter().find(|kind| kind.label == *label).expect("a kind of ours"));
+            run_queries(QUERY_CASES.into_iter().find(|kind| kind.label == *label).expect("unknown query kind"));
             Ok(())
         }
         ["--check"] => check_against_baseline(),
@@ -71,10 +71,10 @@ fn check_against_baseline() -> Result<(), String> {
     for kind in QUERY_CASES {
         let label = kind.label;
         let baseline =
-            baseline.remove(label).ok_or_else(|| format!("`{label}` is not in the file: --renew"))?;
+            baseline.remove(label).ok_or_else(|| format!("no baseline for `{label}`; run with --renew"))?;
         let count = instructions_per_query(kind)?;
         let percent = (count / baseline - 1.0) * 100.0;
-        println!("{label:<20}{count:>8.1}{baseline:>8.1}{percent:>+8.1} %");
+        println!("{label:<20}{count:>8.1}{baseline:>8.1}{percent:>+8.1}%");
         if percent > TOLERANCE_PERCENT {
             regressed.push(label);
         } else if percent < -TOLERANCE_PERCENT {
@@ -82,22 +82,22 @@ fn check_against_baseline() -> Result<(), String> {
         }
     }
     if let Some(label) = baseline.keys().next() {
-        return Err(format!("there is no kind `{label}` any more: --renew"));
+        return Err(format!("the baseline has the unknown query kind `{label}`; run with --renew"));
     }
     let compiler_note = match rustc_version() {
         current if current == compiler => String::new(),
-        current => format!(" (the file is of {compiler}, this is {current})"),
+        current => format!(" (the baseline was recorded with {compiler}, but the current compiler is {current})"),
     };
     if !improved.is_empty() {
         println!(
-            "cheaper by more than {TOLERANCE_PERCENT} %: {}: --renew{compiler_note}",
+            "improved by more than {TOLERANCE_PERCENT}%: {}; run with --renew{compiler_note}",
             improved.join("; ")
         );
     }
     if regressed.is_empty() {
         return Ok(());
     }
-    Err(format!("dearer by more than {TOLERANCE_PERCENT} %: {}{compiler_note}", regressed.join("; ")))
+    Err(format!("regressed by more than {TOLERANCE_PERCENT}%: {}{compiler_note}", regressed.join("; ")))
 }
 
 /// Measures every kind and rewrites the baseline file.
@@ -108,7 +108,7 @@ fn write_baseline() -> Result<(), String> {
     );
     for kind in QUERY_CASES {
         writeln!(text, "{:<20}{:>8.1}", kind.label, instructions_per_query(kind)?)
-            .expect("a String takes all");
+            .expect("writing to a String cannot fail");
     }
     print!("{text}");
     std::fs::write(baseline_path(), text).map_err(|error| format!("{}: {error}", baseline_path().display()))
@@ -128,7 +128,7 @@ fn parse_baseline(text: &str) -> Result<(&str, BTreeMap<&str, f64>), String> {
         Some((label.trim_end(), count.parse().ok()?))
     });
     let baseline =
-        baseline.collect::<Option<_>>().ok_or("a line of the file is no label and count: --renew")?;
+        baseline.collect::<Option<_>>().ok_or("invalid line in the baseline file; run with --renew")?;
     Ok((compiler, baseline))
 }
 
@@ -149,14 +149,14 @@ fn run_under_callgrind(kind: QueryCase) -> Result<u64, String> {
     let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/callgrind");
     std::fs::create_dir_all(&out).map_err(|error| format!("{}: {error}", out.display()))?;
     let out = out.join(kind.label.replace([' ', ','], "_"));
-    let exe = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
+    let exe = std::env::current_exe().map_err(|error| format!("cannot find the path of this executable: {error}"))?;
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--collect-atstart=no", "--toggle-collect=*instructions::answer*"])
         .arg(format!("--callgrind-out-file={}", out.display()))
         .arg(exe)
         .args([CHILD_FLAG, kind.label])
         .output()
-        .map_err(|error| format!("valgrind is needed, and did not start: {error}"))?;
+        .map_err(|error| format!("cannot start valgrind: {error}"))?;
     let text = String::from_utf8_lossy(&output.stderr);
     // `==123== Collected : 4660000`
     let count = text
@@ -165,7 +165,7 @@ fn run_under_callgrind(kind: QueryCase) -> Result<u64, String> {
         .and_then(|line| line.rsplit(' ').next()?.parse().ok());
     match count {
         Some(count) if output.status.success() => Ok(count),
-        _ => Err(format!("valgrind ended with {}:\n{text}", output.status)),
+        _ => Err(format!("valgrind failed ({}):\n{text}", output.status)),
     }
 }
 

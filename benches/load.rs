@@ -23,7 +23,7 @@ const ROUNDS: usize = 5;
 const STATIC_NAMES: usize = 100_000;
 /// The flag that selects the child process, which measures one load.
 const CHILD_FLAG: &str = "--of-kind";
-const CASE_COUNTRY_TABLE: &str = "embedded table";
+const CASE_COUNTRY_TABLE: &str = "built-in country table";
 const CASE_REGION_TABLE: &str = "built-in region table";
 const CASE_CITY_DB: &str = "City database";
 /// A reload by a server that has cached the locations and the maps of the previous rules.
@@ -40,11 +40,11 @@ fn main() -> ExitCode {
     }
     let rounds = args.first().and_then(|arg| arg.parse().ok()).unwrap_or(ROUNDS);
     println!(
-        "median of {rounds} rounds: seconds of reading, locating, compiling; MB resident after, and at the peak"
+        "median of {rounds} rounds: seconds to read, geolocate and compile; resident MB after loading and at peak"
     );
     for case in [CASE_COUNTRY_TABLE, CASE_REGION_TABLE, CASE_CITY_DB, CASE_RULES_CHANGED, CASE_MANY_NAMES] {
         if [CASE_CITY_DB, CASE_RULES_CHANGED].contains(&case) && city_db_path().is_none() {
-            println!("{case}: left out, {} names none", support::CITY_DB_VAR);
+            println!("{case}: skipped because {} is not set", support::CITY_DB_VAR);
             continue;
         }
         let cached_dir = (case == CASE_RULES_CHANGED)
@@ -69,17 +69,17 @@ fn main() -> ExitCode {
 /// Writes the example configuration with this GeoIP database, loads it once to fill the cache, and then
 /// changes one rule.
 fn prepare_cached_config(database: &Path) -> TempDir {
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let config = directory.path().join("steerdns.toml");
-    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("it is written");
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("cannot write file");
     for name in ["zones", "geoip"] {
-        fs::create_dir(directory.path().join(name)).expect("a directory");
+        fs::create_dir(directory.path().join(name)).expect("cannot create directory");
     }
     write(
         "steerdns.toml",
         &format!(
             "listen = ['127.0.0.1:5300']\n[geoip]\ndatabases = [{:?}]\n",
-            fs::canonicalize(database).expect("it is there")
+            fs::canonicalize(database).expect("the database should exist")
         ),
     );
     let clusters = include_str!("../zones/clusters.toml");
@@ -87,9 +87,9 @@ fn prepare_cached_config(database: &Path) -> TempDir {
     write("zones/live.example.com.toml", include_str!("../zones/live.example.com.toml"));
     write("zones/live.example.com.zone", include_str!("../zones/live.example.com.zone"));
     write("geoip/rtt.csv", include_str!("../geoip/rtt.csv"));
-    load_with_cache(&config).cache_update.expect("a server's load").run().expect("it is kept");
+    load_with_cache(&config).cache_update.expect("caching is enabled").run().expect("cannot write cache");
     let changed = clusters.replace("prefer = [\"jkt\", \"sin\"]", "prefer = [\"sin\", \"jkt\"]");
-    assert_ne!(changed, clusters, "the example has such a rule");
+    assert_ne!(changed, clusters, "the rule to change is missing from the example");
     write("zones/clusters.toml", &changed);
     directory
 }
@@ -98,7 +98,7 @@ fn prepare_cached_config(database: &Path) -> TempDir {
 fn load_with_cache(config: &Path) -> LoadedConfig {
     ConfigLoader { map_cache: Some(&Arc::default()), ..ConfigLoader::new(config) }
         .load()
-        .expect("the example is in order")
+        .expect("the example is valid")
 }
 
 /// Measures one load in a child process. Returns its timings and memory figures and a description of the
@@ -129,7 +129,7 @@ fn measure_load(case: &str, directory: Option<&Path>) {
     };
     let LoadedConfig { plan, geo_data: geography, timings, .. } = loaded;
     if case == CASE_RULES_CHANGED {
-        assert!(geography.databases.is_empty(), "places were kept, and no database was read");
+        assert!(geography.databases.is_empty(), "locations should be cached, so no database is read");
     }
     drop(geography); // As `serve` does.
     let LoadTimings { reading, geo_data: geography, compiling } = timings;
@@ -141,7 +141,7 @@ fn measure_load(case: &str, directory: Option<&Path>) {
         .map(|map| {
             let (mapped, mb) = (&map.policy_map, map.policy_map.memory_bytes() as f64 / 1e6);
             let (v4, v6) = (mapped.v4.prefix_count(), mapped.v6.prefix_count());
-            format!("{} lists, {v4} + {v6} tiles, {mb:.1} MB", mapped.lists.len())
+            format!("{} rankings, {v4} + {v6} prefixes, {mb:.1} MB", mapped.lists.len())
         })
         .collect();
     let zones = plan.zones.memory_bytes() as f64 / 1e6;

@@ -58,7 +58,7 @@ fn main() {
         // Before any thread starts, so that all inherit it.
         let pid = std::process::id().to_string();
         let status = Command::new("taskset").args(["-cp", "1", &pid]).stdout(Stdio::null()).status().unwrap();
-        assert!(status.success(), "there is no second core");
+        assert!(status.success(), "cannot pin to a second core");
     }
     let (mut servers, port) = spawn_servers(http, pinned);
     build_runtime(2).block_on(measure_prober(ProbeWorkload { targets, http, interval }, port, &mut servers));
@@ -116,7 +116,7 @@ async fn measure_prober(load: ProbeWorkload, port: u16, servers: &mut Child) {
         if second == UP_SECS {
             servers.kill().unwrap();
             servers.wait().unwrap();
-            println!("the port closes");
+            println!("stopped the probed servers");
         }
         let (mut succeeded, mut late, mut failed, mut local) = (0, 0, 0, 0);
         let (end, cpu) = (Instant::now() + Duration::from_secs(1), process_cpu_ms());
@@ -143,17 +143,17 @@ async fn measure_prober(load: ProbeWorkload, port: u16, servers: &mut Child) {
             cpu_samples.push(cpu);
         }
         let rss = resident_mb();
-        println!("{second:>8} s {succeeded:>10} {late:>8} {failed:>8} {local:>8} {cpu:>6} % {rss:>5.1} MB");
+        println!("{second:>8} s {succeeded:>10} {late:>8} {failed:>8} {local:>8} {cpu:>7}% {rss:>5.1} MB");
     }
     cpu_samples.sort_unstable();
-    println!("the prober's processor time, all alive: median {} %", cpu_samples[cpu_samples.len() / 2]);
+    println!("prober CPU usage with all targets up: median {}%", cpu_samples[cpu_samples.len() / 2]);
     let mut delays: Vec<_> =
         starts.values().flat_map(|starts| schedule_delays(starts, load.interval)).collect();
     delays.sort_unstable();
     let quantile =
         |fraction: f64| delays[((delays.len() - 1) as f64 * fraction) as usize].as_secs_f64() * 1000.0;
     println!(
-        "{} starts, behind their time: median {:.2} ms, 99 % {:.2} ms, worst {:.2} ms",
+        "start delay of {} probes: median {:.2} ms, p99 {:.2} ms, max {:.2} ms",
         delays.len(),
         quantile(0.5),
         quantile(0.99),

@@ -28,10 +28,10 @@ const RECOVERY_TIME: Duration = Duration::from_millis(7500);
 /// Each kind of incident: its label, occurrences per year, and observation time in seconds.
 const INCIDENTS: [(&str, u32, u64); 5] = [
     ("releases", 52, 300),
-    ("releases that are rolled back", 12, 400),
+    ("rolled-back releases", 12, 400),
     ("crashes", 36, 500),
-    ("nodes that flap", 36, 1500),
-    ("cables that are cut, again and again", 12, 1500),
+    ("flapping nodes", 36, 1500),
+    ("repeated cable cuts", 12, 1500),
 ];
 
 const CLUSTERS: &str = "
@@ -51,10 +51,10 @@ const CLUSTERS: &str = "
 
 /// Simulates a number of years, and prints the results.
 pub(crate) fn simulate_years(years: u32) {
-    println!("\n{years} years of a cluster of {NODES} nodes, tcp, rtt 20 ms, 1 % of packets lost each way");
+    println!("\n{years} years of a {NODES}-node cluster, tcp, rtt 20 ms, 1% packet loss in each direction");
     println!(
-        "{:>38} {:>9} {:>13} {:>16} {:>32}",
-        "", "episodes", "false deaths", "far-away seconds", "if held nodes were never answered"
+        "{:>38} {:>9} {:>15} {:>16} {:>32}",
+        "", "incidents", "false positives", "rerouted seconds", "if hold-down were unconditional"
     );
     let plan = load_plan();
     for (seed, (label, per_year, length_secs)) in INCIDENTS.into_iter().enumerate() {
@@ -65,7 +65,7 @@ pub(crate) fn simulate_years(years: u32) {
             (failures, rerouted) = (failures + incident.false_positives, rerouted + incident.rerouted_secs);
             rerouted_if_held += incident.rerouted_secs_if_held;
         }
-        println!("{label:>38} {:>9} {failures:>13} {rerouted:>16} {rerouted_if_held:>32}", per_year * years);
+        println!("{label:>38} {:>9} {failures:>15} {rerouted:>16} {rerouted_if_held:>32}", per_year * years);
     }
 }
 
@@ -118,7 +118,7 @@ impl IncidentSimulation {
         sim.collects_reports = true;
         let mut publisher = Publisher::new(Arc::clone(plan), &[], sim.now);
         let far_target =
-            plan.targets.iter().find(|target| &*target.spec.key.cluster == "far").expect("it has a node");
+            plan.targets.iter().find(|target| &*target.spec.key.cluster == "far").expect("`far` has a node");
         let up = TargetVerdict::from_tracker(VerdictTracker::from_verdict(Verdict::Up, sim.now, None));
         let known = vec![(far_target.spec.clone(), up)];
         publisher.handle_event(

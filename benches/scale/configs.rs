@@ -261,13 +261,13 @@ impl ConfigSizes {
 }
 
 fn push_line(text: &mut String, line: std::fmt::Arguments<'_>) {
-    writeln!(text, "{line}").expect("a String takes everything");
+    writeln!(text, "{line}").expect("writing to a String cannot fail");
 }
 
 /// Builds an A query with EDNS, and with a /24 client subnet if one is given.
 fn build_query(name: &str, subnet: Option<[u8; 3]>) -> Vec<u8> {
     let mut query = vec![0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-    name::encode_name(name.as_bytes(), None, &mut query).expect("a name");
+    name::encode_name(name.as_bytes(), None, &mut query).expect("the name is valid");
     query.extend([0, 1, 0, 1]);
     query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0]);
     match subnet {

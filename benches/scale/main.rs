@@ -49,7 +49,7 @@ use configs::{AXES, ConfigSizes, QUERY_COUNT, ScaleAxis};
 use plot::{DataPoint, DataSeries};
 
 /// The flag that selects the child process, which measures one configuration.
-const CHILD_FLAG: &str = "--of-world";
+const CHILD_FLAG: &str = "--of-config";
 /// The number of passes over all queries. The median is reported.
 const PASSES: usize = 9;
 /// The number of timed reloads. The median is reported.
@@ -88,7 +88,7 @@ fn main() -> ExitCode {
 fn write_config(directory: &Path, filter: &str, size: &str) -> io::Result<()> {
     let found = AXES.iter().find(|(_, label, _)| label.contains(filter)).zip(size.parse().ok());
     let ((axis, ..), size) =
-        found.ok_or_else(|| io::Error::other(format!("no world `{filter}` of {size}")))?;
+        found.ok_or_else(|| io::Error::other(format!("no configuration matches `{filter}` with size {size}")))?;
     ConfigSizes::new(*axis, size).write_config(directory)
 }
 
@@ -101,7 +101,7 @@ fn update_docs() -> io::Result<()> {
         .split_once(TABLE_MARKERS[0])
         .and_then(|(before, rest)| Some((before, rest.split_once(TABLE_MARKERS[1])?.1)));
     let (before, after) =
-        parts.ok_or_else(|| io::Error::other(format!("{DOC_PATH} has no marks for the table")))?;
+        parts.ok_or_else(|| io::Error::other(format!("cannot find the table markers in {DOC_PATH}")))?;
     fs::write(root.join(DOC_PATH), [before, TABLE_MARKERS[0], &table, TABLE_MARKERS[1], after].concat())?;
     fs::write(root.join(PLOT_PATH), plot::render_svg(&lines))
 }
@@ -109,8 +109,8 @@ fn update_docs() -> io::Result<()> {
 /// Measures every axis whose label contains all `filters`. Returns a Markdown table and the series to plot.
 fn measure_axes(filters: &[&str]) -> io::Result<(String, Vec<DataSeries>)> {
     let mut table = String::from(
-        "| | | load, s | one zone changed, s | resident, MB | explanation, ms | ns per answer | verdict to the last old answer, ms: \
-         median, worst |\n| --- | --- | --- | --- | --- | --- | --- | --- |\n",
+        "| | | load, s | reload of one zone, s | resident, MB | explain, ms | ns per response | status change to last stale \
+         response, ms: median, max |\n| --- | --- | --- | --- | --- | --- | --- | --- |\n",
     );
     let mut lines = Vec::new();
     for (_, label, sizes) in
@@ -124,7 +124,7 @@ fn measure_axes(filters: &[&str]) -> io::Result<(String, Vec<DataSeries>)> {
             );
             eprint!("{row}");
             table.push_str(&row);
-            let relative_size = *size as f64 / *sizes.last().expect("each has some") as f64;
+            let relative_size = *size as f64 / *sizes.last().expect("every axis has sizes") as f64;
             points.push(DataPoint { relative_size, values: [load, mb, ns] });
         }
         lines.push(DataSeries { label: (*label).into(), points });
@@ -151,13 +151,13 @@ fn measure_in_child(label: &str, size: usize) -> io::Result<[f64; 7]> {
 
 fn find_axis(label: &str) -> ScaleAxis {
     let (axis, ..) =
-        AXES.into_iter().find(|(_, axis_label, _)| *axis_label == label).expect("a label of ours");
+        AXES.into_iter().find(|(_, axis_label, _)| *axis_label == label).expect("unknown axis");
     axis
 }
 
 /// Loads the configuration in `directory` and prints its measurements. Runs in the child process.
 fn measure_config(label: &str, size: &str, directory: &Path) {
-    let size = size.parse().expect("a number of ours");
+    let size = size.parse().expect("the size should be a number");
     let (axis, sizes) = (find_axis(label), ConfigSizes::new(find_axis(label), size));
     let cache = Arc::<MapCache>::default();
     let (LoadedConfig { mut plan, geo_data: geography, .. }, load) = timed_load(directory, &cache);
@@ -189,10 +189,10 @@ fn timed_load(directory: &Path, cache: &Arc<MapCache>) -> (LoadedConfig, f64) {
 fn measure_reload_secs(directory: &Path, cache: &Arc<MapCache>) -> f64 {
     let zones =
         ["z0.example.net.zone", "live.example.com.zone"].map(|name| directory.join("zones").join(name));
-    let zone = zones.into_iter().find(|zone| zone.exists()).expect("each world has the second one");
-    let text = fs::read_to_string(&zone).expect("it was written just now");
+    let zone = zones.into_iter().find(|zone| zone.exists()).expect("the main zone always exists");
+    let text = fs::read_to_string(&zone).expect("cannot read the zone file");
     let reload = |n: usize| {
-        fs::write(&zone, format!("{text}news A 192.0.2.{n}\n")).expect("it can be written again");
+        fs::write(&zone, format!("{text}news A 192.0.2.{n}\n")).expect("cannot write zone file");
         timed_load(directory, cache).1
     };
     median((0..RELOADS).map(reload).collect())
@@ -206,7 +206,7 @@ fn measure_explain_ms(sources: &ActiveGeoSources) -> f64 {
         black_box(
             sources
                 .lookup_vicinity(IpAddr::V4(Ipv4Addr::new(20 + n as u8, 1, 2, 3)))
-                .expect("no file has changed"),
+                .expect("the GeoIP sources have not changed"),
         );
         (read_clock_ns(libc::CLOCK_PROCESS_CPUTIME_ID) - start) / 1e6
     };
@@ -290,7 +290,7 @@ impl<'q> QueryRunner<'q> {
         let reply = respond(snapshot, &mut self.worker, now, &mut self.buf[..], len, PEER, Transport::Udp);
         assert!(
             matches!(reply, ReplyAction::Send(_, info) if info.rcode == 0),
-            "every name that is asked for exists"
+            "every queried name should exist"
         );
     }
 }
@@ -310,7 +310,7 @@ fn measure_propagation_ms(plan: Arc<Plan>, queries: Vec<Vec<u8>>) -> [f64; 2] {
             now,
         );
     };
-    let snapshot_cell = Arc::new(SnapshotCell::new(publisher.publish(now).0.expect("the first one is new")));
+    let snapshot_cell = Arc::new(SnapshotCell::new(publisher.publish(now).0.expect("no initial snapshot")));
     let reader = WorkerThread::start(Arc::clone(&snapshot_cell), queries);
     // Keep old snapshots alive, so that a new one cannot reuse the address of an old one.
     let mut old_snapshots = Vec::new();
@@ -319,13 +319,13 @@ fn measure_propagation_ms(plan: Arc<Plan>, queries: Vec<Vec<u8>>) -> [f64; 2] {
             let target = targets[n * 7919 % targets.len()];
             let start = Instant::now();
             set_verdict(&mut publisher, target, Verdict::Down);
-            let snapshot = Arc::new(publisher.publish(start).0.expect("a verdict is another one"));
+            let snapshot = Arc::new(publisher.publish(start).0.expect("a status change yields a snapshot"));
             let generation = Arc::as_ptr(&snapshot) as usize;
             old_snapshots.push(snapshot_cell.replace(snapshot));
             let batch_end = reader.wait_for_switch(generation);
             set_verdict(&mut publisher, target, Verdict::Up);
             old_snapshots.push(
-                snapshot_cell.replace(Arc::new(publisher.publish(Instant::now()).0.expect("it is up again"))),
+                snapshot_cell.replace(Arc::new(publisher.publish(Instant::now()).0.expect("no new snapshot"))),
             );
             batch_end.saturating_duration_since(start).as_secs_f64() * 1e3
         })
@@ -373,11 +373,11 @@ impl WorkerThread {
     /// older snapshot ended.
     fn wait_for_switch(&self, generation: usize) -> Instant {
         let mut switches = self.switches.iter();
-        switches.find(|switch| switch.0 == generation).expect("the thread goes on").1
+        switches.find(|switch| switch.0 == generation).expect("the worker thread exited").1
     }
 
     fn stop_and_join(self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("it ends in order");
+        self.thread.join().expect("the worker thread panicked");
     }
 }

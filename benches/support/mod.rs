@@ -120,7 +120,7 @@ pub fn load_example(extra_names: usize, database: Option<&Path>) -> LoadedConfig
         Path::new("steerdns.toml"),
     )
     .load();
-    loaded.unwrap_or_else(|diagnostics| panic!("the example is in order: {diagnostics:#?}"))
+    loaded.unwrap_or_else(|diagnostics| panic!("the example configuration is invalid: {diagnostics:#?}"))
 }
 
 /// Returns the example zone file, extended with a delegation and `extra_names` A records.
@@ -128,7 +128,7 @@ fn example_zone_text(extra_names: usize) -> String {
     let mut zone = include_str!("../../zones/live.example.com.zone").to_string();
     zone.push_str("sub NS ns.sub\nsub NS ns2.sub\nns.sub A 192.0.2.54\nns2.sub A 192.0.2.55\n");
     for n in 0..extra_names {
-        writeln!(zone, "n{n} A 192.0.2.{}", n % 256).expect("a String takes everything");
+        writeln!(zone, "n{n} A 192.0.2.{}", n % 256).expect("writing to a String cannot fail");
     }
     zone
 }
@@ -157,7 +157,7 @@ impl BenchFixture {
         }
         let now = Instant::now();
         let mut publisher = Publisher::new_simulated(Arc::new(plan), |_| false, now);
-        let snapshot = publisher.publish(now).0.expect("the first one is new");
+        let snapshot = publisher.publish(now).0.expect("the first publish yields a snapshot");
         let mut split_fleet = snapshot.clone();
         split_fleet.regional_pools = vec![split_fleet.pools.clone(); 2];
         let signed = Snapshot { signing: build_signing(&snapshot).into(), ..snapshot.clone() };
@@ -168,8 +168,8 @@ impl BenchFixture {
 /// Generates a key and builds the DNSSEC signing state for the example zone.
 fn build_signing(snapshot: &Snapshot) -> SigningState {
     let zone = &snapshot.plan.served_zones[0];
-    let policy = zone.dnssec.clone().expect("it is to be signed");
-    let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).expect("there are random numbers"));
+    let policy = zone.dnssec.clone().expect("the zone has DNSSEC enabled");
+    let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).expect("key generation failed"));
     let signer = ZoneSigner::new(
         &zone.origin,
         &[ZoneKey { key, times: KeyTiming::default() }],
@@ -193,7 +193,7 @@ pub struct QueryRunner<'w> {
 /// Encodes the query of a case. Returns its bytes and, if it has a client subnet, the offset of that address.
 pub fn build_query(case: QueryCase) -> (Vec<u8>, Option<usize>) {
     let mut query = vec![0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
-    name::encode_name(case.qname.as_bytes(), None, &mut query).expect("a name");
+    name::encode_name(case.qname.as_bytes(), None, &mut query).expect("the name is valid");
     query.extend(case.qtype.to_be_bytes());
     query.extend([0, 1]);
     query.extend([0, 0, 41, 0x04, 0xd0, 0, 0, if case.signed { 0x80 } else { 0 }, 0]);

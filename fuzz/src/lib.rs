@@ -162,14 +162,14 @@ fn load_config(texts: &[&[u8]; 4]) -> Option<LoadedConfig> {
 fn build_snapshot(loaded: LoadedConfig) -> Snapshot {
     let now = Instant::now();
     let plan = attach_zone_versions(loaded.plan, &|_| None, &|_| None, now, 1_800_000_000);
-    let snapshot = Publisher::new(Arc::new(plan), &[], now).publish(now).0.expect("the first one is new");
+    let snapshot = Publisher::new(Arc::new(plan), &[], now).publish(now).0.expect("no initial snapshot");
     Snapshot { is_warming_up: false, ..snapshot }
 }
 
 /// The snapshot of the valid configuration, from which fuzzed queries are answered.
 static SNAPSHOT: LazyLock<Snapshot> = LazyLock::new(|| {
     let texts = [SERVER_TOML, CLUSTERS_TOML, SERVICES_TOML, ZONE_TEXT].map(str::as_bytes);
-    build_snapshot(load_config(&texts).expect("the files are good"))
+    build_snapshot(load_config(&texts).expect("the default configuration is valid"))
 });
 
 /// Passes a packet to the query handler, and asserts that any response is well-formed and matches it.
@@ -194,7 +194,7 @@ fn check_response(
             } else {
                 MAX_UDP_PAYLOAD
             };
-            assert!((12..=max_len).contains(&len), "{len} octets");
+            assert!((12..=max_len).contains(&len), "response of {len} bytes");
             assert_eq!(response[..2], packet[..2], "the ID");
             assert_eq!((response[2] & 0x80, (response[2] ^ packet[2]) & 0x79), (0x80, 0), "QR, opcode, RD");
         }
@@ -272,7 +272,7 @@ static TCP_SERVER_ADDR: LazyLock<SocketAddr> = LazyLock::new(|| {
     let counts = Arc::<ConnectionCounters>::default();
     thread::spawn(move || {
         stream::serve(listeners_tcp, &context, Worker::default(), ConnectionLimits::default(), counts)
-            .expect("it serves to the end");
+            .expect("the TCP server failed");
     });
     listeners.address
 });
@@ -280,7 +280,7 @@ static TCP_SERVER_ADDR: LazyLock<SocketAddr> = LazyLock::new(|| {
 /// Fuzzes the TCP listener. The first byte selects the chunk size in which the rest is sent.
 pub fn fuzz_tcp_stream(data: &[u8]) {
     let Some((&chunk_factor, sent)) = data.split_first() else { return };
-    let mut client = TcpStream::connect(*TCP_SERVER_ADDR).expect("there is room for one");
+    let mut client = TcpStream::connect(*TCP_SERVER_ADDR).expect("cannot connect to the TCP server");
     client.set_nodelay(true).expect("a socket");
     client.set_read_timeout(Some(IO_TIMEOUT)).expect("a socket");
     client.set_write_timeout(Some(IO_TIMEOUT)).expect("a socket");
@@ -296,7 +296,7 @@ pub fn fuzz_tcp_stream(data: &[u8]) {
         }
     }
     let _ = client.shutdown(Shutdown::Write);
-    let (read_result, responses) = reader_thread.join().expect("it only reads");
+    let (read_result, responses) = reader_thread.join().expect("the reader thread panicked");
     match read_result {
         Ok(_) => {
             let mut rest = &responses[..];
@@ -304,15 +304,15 @@ pub fn fuzz_tcp_stream(data: &[u8]) {
                 let len = usize::from(u16::from_be_bytes(*prefix));
                 assert!(
                     (12..=remainder.len()).contains(&len),
-                    "a frame of {len} octets, {} behind",
+                    "frame of {len} bytes, but {} bytes remain",
                     remainder.len()
                 );
                 rest = &remainder[len..];
             }
-            assert!(rest.is_empty(), "a half frame");
+            assert!(rest.is_empty(), "incomplete frame");
         }
         Err(ErrorKind::ConnectionReset) => {}
-        Err(kind) => panic!("{kind}: it neither answers nor ends"),
+        Err(kind) => panic!("the server neither responded nor closed the connection: {kind}"),
     }
 }
 
@@ -383,6 +383,6 @@ pub fn seed_inputs(target: &str) -> Vec<Vec<u8>> {
         }
         "frame" => frames::seed_frames(&valid_queries()[0]),
         "database" => vec![MMDB.into()],
-        other => panic!("no target is called {other}"),
+        other => panic!("unknown fuzz target {other}"),
     }
 }

@@ -63,7 +63,7 @@ fn start_sim(clusters: &str, down: &[&str]) -> SimServer {
 }
 
 pub(crate) fn active_conditions(sim: &SimServer) -> Vec<AlertCondition> {
-    health_conditions(&sim.snapshot, sim.now, NOW).expect("all was observed")
+    health_conditions(&sim.snapshot, sim.now, NOW).expect("all targets have been probed")
 }
 
 /// Returns each condition's kind, its most specific label, and whether it is inhibited.
@@ -95,7 +95,7 @@ fn node_down_condition_dates_from_the_verdict() {
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(100));
     assert_eq!(
         conditions[0].summary,
-        "sin-1 (192.0.2.11) in sin is down (check edge, tcp port 80): connect: refused"
+        "node sin-1 (192.0.2.11) in cluster sin is down (health check \"edge\", tcp port 80): connect: refused"
     );
     let location = conditions[0].place.as_ref().unwrap();
     let region = location.region.as_ref().unwrap();
@@ -150,7 +150,7 @@ fn failed_node_alerts_if_forced_up_but_not_if_drained_or_forced_down() {
         );
     }
     let conditions = active_conditions(&start_sim(&with_override("up"), &["sin/sin-2/192.0.2.12"]));
-    assert!(conditions[0].summary.contains("but still answered (override up)"), "{conditions:?}");
+    assert!(conditions[0].summary.contains("forced up"), "{conditions:?}");
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn stale_database_condition_dates_from_reaching_the_age_limit() {
     assert_eq!(old.len(), 1);
     assert_eq!(
         (&*old[0].summary, old[0].since),
-        ("181.mmdb was built on 2026-07-18, more than 180 days ago", NOW - day)
+        ("GeoIP database 181.mmdb is out of date: built on 2026-07-18, more than 180 days ago", NOW - day)
     );
     assert_eq!(stale_database_conditions(&databases, day * 181, NOW), []);
 }
@@ -204,21 +204,23 @@ fn layers_of_a_combined_check_raise_one_alert_per_node() {
     assert_eq!(&**one[0].identity.label(AlertLabel::Check).unwrap(), "works");
     assert_eq!(
         one[0].summary,
-        "sin-1 (192.0.2.11) in sin is down (check works); media (rtmp port 1935): connect: refused"
+        "node sin-1 (192.0.2.11) in cluster sin is down (health check \"works\"); \
+         media (rtmp port 1935): connect: refused"
     );
     let both = conditions_after_layer_failures("kind = \"all\"", &["media", "port"]);
     assert_eq!(
         both[0].summary,
-        "sin-1 (192.0.2.11) in sin is down (check works); port (tcp port 80): connect: refused; media (rtmp port 1935): connect: refused"
+        "node sin-1 (192.0.2.11) in cluster sin is down (health check \"works\"); \
+         port (tcp port 80): connect: refused; media (rtmp port 1935): connect: refused"
     );
-    assert_eq!((both.len(), both[0].since), (1, NOW - Duration::from_secs(20)), "with the first layer");
+    assert_eq!((both.len(), both[0].since), (1, NOW - Duration::from_secs(20)), "since the first failure");
 }
 
 #[test]
 fn layer_failure_that_leaves_the_node_up_raises_no_alert() {
     assert_eq!(conditions_after_layer_failures("kind = \"any\"", &["media"]), []);
     let both = conditions_after_layer_failures("kind = \"at-least\"\nleast = 1", &["media", "port"]);
-    assert_eq!((both.len(), both[0].since), (1, NOW - Duration::from_secs(10)), "with the last layer");
+    assert_eq!((both.len(), both[0].since), (1, NOW - Duration::from_secs(10)), "since the last failure");
 }
 
 #[test]
@@ -229,7 +231,8 @@ fn cluster_below_min_nodes_is_reported_with_its_node_count() {
         condition_keys(&conditions),
         [(AlertKind::ClusterShort, "ipv4", false), (AlertKind::NodeDown, "192.0.2.11", true)]
     );
-    let summary = "sin is short of nodes: 1 of 2 needed have an IPv4 address up (check edge); missing: sin-1";
+    let summary = "cluster sin has too few healthy nodes over IPv4: 1 available, 2 required (health check \
+                   \"edge\", connect: refused); traffic fails over where possible; unavailable: sin-1";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - Duration::from_secs(100)));
     // When the last node fails, the cluster is down instead of short.
     let conditions =
@@ -253,10 +256,11 @@ fn check_that_cannot_probe_reports_the_number_of_unknown_targets() {
         .iter()
         .map(|condition| (condition.identity.kind, &*condition.summary, condition.since))
         .collect();
-    let summary = "check edge: this server cannot probe 2 of 6 targets; the first is fra/fra-1 at 192.0.2.21";
+    let summary = "this nameserver cannot probe 2 of 6 targets (health check \"edge\"), including fra/fra-1 \
+                   at 192.0.2.21";
     assert_eq!(actual, [(AlertKind::CheckBlind, summary, NOW - Duration::from_secs(61))]);
     sim.record_success(&fra);
-    assert!(active_conditions(&sim)[0].summary.starts_with("check edge: this server cannot probe 1 of 6"));
+    assert!(active_conditions(&sim)[0].summary.contains("cannot probe 1 of 6"));
 }
 
 #[test]
@@ -282,9 +286,9 @@ fn runtime_overrides_count_like_configured_ones() {
     sim.apply_override("hold-up", "sin/sin-2", None).unwrap();
     let conditions = active_conditions(&sim);
     assert_eq!(conditions.len(), 2);
-    assert!(conditions[0].summary.contains("but still answered (override up)"), "{conditions:?}");
+    assert!(conditions[0].summary.contains("forced up"), "{conditions:?}");
     sim.apply_override("clear", "sin/sin-2", None).unwrap();
-    assert!(!active_conditions(&sim)[0].summary.contains("override"));
+    assert!(!active_conditions(&sim)[0].summary.contains("forced up"));
 }
 
 #[test]
@@ -312,15 +316,11 @@ fn capacity_shortage_is_reported_until_demand_fits_again() {
         })
     };
     sim.handle_event(PublisherEvent::Reranked(Arc::clone(&plan), short(false)));
-    assert_eq!(condition_keys(&active_conditions(&sim)), [], "what is only assumed wakes nobody");
+    assert_eq!(condition_keys(&active_conditions(&sim)), [], "assumed load must not raise an alert");
     sim.handle_event(PublisherEvent::Reranked(Arc::clone(&plan), short(true)));
     let conditions = active_conditions(&sim);
     assert_eq!(condition_keys(&conditions), [(AlertKind::CapacityShort, "", false)]);
-    assert!(
-        conditions[0].summary.starts_with("demand exceeds the capacity of "),
-        "{}",
-        conditions[0].summary
-    );
+    assert!(conditions[0].summary.contains("demand exceeds the capacity of "), "{conditions:?}");
     sim.handle_event(PublisherEvent::Reranked(plan, Arc::default()));
     assert_eq!(condition_keys(&active_conditions(&sim)), []);
 }
@@ -351,10 +351,10 @@ fn overloaded_cluster_alerts_only_if_its_load_is_reported() {
         active_conditions(&sim).into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
     };
     assert_eq!(summaries_at(110.0, true), [""; 0]);
-    assert_eq!(summaries_at(150.0, false), [""; 0], "what is only assumed");
+    assert_eq!(summaries_at(150.0, false), [""; 0], "assumed load must not raise an alert");
     assert_eq!(
         summaries_at(150.0, true),
-        ["sin carries 150 % of its capacity, by the loads that its nodes report"]
+        ["cluster sin is overloaded: 150% of capacity, based on the load that its nodes report"]
     );
 }
 
@@ -375,8 +375,8 @@ fn isolated_server_reports_isolation_instead_of_node_failures() {
     assert_eq!(condition_keys(&conditions), [(AlertKind::VantageInDoubt, "", false)]);
     assert_eq!(
         conditions[0].summary,
-        "this server doubts its own network: 6 of 6 targets fail from here, and so do most canaries; answers keep \
-         using the verdicts from before"
+        "this nameserver may be isolated from the network: 6 of 6 targets and most canaries are failing; \
+         DNS responses use the last known health status"
     );
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(3));
     sim.set_canaries_up(true);
@@ -408,14 +408,14 @@ fn expiring_certificate_warns_and_escalates_in_its_last_days() {
     assert_eq!(
         current_expiry_conditions(&start_sim_with_certificate(DAY * 14)),
         [],
-        "14 days are enough by default"
+        "by default, 14 days remaining raises no alert"
     );
     let mut sim = start_sim_with_certificate(DAY * 3);
     let conditions = current_expiry_conditions(&sim);
     assert_eq!(condition_keys(&conditions), [(AlertKind::CertificateExpiring, "192.0.2.11", false)]);
     assert_eq!(
         conditions[0].summary,
-        "the certificate of sin-1 (192.0.2.11) in sin expires in 3 days (check edge)"
+        "the TLS certificate of node sin-1 (192.0.2.11) in cluster sin expires in 3 days (health check \"edge\")"
     );
     assert_eq!(conditions[0].since, NOW - DAY * 11);
     assert_eq!(conditions[0].place.as_ref().unwrap().nodes, 2);
@@ -450,14 +450,14 @@ fn override_alerts_from_ten_minutes_before_to_ten_minutes_after_expiry() {
     sim.advance(Duration::from_secs(61));
     let conditions = current_expiry_conditions(&sim);
     assert_eq!(condition_keys(&conditions), [(AlertKind::OverrideExpiring, "", false)]);
-    let summary = "the override `drain` of sin ends in 9 min (given by nobody: a scenario)";
+    let summary = "the `drain` override for sin expires in 9 min (set by nobody: a scenario)";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - minute));
     let labels = conditions[0].identity.labels.iter().map(|(label, value)| (label.name(), &**value));
     assert_eq!(labels.collect::<Vec<_>>(), [("target", "sin"), ("verdict", "drain")]);
     sim.advance(minute * 10);
     let conditions = current_expiry_conditions(&sim);
     assert_eq!(condition_keys(&conditions), [(AlertKind::OverrideExpired, "", false)]);
-    let summary = "the override `drain` of sin has ended (given by nobody: a scenario)";
+    let summary = "the `drain` override for sin has expired (set by nobody: a scenario)";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - minute));
     sim.advance(minute * 9);
     assert_eq!(current_expiry_conditions(&sim), []);

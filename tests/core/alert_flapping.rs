@@ -60,7 +60,7 @@ fn flapping_cluster_is_reported_continuously_from_its_third_failure() {
     assert_eq!(condition.identity.kind, AlertKind::ClusterFlapping);
     assert_eq!(
         condition.summary,
-        "sin keeps failing: it went down 4 times within half an hour, and its viewers change over each time"
+        "cluster sin is flapping: it went down 4 times within 30 minutes, and its traffic fails over each time"
     );
     // The flap history survives a reload.
     let mut edited_config = config_files(CLUSTERS);
@@ -78,7 +78,7 @@ fn cluster_that_is_forced_down_is_not_reported_as_flapping() {
     fixture.sim.apply_override("hold-down", "sin", None).unwrap();
     assert_eq!(fixture.count_flapping_secs(5), 0);
     fixture.sim.apply_override("clear", "sin", None).unwrap();
-    assert_eq!((fixture.count_flapping_secs(5), fixture.run_flap_cycle()), (0, 0), "it begins afresh");
+    assert_eq!((fixture.count_flapping_secs(5), fixture.run_flap_cycle()), (0, 0), "the count restarts");
 }
 
 #[test]
@@ -98,5 +98,5 @@ fn flapping_node_is_reported_continuously_from_its_second_failure() {
         }
         flagged_secs
     });
-    assert_eq!(flagged_secs, [5, 14, 14], "it is held down then");
+    assert_eq!(flagged_secs, [5, 14, 14], "hold-down keeps the node down after its second failure");
 }

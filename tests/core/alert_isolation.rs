@@ -43,7 +43,8 @@ fn server_with_its_interface_down_reports_isolation() {
     let before = effective_verdicts(&sim);
     cut_network(&mut sim, |_| true);
     let summary = format!(
-        "this nameserver cannot reach anything: its probes cannot be sent ({NO_ROUTE}); answers keep using the verdicts from before"
+        "this nameserver has no connectivity: probes cannot be sent ({NO_ROUTE}); DNS responses use the last \
+         known health status"
     );
     assert_eq!(isolation_summaries(&active_conditions(&sim)), [&summary]);
     for _ in 0..20 {
@@ -74,11 +75,7 @@ fn isolation_in_one_address_family_names_that_family() {
     sim.bring_all_up();
     cut_network(&mut sim, |is_v4| !is_v4);
     let conditions = active_conditions(&sim);
-    assert!(
-        isolation_summaries(&conditions)[0]
-            .starts_with("this nameserver cannot reach anything over IPv6: its probes"),
-        "{conditions:?}"
-    );
+    assert!(isolation_summaries(&conditions)[0].contains("no connectivity over IPv6"), "{conditions:?}");
 }
 
 #[test]
@@ -108,16 +105,16 @@ fn simultaneous_failure_without_canaries_reports_both_possible_causes() {
     assert_eq!(
         isolation_summaries(&conditions),
         [
-            "this nameserver cannot reach anything, or something such as a release broke all nodes: those of 2 clusters failed \
-          within 3 s, and there are no canaries to tell which"
+            "all nodes are failing (2 clusters within 3s): either a network fault at this nameserver or a \
+             global outage, such as a bad release (no canaries configured)"
         ]
     );
     let down = conditions.iter().filter(|condition| condition.identity.kind == AlertKind::AllDown);
-    assert_eq!(down.count(), 2, "the verdicts count, and it is said as before");
+    assert_eq!(down.count(), 2, "health status still applies, so AllDown fires for both families");
     let first = sim.select_targets("sin/sin-1/192.0.2.11", None).remove(0);
     sim.bring_up(&first);
     sim.advance(Duration::from_secs(1));
-    assert_eq!(isolation_summaries(&active_conditions(&sim)), [""; 0], "it reaches one");
+    assert_eq!(isolation_summaries(&active_conditions(&sim)), [""; 0], "one node is reachable again");
 }
 
 #[test]

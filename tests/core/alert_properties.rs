@@ -166,7 +166,7 @@ fn nodes_of_a_cluster_are_grouped_in_one_notification() {
     sim.run_for(100, &[]);
     let expected = [
         (40, "a: 3 of 4 nodes down"),
-        (106 + 60 + 10, "resolved: a: 2 nodes back, 1 of 4 still down"),
+        (106 + 60 + 10, "resolved: a: 2 nodes recovered, 1 of 4 still down"),
         (206 + 60, "resolved: a-1 is down"),
     ];
     assert_eq!(sim.summaries(), expected);
@@ -194,7 +194,7 @@ fn failures_across_a_region_are_grouped_in_one_notification() {
     sim.run_for(100, &[]);
     assert_eq!(
         sim.summaries(),
-        [(40, "north: 2 of 3 clusters down"), (160, "resolved: north: 2 clusters back, 0 of 3 still down")]
+        [(40, "north: 2 of 3 clusters down"), (160, "resolved: north: 2 clusters recovered, 0 of 3 still down")]
     );
     let mut sim = AlertSimulation::new();
     sim.run_for(100, &[node_down("a", 1), node_down("b", 1), node_down("b", 2), node_down("c", 4)]);
@@ -279,8 +279,8 @@ fn group_summary_uses_the_wording_of_the_alert_kind() {
     sim.run_for(100, &[1, 2].map(certificate));
     sim.run_for(100, &[certificate(2)]);
     let expected = [
-        (40, "a: 2 of 4 nodes with a certificate that expires soon"),
-        (170, "resolved: a: 1 node renewed, 1 of 4 still with a certificate that expires soon"),
+        (40, "a: 2 of 4 nodes close to certificate expiry"),
+        (170, "resolved: a: 1 node renewed, 1 of 4 still close to certificate expiry"),
     ];
     assert_eq!(sim.summaries(), expected);
     let short = |key| {
@@ -291,8 +291,8 @@ fn group_summary_uses_the_wording_of_the_alert_kind() {
     sim.run_for(100, &[short("a"), short("b")]);
     sim.run_for(100, &[]);
     let expected = [
-        (40, "north: 2 of 3 clusters short of nodes"),
-        (160, "resolved: north: 2 clusters whole again, 0 of 3 still short of nodes"),
+        (40, "north: 2 of 3 clusters below the minimum number of healthy nodes"),
+        (160, "resolved: north: 2 clusters recovered, 0 of 3 still below the minimum number of healthy nodes"),
     ];
     assert_eq!(sim.summaries(), expected);
 }
@@ -314,8 +314,8 @@ fn restart_neither_repeats_nor_loses_alerts() {
     assert_eq!(sim.summaries(), [(40, "north: 2 of 12 nodes down")]);
     sim.restart(20);
     sim.run_for(200, &[node_down("a", 1)]);
-    assert_eq!(sim.summaries()[1..], [(120 + 60 + 10, "resolved: north: 1 node back, 1 of 12 still down")]);
-    assert_eq!(sim.notifications[0].1.group, sim.notifications[1].1.group, "it is the incident of before");
+    assert_eq!(sim.summaries()[1..], [(120 + 60 + 10, "resolved: north: 1 node recovered, 1 of 12 still down")]);
+    assert_eq!(sim.notifications[0].1.group, sim.notifications[1].1.group, "same incident as before");
 }
 
 #[test]
@@ -411,7 +411,7 @@ proptest! {
         }
         sim.run_for(200, &[]);
         history.extend((0..200).map(|_| Some((0, 0))));
-        prop_assert!(sim.manager.stages().is_empty(), "all ends");
+        prop_assert!(sim.manager.stages().is_empty(), "all alerts should have resolved");
         for (bit, condition) in all_conditions.iter().enumerate() {
             let has_alert = |notification: &Notification| notification.alerts.iter().any(|alert| alert.identity == condition.identity);
             let events: Vec<(u64, AlertEvent)> =
@@ -432,13 +432,13 @@ proptest! {
                         prop_assert!(time - last >= 3600 && is_reportable(time));
                     }
                     (AlertEvent::Resolved, Some((_, AlertEvent::Fired | AlertEvent::Repeated))) => {
-                        prop_assert!((time - 60..=time).all(|second| !is_active(second)), "{bit} ended at {time} too early");
+                        prop_assert!((time - 60..=time).all(|second| !is_active(second)), "{bit} resolved too early, at {time}");
                     }
                     _ => prop_assert!(false, "{bit}: {event:?} follows {last:?}"),
                 }
                 last = Some((time, event));
             }
-            prop_assert!(matches!(last, None | Some((_, AlertEvent::Resolved))), "{bit} ends: {events:?}");
+            prop_assert!(matches!(last, None | Some((_, AlertEvent::Resolved))), "{bit} never resolved: {events:?}");
             // "Long enough" is the hold plus the group wait.
             let mut streak_secs = 0;
             for second in 0..history.len() as u64 {

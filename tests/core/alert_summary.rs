@@ -98,26 +98,29 @@ fn headline_after_override(verdict: &str, target: &str, failed: &[&str]) -> Stri
 
 #[test]
 fn headline_states_viewer_impact_and_what_is_down() {
-    assert_eq!(headline_after_failure(&[]), "Viewers are served. All is well: 3 nodes, none of them down");
-    assert_eq!(headline_after_failure(&["sin/sin-1"]), "Viewers are served. sin/sin-1 is down");
+    assert_eq!(headline_after_failure(&[]), "Clients are being served. No problems: 3 nodes, 0 down");
+    assert_eq!(headline_after_failure(&["sin/sin-1"]), "Clients are being served. Node sin/sin-1 is down");
     assert_eq!(
         headline_after_failure(&["sin/sin-1/192.0.2.11"]),
-        "Viewers are served. sin/sin-1 is partly down"
+        "Clients are being served. Node sin/sin-1 is partially down"
     );
     assert_eq!(
         headline_after_failure(&["sin"]),
-        "Viewers are served. sin is down: 0 of 2 nodes, connect: refused"
+        "Clients are being served. Cluster sin is down: 0/2 nodes healthy (connect: refused)"
     );
     let ipv4_targets = ["sin/sin-1/192.0.2.11", "sin/sin-2/192.0.2.12"];
     assert_eq!(
         headline_after_failure(&ipv4_targets),
-        "Viewers are served. 1 thing is wrong: sin has no IPv4 address up (check edge)"
+        "Clients are being served. 1 problem: cluster sin is down over IPv4: 0/2 nodes healthy (health check \
+         \"edge\", connect: refused); traffic has failed over to fra"
     );
-    let expected = "Viewers of play.live.example.com get dead addresses. This nameserver cannot reach anything, or something such as a \
-                release broke all nodes: those of 2 clusters failed within 1 s, and there are no canaries to tell which";
+    let expected = "Clients of play.live.example.com are routed to unhealthy nodes. All nodes are failing \
+                    (2 clusters within 1s): either a network fault at this nameserver or a global outage, \
+                    such as a bad release (no canaries configured)";
     assert_eq!(headline_after_failure(&["sin", "fra"]), expected);
     let ipv4_targets = [&ipv4_targets[..], &["fra/fra-1/192.0.2.21"]].concat();
-    let expected = "Viewers of play.live.example.com can connect only over IPv6. No node of play.live.example.com over IPv4 is up";
+    let expected = "Clients of play.live.example.com can connect only over IPv6. No healthy nodes for \
+                    play.live.example.com over IPv4";
     assert_eq!(headline_after_failure(&ipv4_targets), expected);
 }
 
@@ -126,7 +129,7 @@ fn server_without_steered_names_reports_that_no_service_uses_a_node() {
     let mut files = config_files(CLUSTERS, "");
     files.insert("zones/live.example.com.toml", "# Nothing is steered.\n");
     let headline = problem_summary(&SimServer::start(&files).unwrap()).one_line_summary();
-    assert!(headline.contains("All is well, but no service uses a node"), "{headline}");
+    assert!(headline.contains("No problems, but no service uses any nodes"), "{headline}");
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn headline_reports_no_answer_when_all_down_is_servfail() {
     assert!(
         problem_summary(&sim)
             .one_line_summary()
-            .starts_with("Viewers of play.live.example.com get no answer. ")
+            .starts_with("Clients of play.live.example.com get no answer. ")
     );
 }
 
@@ -144,10 +147,11 @@ fn headline_reports_no_answer_when_all_down_is_servfail() {
 fn viewers_pinned_to_a_down_cluster_are_reported_as_not_served() {
     let rule = "[[policy.everywhere.rule]]\nfrom = { country = [\"SG\"] }\nonly = [\"sin\"]\n[cluster.sin]";
     let mut sim = start_sim_with_clusters(&CLUSTERS.replacen("[cluster.sin]", rule, 1), "");
-    assert!(problem_summary(&sim).one_line_summary().starts_with("Viewers are served. "));
+    assert!(problem_summary(&sim).are_viewers_served());
     mark_down(&mut sim, &["sin"]);
     let headline = problem_summary(&sim).one_line_summary();
-    assert!(headline.starts_with("Viewers of some networks get dead addresses. sin is down"), "{headline}");
+    let expected = "Clients in some networks are routed to unhealthy nodes. Cluster sin is down";
+    assert!(headline.starts_with(expected), "{headline}");
 }
 
 #[test]
@@ -162,18 +166,20 @@ fn unused_cluster_has_a_state_but_is_not_a_problem() {
 #[test]
 fn override_of_all_nodes_is_reported_with_its_viewer_impact() {
     let down = headline_after_override("hold-down", "*", &[]);
-    let expected = "Viewers of play.live.example.com get no answer. The override `down` of * takes out every node of play.live.example.com";
+    let expected = "Clients of play.live.example.com get no answer. The `down` override for * removes all \
+                    nodes of play.live.example.com from rotation";
     assert_eq!(down, expected);
     let drained = headline_after_override("drain", "*", &[]);
-    let expected = "Viewers are served. 1 thing is wrong: the override `drain` of * holds for every node of play.live.example.com";
+    let expected = "Clients are being served. 1 problem: the `drain` override for * covers all nodes of \
+                    play.live.example.com";
     assert!(drained.starts_with(expected), "{drained}");
     let up = headline_after_override("hold-up", "*", &[]);
-    assert!(up.starts_with("Viewers are served. 1 thing is wrong: the override `up` of * holds"), "{up}");
+    assert!(up.starts_with("Clients are being served. 1 problem: the `up` override for * covers"), "{up}");
     let up = headline_after_override("hold-up", "*", &["sin", "fra"]);
-    assert!(up.starts_with("Viewers get dead addresses. "), "{up}");
+    assert!(up.starts_with("Clients are routed to unhealthy nodes. "), "{up}");
     assert_eq!(
         headline_after_override("drain", "sin", &[]),
-        "Viewers are served. All is well: 3 nodes, none of them down, 2 out by override"
+        "Clients are being served. No problems: 3 nodes, 0 down, 2 drained or forced down"
     );
 }
 
@@ -198,8 +204,8 @@ proptest! {
         }
         let summary = problem_summary(&sim);
         let headline = summary.one_line_summary();
-        prop_assert!(!headline.contains(" 0 thing") || headline.contains(". 0 "), "{}", headline);
-        prop_assert_eq!(headline.contains("All is well"), summary.problems.is_empty(), "{}", headline);
+        prop_assert!(!headline.contains(" 0 problem") && !headline.contains("+0 other"), "{}", headline);
+        prop_assert_eq!(headline.contains("No problems:"), summary.problems.is_empty(), "{}", headline);
         let is_unhealthy = |state: &DisplayState| matches!(state, DisplayState::Down | DisplayState::PartlyDown | DisplayState::HeldUp);
         let has_unhealthy = collect_node_states(&sim.snapshot).iter().filter(|nodes| nodes.is_used).flat_map(|nodes| nodes.states.clone()).any(|state| is_unhealthy(&state));
         prop_assert!(!has_unhealthy || !summary.problems.is_empty(), "{}", headline);
@@ -208,6 +214,6 @@ proptest! {
             let pool = |id: steerdns_core::topology::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
             choose_cluster(&group.candidates, 0, 0, pool).is_none()
         });
-        prop_assert!(!unanswered || !headline.starts_with("Viewers are served"), "{}", headline);
+        prop_assert!(!unanswered || !headline.starts_with("Clients are being served"), "{}", headline);
     }
 }

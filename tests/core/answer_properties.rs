@@ -536,7 +536,7 @@ proptest! {
             return Ok(());
         };
         let cluster = cluster_for(first);
-        prop_assert!(addresses.iter().all(|address| cluster_for(address) == cluster), "one cluster, and no other region mixed in");
+        prop_assert!(addresses.iter().all(|address| cluster_for(address) == cluster), "all addresses must be from one cluster");
         let cluster_targets = sim.snapshot.plan.targets.iter().filter(|target| target.cluster == cluster && target.spec.key.address.is_ipv4());
         let is_single_node = config.clusters[usize::from(cluster.0)].2.len() == 1;
         let expected = cluster_targets.map(|target| target.spec.key.address).filter(|address| is_single_node || *address != target.spec.key.address);

@@ -62,7 +62,7 @@ fn each_cause_is_reported_with_client_and_key() {
             "`ci` uses hmac-sha256, but the client used hmac-sha512",
         ),
         (sign_as_ci(TsigAlgorithm::Sha256, b"old", &message), "UPDATE", "`ci` (BADSIG)"),
-        (sign_message("ci", &message, NOW_SECS - 900), "UPDATE", "`ci` is 900 s behind"),
+        (sign_message("ci", &message, NOW_SECS - 900), "UPDATE", "`ci` is 900s behind"),
         (sign_with_truncated_mac(&message, 16), "UPDATE", "`ci` (BADTRUNC)"),
         (sign_with_truncated_mac(&message, 4), "UPDATE", "malformed signature for TSIG key `ci`"),
         (
@@ -70,11 +70,11 @@ fn each_cause_is_reported_with_client_and_key() {
             "transfer",
             "`ci` (BADSIG)",
         ),
-        (sign_message("ci", &encode_query(K8S_ORIGIN, "SOA"), NOW_SECS + 900), "query", "900 s ahead of"),
+        (sign_message("ci", &encode_query(K8S_ORIGIN, "SOA"), NOW_SECS + 900), "query", "900s ahead of"),
     ] {
         assert!(
             matches!(server.handle_packet(&packet).0, ReplyAction::Send(..)),
-            "{cause}: it needs no slow path"
+            "{cause}: should be answered without the slow path"
         );
         let (lines, start) = (take_log_lines(&failures), format!("{request} from {} rejected", server.peer));
         assert!(

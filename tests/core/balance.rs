@@ -105,7 +105,7 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
             // Each cluster retains a quarter of its own clients, even if other clients have nowhere else to
             // go.
             let retained = 0.25 * demands.iter().sum::<f64>();
-            assert!(over <= tolerance + retained, "world {seed}: {load} of {capacity}");
+            assert!(over <= tolerance + retained, "seed {seed}: load {load}, capacity {capacity}");
             over_by_retention += u64::from(over > tolerance);
         }
         if optimal - nearest > 0.01 {
@@ -115,7 +115,7 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
     }
     assert!(
         gaps.len() as u64 > topology_count / 4,
-        "{} worlds whose clients do not fit where they are nearest",
+        "only {} topologies require overflow from the nearest cluster",
         gaps.len()
     );
     let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
@@ -124,15 +124,15 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
     let quantile = |fraction: f64| gaps[((gaps.len() - 1) as f64 * fraction) as usize];
     let (median, p95, max) = (quantile(0.5), quantile(0.95), quantile(1.0));
     println!(
-        "{} worlds must send clients farther, by {mean_added:.2} ms a client at the least; beyond that: mean {mean_gap:.2}, \
-         median {median:.2}, 95 % {p95:.2}, most {max:.2}",
+        "{} topologies require overflow, which adds {mean_added:.2} ms per client at best; excess over the \
+         optimum: mean {mean_gap:.2}, median {median:.2}, p95 {p95:.2}, max {max:.2}",
         gaps.len()
     );
     // When the topology is full to the last slot, some slots may keep moving, once per hold period.
-    assert!(unsettled * 1000 <= topology_count, "{unsettled} worlds do not settle");
+    assert!(unsettled * 1000 <= topology_count, "{unsettled} topologies do not converge");
     assert!(
         over_by_retention * 200 < topology_count,
-        "{over_by_retention} clusters are over because of what they keep"
+        "{over_by_retention} clusters exceed their capacity because of the clients they retain"
     );
     assert!(median < 0.5 && p95 < 8.0 && mean_gap < 0.2 * mean_added, "{median} {p95} {mean_gap}");
 }
@@ -183,15 +183,15 @@ fn daily_cycle_overloads_no_cluster_and_respects_the_hold() {
         let mut sim = warmed_up_sim(seed, 0.85, 0.3);
         sim.step_secs = if is_long_run() { 1 } else { 10 };
         let stats = run_for(&mut sim, days * 86_400);
-        println!("world {seed}: {stats:?}, {} moves by choice", sim.voluntary_moves);
+        println!("seed {seed}: {stats:?}, {} voluntary moves", sim.voluntary_moves);
         assert_eq!(
             (sim.hold_violations, stats.overloads, stats.table_overloads),
             (0, 0, 0),
-            "world {seed}: {stats:?}"
+            "seed {seed}: {stats:?}"
         );
         voluntary_moves += sim.voluntary_moves;
     }
-    assert!(voluntary_moves > 0, "the sun moves somebody");
+    assert!(voluntary_moves > 0, "the daily cycle should move some clients");
 }
 
 #[test]
@@ -204,17 +204,17 @@ fn cable_cut_causes_no_overload_within_capacity_and_clients_return_after_repair(
         let (cut, later) = (run_for(&mut sim, 300), run_for(&mut sim, 600));
         let capacity: f64 = sim.topology.clusters[2..].iter().map(|cluster| cluster.capacity).sum();
         let used = sim.actual_loads().iter().sum::<f64>() / capacity;
-        println!("world {seed}: {used:.2} of what is left; {cut:?}, then {later:?}");
-        assert_eq!(sim.hold_violations, 0, "world {seed}");
+        println!("seed {seed}: {used:.2} of the remaining capacity used; {cut:?}, then {later:?}");
+        assert_eq!(sim.hold_violations, 0, "seed {seed}");
         if used < 0.93 {
             fitting += 1;
-            assert_eq!(later.overloads, 0, "world {seed}: {later:?}");
+            assert_eq!(later.overloads, 0, "seed {seed}: {later:?}");
         }
         (0..2).for_each(|cluster| sim.topology.set_cluster_up(cluster, true));
         run_for(&mut sim, 900);
         let shed_slots: u32 = sim.last_summary.clusters[..2].iter().map(|share| share.shed_slots).sum();
         let full = sim.last_summary.clusters[..2].iter().any(|share| share.assigned > 0.75 * share.capacity);
-        assert!(shed_slots == 0 || full, "world {seed}: {shed_slots} slots are still away");
+        assert!(shed_slots == 0 || full, "seed {seed}: {shed_slots} slots have not returned");
     }
     assert!(fitting > 2, "{fitting}");
 }
@@ -227,7 +227,7 @@ fn flapping_cluster_causes_at_most_one_voluntary_move_per_slot_and_hold() {
         run_for(&mut sim, 25);
     }
     assert_eq!(sim.hold_violations, 0);
-    assert!(sim.voluntary_moves > 0, "they come home between deaths");
+    assert!(sim.voluntary_moves > 0, "clients should return between failures");
 }
 
 #[test]
@@ -241,7 +241,8 @@ fn false_load_reports_neither_empty_a_region_nor_overload_another() {
         let stats = run_for(&mut sim, 1800);
         let final_share = sim.table_loads()[2] / baseline;
         println!(
-            "says {false_load}: {initial_share:.2} of its load is left at first, {final_share:.2} at last; {first:?} {stats:?}"
+            "false report {false_load}: retains {initial_share:.2} of its load at first, {final_share:.2} in the \
+             end; {first:?} {stats:?}"
         );
         assert!(initial_share > 0.8 && final_share > retained, "{false_load}: {initial_share} {final_share}");
         assert_eq!(
@@ -264,10 +265,10 @@ fn balancer_recovers_soon_after_half_an_hour_of_false_reports() {
         let later = run_for(&mut sim, 600);
         let final_share = sim.table_loads()[2] / baseline;
         println!(
-            "says {false_load} for half an hour: then {soon:?}, {later:?}, {final_share:.2} of its load"
+            "after 30 minutes of reporting {false_load}: {soon:?}, {later:?}, {final_share:.2} of its load"
         );
         assert_eq!((soon.overloads, later.overloads, sim.hold_violations), (0, 0, 0), "{false_load}");
-        assert_eq!(later.peak_shortage, 0.0, "{false_load}: nobody is short of anything");
+        assert_eq!(later.peak_shortage, 0.0, "{false_load}: expected no capacity shortage");
         assert!(final_share > 0.97, "{false_load}: {final_share}");
     }
 }
@@ -284,7 +285,7 @@ fn flapping_node_causes_at_most_one_voluntary_move_per_slot_and_hold() {
     }
     sim.topology.clusters[1].up_fraction = 1.0;
     run_for(&mut sim, 900);
-    println!("{} moves by choice, {over} seconds over capacity", sim.voluntary_moves);
+    println!("{} voluntary moves, {over} seconds over capacity", sim.voluntary_moves);
     assert_eq!(sim.hold_violations, 0);
     let shed_slots: u32 = sim.last_summary.clusters.iter().map(|share| share.shed_slots).sum();
     assert!(
@@ -328,7 +329,7 @@ fn slow_clients_cause_inaccuracy_but_no_oscillation() {
         sim.voluntary_moves - settled
     );
     assert_eq!((stats.overloads, sim.hold_violations), (0, 0), "{stats:?}");
-    assert!(sim.voluntary_moves - settled <= (settled - before) / 2, "it swings");
+    assert!(sim.voluntary_moves - settled <= (settled - before) / 2, "the assignment oscillates");
 }
 
 /// A cluster's input for one step: capacity, slot mask, a mode that selects the open pools and the report's
@@ -518,14 +519,14 @@ fn assumed_load_alone_does_not_reroute_clients_when_a_cluster_fails() {
                 fits &=
                     unbalanced.iter().zip(&reports).all(|(used, is_reporting)| !is_reporting || *used <= 0.8);
                 if reporting_percent == 0 || fits {
-                    assert_eq!(now, unbalanced, "world {seed} after {step}0 s");
+                    assert_eq!(now, unbalanced, "seed {seed} after {step}0s");
                 }
                 fitting += usize::from(step == 119 && fits);
                 full += usize::from(step == 119 && unbalanced.iter().any(|used| *used > 0.95));
             }
         }
     }
-    assert!(fitting > 300 && full > 10, "{fitting} worlds fit, {full} do not");
+    assert!(fitting > 300 && full > 10, "{fitting} topologies fit, {full} do not");
 }
 
 #[test]
@@ -560,12 +561,12 @@ fn failed_region_does_not_overload_its_neighbor() {
     let shed_slots = |list: usize, rank: u8| {
         (0..64).filter(|&slot| balancer.table().start_rank(list, slot) == rank).count()
     };
-    assert_eq!(shed_slots(2, 1), 64, "they would lose 70 ms: those who lose 5 make room");
+    assert_eq!(shed_slots(2, 1), 64, "these slots would lose 70 ms, so slots that lose 5 ms move instead");
     assert!(shed_slots(1, 2) > 20, "{}", shed_slots(1, 2));
     assert_eq!(
         (balancer.table().start_ranks(0), balancer.table().start_ranks(3)),
         (None, None),
-        "nobody else moves"
+        "no other clients should move"
     );
 }
 
@@ -588,7 +589,7 @@ fn capacity_shortage_is_spread_evenly_across_clusters() {
         loads.iter().zip(&topology.clusters).map(|(load, cluster)| load / cluster.capacity).collect();
     let demand: f64 = slot_demand.iter().sum::<f64>() * 64.0;
     let capacity: f64 = topology.clusters[2..].iter().map(|cluster| cluster.capacity).sum();
-    assert!(demand > capacity, "it is short");
+    assert!(demand > capacity, "demand should exceed capacity");
     let (min, max) =
         (used[2..].iter().copied().fold(9.0, f64::min), used.iter().copied().fold(0.0, f64::max));
     assert!(max - min < 0.08 * max, "{used:?}");

@@ -71,7 +71,7 @@ fn changing_the_table_changes_answers_despite_cached_maps() {
     assert_eq!(
         load("", &live_cache),
         ["iad", "iad"],
-        "without the key, answers are those of earlier releases"
+        "without `builtin`, answers must match earlier releases"
     );
     assert_eq!(load(REGIONS, &live_cache), ["sjc", "iad"], "after a reload");
     assert_eq!(load("builtin = \"countries\"", &Arc::default()), ["iad", "iad"], "after a restart");
@@ -86,7 +86,7 @@ fn rules_can_name_subdivisions_of_the_region_table() {
     let [diagnostic] = &loaded.diagnostics[..] else { panic!("{:?}", loaded.diagnostics) };
     assert!(
         diagnostic.hint.as_ref().unwrap().contains("City database"),
-        "the table lacks Bavaria: {diagnostic:?}"
+        "DE-BY is not in the table: {diagnostic:?}"
     );
     assert_eq!(chosen_clusters(loaded, [NEW_YORK]), ["sjc"]);
     write_config("", &rule("US-NY")).assert_diagnostic(Severity::Warning, REGIONS);
@@ -111,7 +111,7 @@ fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest
     let address = BERKELEY.parse().unwrap();
     let vicinity = sources.lookup_vicinity(address).unwrap();
     let patch = vicinity.find_segment(address);
-    assert_eq!(patch.location, locate(BERKELEY), "a running server explains what it compiled");
+    assert_eq!(patch.location, locate(BERKELEY), "explain must match the compiled location table");
     let matching_sources = patch.sources.iter().filter(|known| known.result.is_some());
     assert_eq!(matching_sources.map(|known| &known.source).collect::<Vec<_>>(), ["built-in region table"]);
 }

@@ -49,7 +49,7 @@ fn mx_and_srv_records_cannot_point_to_a_service_with_a_cdn() {
     let mut files = RandomConfig { cdn_permille: Some(100), first_lacks_ipv6: None, ..config }.to_files();
     files.append("zones/x.test.zone", "mail MX 10 s\n_rtmp._tcp SRV 1 1 1935 s\ntv CNAME s\n");
     let diagnostics = files.load().err().unwrap();
-    assert_eq!(diagnostics.matches("leads to `s.x.test.`, which answers CNAME").count(), 2, "{diagnostics}");
+    assert_eq!(diagnostics.matches("must not point to `s.x.test.`").count(), 2, "{diagnostics}");
 }
 
 proptest! {

@@ -69,7 +69,7 @@ fn expected_metric(seconds: u64) -> Option<String> {
 #[test]
 fn upcoming_expiry_and_renewal_are_each_reported_once() {
     let mut sim = start_sim();
-    assert_eq!(certificate_status(&sim), (Value::Null, Value::Null, None), "nothing was shown yet");
+    assert_eq!(certificate_status(&sim), (Value::Null, Value::Null, None), "no certificate seen yet");
 
     assert_eq!(observe_certificate(&mut sim, DAY * 11), []);
     assert_eq!(certificate_status(&sim), (json!(11), json!(false), expected_metric(11 * 86_400)));
@@ -80,11 +80,11 @@ fn upcoming_expiry_and_renewal_are_each_reported_once() {
         CertificateExpiryEvent { spec: Arc::clone(&spec), remaining: DAY * 9 + DAY / 2, renewed: false };
     assert_eq!(observe_certificate(&mut sim, DAY * 9 + DAY / 2), [expiring]);
     assert_eq!(certificate_status(&sim), (json!(9), json!(true), expected_metric(9 * 86_400 + 43_200)));
-    assert_eq!(observe_certificate(&mut sim, DAY * 9 + DAY / 2), [], "once");
+    assert_eq!(observe_certificate(&mut sim, DAY * 9 + DAY / 2), [], "reported only once");
 
     sim.advance(DAY);
-    assert_eq!(observe_certificate(&mut sim, DAY * 8 + DAY / 2), [], "once");
-    assert_eq!(certificate_status(&sim).0, json!(8), "what is left goes on shrinking");
+    assert_eq!(observe_certificate(&mut sim, DAY * 8 + DAY / 2), [], "reported only once");
+    assert_eq!(certificate_status(&sim).0, json!(8), "the remaining days keep decreasing");
 
     let renewed = CertificateExpiryEvent { spec, remaining: DAY * 90, renewed: true };
     assert_eq!(observe_certificate(&mut sim, DAY * 90), [renewed]);

@@ -17,7 +17,7 @@ fn s4_3_2_3a_match_includes_additional_records() {
         ["mail.live.example.com. 3600 1"]
     );
     let response = PacketServer::new().query("live.example.com.", "NS");
-    assert_eq!(response.rcode_and_counts(), (0, 2, 0, 2), "A and AAAA of the one that is ours");
+    assert_eq!(response.rcode_and_counts(), (0, 2, 0, 2), "A and AAAA of the in-zone nameserver");
     let response = PacketServer::new().query("_s._tcp.live.example.com.", "SRV");
     assert_eq!(
         RawResponse::summarize_section(&response.message.additional),
@@ -43,7 +43,7 @@ fn s4_3_2_3a_cnames_are_followed() {
     assert_eq!(
         (response.rcode_and_counts(), response.message.has_flag("aa")),
         ((0, 1, 0, 0), true),
-        "outside: nothing beside the alias"
+        "an out-of-zone target yields only the CNAME"
     );
     let response = PacketServer::new().query("gone.live.example.com.", "A");
     assert_eq!(
@@ -52,7 +52,7 @@ fn s4_3_2_3a_cnames_are_followed() {
         "RFC 6604 §3"
     );
     let response = PacketServer::new().query("here.live.example.com.", "CNAME");
-    assert_eq!(response.answer_types(), [5], "who asks for the alias gets the alias");
+    assert_eq!(response.answer_types(), [5], "a CNAME query returns only the CNAME");
 }
 
 /// §3.6.2 ("CNAME loops should be signalled"), §5.2.2: the response to a loop has each record once, and is
@@ -213,7 +213,7 @@ fn chaos_names() {
     }
     assert_eq!(chaos("live.example.com.", "TXT").message.rcode, 5);
     assert_eq!(chaos("authors.bind.", "TXT").message.rcode, 5);
-    assert_eq!(chaos("commit.server.", "TXT").message.rcode, 5, "of no commit");
+    assert_eq!(chaos("commit.server.", "TXT").message.rcode, 5, "the configuration is not from Git");
     assert_eq!(chaos("version.bind.", "A").answer_types(), [0u16; 0]);
 }
 

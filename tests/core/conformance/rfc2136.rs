@@ -227,12 +227,12 @@ fn s3_3_only_authorized_keys_can_update_a_name() {
     ] {
         assert_eq!(update_rcode(&mut server, &[], &[add_txt(PLAY, "a"), other]), REFUSED);
     }
-    assert_eq!(query_txt(&mut server, PLAY), [""], "all of it, or nothing");
+    assert_eq!(query_txt(&mut server, PLAY), [""], "updates are atomic");
     // The extended error gives the reason.
     let mut packet = [&request[..], &default_opt()].concat();
     packet[11] = 1;
     let response = send_update(&mut server, &packet);
-    assert!(response.edns_option(15).unwrap().ends_with(b"an UPDATE must be signed (TSIG)"));
+    assert!(response.edns_option(15).unwrap().ends_with(b"requires a TSIG signature"));
 }
 
 /// §3.4.1: a malformed update changes nothing.

@@ -100,5 +100,5 @@ fn s11_labels_may_contain_any_bytes() {
         PacketServer::with_records(lines).query("WE\\032IRD\\.\\000\\255.live.example.com.", "TXT");
     assert_eq!(response.answer_types(), [16]);
     let other = PacketServer::with_records(lines).query("we\\032ird\\.\\000\\223.live.example.com.", "TXT");
-    assert_eq!(other.message.rcode, 3, "223 is no capital 255");
+    assert_eq!(other.message.rcode, 3, "byte 223 is not the uppercase form of byte 255");
 }

@@ -29,7 +29,7 @@ fn query_example_zone(name: &str, qtype: &str) -> RawResponse {
 fn s2_2_1_responses_from_the_wildcard() {
     let response = query_example_zone("host3.example.", "MX");
     assert_eq!(RawResponse::summarize_section(&response.message.answer), ["host3.example. 3600 15"]);
-    assert_eq!(response.rcode_and_counts(), (0, 1, 0, 1), "and the address of the target");
+    assert_eq!(response.rcode_and_counts(), (0, 1, 0, 1), "includes the address of the MX target");
     assert_eq!(
         query_example_zone("host3.example.", "A").rcode_and_counts(),
         (0, 0, 1, 0),
@@ -102,7 +102,7 @@ fn s4_2_ns_at_a_wildcard() {
     assert_eq!(
         (response.rcode_and_counts(), response.message.has_flag("aa")),
         ((0, 0, 1, 0), true),
-        "no referral is synthesised"
+        "no referral is synthesized"
     );
     let response = PacketServer::from_zone("a.", zone).query("x.*.w.a.", "A");
     assert_eq!((response.rcode_and_counts(), response.message.has_flag("aa")), ((0, 0, 1, 1), false));
@@ -134,7 +134,7 @@ fn s4_4_dname_at_a_wildcard() {
     assert_eq!(
         PacketServer::from_config(&files).query("q.d.live.example.com.", "A").rcode_and_counts(),
         (0, 0, 1, 0),
-        "nothing is renamed"
+        "no name is substituted"
     );
 }
 
