@@ -64,7 +64,11 @@ fn players_return_gradually_to_a_recovered_cluster() {
     let mut current = vec![fra; PLAYER_COUNT];
     let mut moved = Vec::new();
     for unix_secs in (start..start + DRAIN_PERIOD.as_secs()).step_by(TTL_SECS as usize) {
-        assert_eq!(preferred_cluster(&sim, 0, None, unix_secs), sin, "new ones go there at once");
+        assert_eq!(
+            preferred_cluster(&sim, 0, None, unix_secs),
+            sin,
+            "new players get the recovered cluster immediately"
+        );
         let before = current.iter().filter(|current| **current == sin).count();
         for (player, current) in current.iter_mut().enumerate() {
             *current = preferred_cluster(&sim, player, Some(*current), unix_secs);
@@ -95,5 +99,9 @@ fn player_gets_a_shorter_ttl_while_its_cluster_is_suspect() {
         sim.record_late_probe(&target, Duration::from_secs(3));
     }
     assert!(request_pathways(&sim, player, Some(fra), start).ttl_secs < ttl_secs);
-    assert_eq!(request_pathways(&sim, player, None, start).ttl_secs, ttl_secs, "its own is well");
+    assert_eq!(
+        request_pathways(&sim, player, None, start).ttl_secs,
+        ttl_secs,
+        "a player on a healthy cluster keeps the full TTL"
+    );
 }

@@ -107,7 +107,7 @@ fn parse_cases(text: &str) -> Vec<DiagnosticCase> {
             cases.push(DiagnosticCase { title: rest.into(), ..DiagnosticCase::default() });
             continue;
         }
-        let case = cases.last_mut().expect("a case begins with ==");
+        let case = cases.last_mut().expect("a case starts with ==");
         match (keyword, case.changes.last_mut()) {
             ("in", _) => case.changes.push(FileChange::Edit {
                 path: rest.into(),
@@ -121,7 +121,7 @@ fn parse_cases(text: &str) -> Vec<DiagnosticCase> {
                 new_lines.push(rest.into())
             }
             ("says", _) => case.expected.push(rest.into()),
-            _ => panic!("`{line}` is no line of a case"),
+            _ => panic!("invalid line in a case file: `{line}`"),
         }
     }
     cases
@@ -192,11 +192,12 @@ fn every_case_produces_exactly_its_expected_messages() {
 fn error_in_a_cluster_with_a_warning_is_downgraded_to_a_warning() {
     let text = "== IPv6 only at sin\nin zones/clusters.toml\n- fra-1 = [\"192.0.2.21\", \"2001:db8:2::21\"]\n+ fra-1 = [\"127.0.0.1\"]\n";
     let (validated, diagnostics) = load_config(&apply_case(&parse_cases(text)[0]));
-    assert!(
-        render_diagnostics(&diagnostics, DiagnosticFormat::Short).contains(
-            "warning: an error once these nodes have public addresses: `fra-2` has no IPv6 address"
-        )
-    );
+    let is_downgraded = |diagnostic: &Diagnostic| {
+        diagnostic.severity == Severity::Warning
+            && diagnostic.message.contains("`fra-2` has no IPv6 address")
+            && diagnostic.message.contains("becomes an error")
+    };
+    assert!(diagnostics.iter().any(is_downgraded), "{diagnostics:?}");
     assert!(validated.is_some());
 }
 
@@ -207,7 +208,7 @@ fn full_format_resembles_rustc_output() {
     *toml = toml.replace("[service.play]", "[service.www]").replace("check = \"edge\"", "check = \"egde\"");
     let (_, diagnostics) = load_config(&config);
     let expected = "\
-error: `www.live.example.com.` is steered, and has CNAME records in the master file
+error: `www.live.example.com.` is defined as a service, but also has CNAME records in the zone file
  --> zones/live.example.com.toml:6:10
   |
 6 | [service.www]
@@ -216,17 +217,17 @@ error: `www.live.example.com.` is steered, and has CNAME records in the master f
  ::: zones/live.example.com.zone:4:1
   |
 4 | www CNAME
-  | --------- this record
+  | --------- conflicting record
   |
-  = help: leave one of them out
+  = help: remove either this definition or the records
 
-error: no check is called `egde`
+error: unknown health check `egde`
  --> zones/live.example.com.toml:8:9
   |
 8 | check = \"egde\"
   |         ^^^^^^
   |
-  = help: there is `edge`
+  = help: did you mean `edge`?
 
 ";
     let output = render_diagnostics(&diagnostics, DiagnosticFormat::Full);
@@ -242,8 +243,8 @@ fn json_format_has_one_object_per_diagnostic() {
     let (_, diagnostics) = load_config(&config);
     let expected = concat!(
         r#"{"severity":"error","file":"zones/live.example.com.toml","line":5,"column":1,"end_line":5,"end_column":4,"#,
-        r#""message":"`ttl` is written twice","help":null,"also":{"file":"zones/live.example.com.toml","#,
-        r#""line":4,"column":1,"end_line":4,"end_column":4,"message":"first written here"}}"#,
+        r#""message":"duplicate key `ttl`","help":null,"also":{"file":"zones/live.example.com.toml","#,
+        r#""line":4,"column":1,"end_line":4,"end_column":4,"message":"first defined here"}}"#,
         "\n"
     );
     assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Json), expected);
@@ -266,7 +267,7 @@ fn non_utf8_file_gets_an_encoding_error() {
     assert!(validated.is_none());
     assert_eq!(
         render_diagnostics(&diagnostics, DiagnosticFormat::Short),
-        "zones/clusters.toml:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n"
+        "zones/clusters.toml:1:4: error: invalid UTF-8 (save the file as UTF-8)\n"
     );
 }
 
@@ -293,7 +294,7 @@ fn unreadable_file_causes_no_follow_on_errors() {
         assert!(validated.is_none());
         assert_eq!(
             render_diagnostics(&diagnostics, DiagnosticFormat::Short),
-            format!("zones/{unreadable}:1:4: error: this is not UTF-8 text (save the file as UTF-8)\n")
+            format!("zones/{unreadable}:1:4: error: invalid UTF-8 (save the file as UTF-8)\n")
         );
     }
 }
@@ -397,7 +398,7 @@ fn exponentially_nested_checks_are_rejected_quickly() {
     }
     let (_, diagnostics) = load_config(&config);
     assert!(
-        diagnostics.iter().any(|diagnostic| diagnostic.message.contains("is made of more than 64 probes")),
+        diagnostics.iter().any(|diagnostic| diagnostic.message.contains("more than 64 probes")),
         "{diagnostics:?}"
     );
 }
@@ -469,7 +470,7 @@ fn diagnostics_never_leak_a_mistyped_secret() {
             }
         }
     }
-    assert!(error_count > SECRET_KEYS.len() * MISTYPED_VALUES.len(), "most of them are wrong: {error_count}");
+    assert!(error_count > SECRET_KEYS.len() * MISTYPED_VALUES.len(), "too few errors: {error_count}");
 }
 
 /// Returns the source line that is printed for a diagnostic on the last character of `text`.

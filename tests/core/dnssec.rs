@@ -153,7 +153,7 @@ fn verify_signatures(message: &[u8], keys: &[PublicKey], unix_secs: u64) -> u64 
             let key = UnparsedPublicKey::new(algorithm, [key_prefix, &key.bytes].concat());
             key.verify(&bytes, signature).is_ok()
         };
-        assert!(keys.iter().any(is_valid), "{owner} {rtype}: no key made this signature");
+        assert!(keys.iter().any(is_valid), "{owner} {rtype}: no key verifies this signature");
     }
     min_remaining
 }
@@ -205,11 +205,10 @@ fn signed_zone_must_delegate_child_zones_unless_another_zone_lies_between() {
         files.insert("zones/a.b.live.example.com.zone", child);
         files.load().map(|_| ())
     };
-    let expected =
-        "`live.example.com.` is signed, and has no NS records for the zone `a.b.live.example.com.`";
+    let expected = "`live.example.com.` has no NS records for its child zone `a.b.live.example.com.`";
     assert!(load_with("").unwrap_err().contains(expected));
     assert_eq!(load_with("a.b NS ns1.a.b\nns1.a.b A 192.0.2.53\n"), Ok(()));
-    assert_eq!(load_with("b NS ns.example.org.\n"), Ok(()), "its parent is the zone of others");
+    assert_eq!(load_with("b NS ns.example.org.\n"), Ok(()), "its parent zone is delegated elsewhere");
 }
 
 /// While a flood keeps the slow path full, deferred queries get no answer.
@@ -263,7 +262,7 @@ fn changed_wildcard_gets_a_new_signature() {
         let rdata = answer.windows(5).position(|window| window == b"\x04play").unwrap();
         bytes.push(answer[rdata..rdata + 7].to_vec());
     }
-    assert_eq!(bytes[0], bytes[1], "or this test tries nothing");
+    assert_eq!(bytes[0], bytes[1], "the test requires identical RDATA bytes");
 }
 
 /// Untrusted clients choose these names, and could use them to keep the slow path busy.

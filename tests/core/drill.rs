@@ -177,7 +177,9 @@ fn total_outage_reports_the_all_down_behavior() {
         assert_near(impact.unanswered, 1.0);
         // No client moves to another cluster, because none gets a working answer.
         assert_eq!((play.moved.share, impact.moved), (0.0, 0.0));
-        assert!(impact.summary().contains("nobody changes the cluster; 100.0 % of a service's clients"));
+        let summary = impact.summary();
+        assert!(summary.contains("no clients move"), "{summary}");
+        assert!(summary.contains("100.0% of clients get NO USABLE ANSWER"), "{summary}");
     }
 }
 
@@ -187,9 +189,9 @@ fn impact_excludes_nodes_that_are_already_down() {
     let on_top = predict_impact(&plan, &["fra"], &["ams"]);
     assert_near(on_top.moved, 0.75);
     assert_eq!(single_service(&on_top).moves[0].to.as_deref(), Some("sin"));
-    assert!(predict_impact(&plan, &["ams"], &["ams"]).is_empty(), "it was down already");
+    assert!(predict_impact(&plan, &["ams"], &["ams"]).is_empty(), "the cluster was already down");
     let nothing = predict_impact(&plan, &["ams"], &[]);
-    assert!(nothing.services.iter().all(|entry| entry.moves.is_empty()), "nobody was there");
+    assert!(nothing.services.iter().all(|entry| entry.moves.is_empty()), "the cluster had no clients");
 }
 
 #[test]
@@ -233,11 +235,9 @@ fn query_counts_add_a_query_weighted_impact() {
         assert_near(share, 0.75);
     }
     assert_near(queries.added_ms, 3.0 * impact.added_ms);
-    assert!(
-        impact.format_text().contains("25.0 % of all clients (75.0 % of the queries) change the cluster")
-    );
-    assert!(impact.format_text().contains("25.0 % (IPv4 25.0 %, IPv6 25.0 %; of the queries 75.0 %)"));
-    assert!(impact.format_markdown().contains("| 25.0 % | 75.0 % |"), "{}", impact.format_markdown());
+    assert!(impact.format_text().contains("25.0% of clients (75.0% of queries) move to another cluster"));
+    assert!(impact.format_text().contains("25.0% (IPv4 25.0%, IPv6 25.0%; 75.0% of queries)"));
+    assert!(impact.format_markdown().contains("| 25.0% | 75.0% |"), "{}", impact.format_markdown());
     let (_, after) = snapshots_before_and_after(&plan, &["region:*"]);
     let impact = ImpactBaseline::new(
         &before,
@@ -267,11 +267,8 @@ fn predicted_load_matches_the_converged_load_balancer() {
         // Without load reports, the server cannot detect that Amsterdam is overloaded.
         assert_eq!(ams.full_after.unwrap() < 0.97, reports_load, "{ams:?}");
         assert_eq!(impact.overloaded_clusters().count(), usize::from(!reports_load));
-        assert!(describe_load_reporting(&plan).unwrap().ends_with(if reports_load {
-            "3 of 3 clusters tell theirs"
-        } else {
-            "nobody moves because of it"
-        }));
+        let expected = if reports_load { "3/3 clusters report load" } else { "no cluster reports load" };
+        assert!(describe_load_reporting(&plan).unwrap().contains(expected));
 
         let mut reranker = Reranker::default();
         let mut carried = Vec::new();
@@ -304,7 +301,7 @@ fn predicted_load_matches_the_converged_load_balancer() {
                 (utilization_after(&impact, &cluster.key), carried / cluster.capacity.unwrap() as f64);
             assert!(
                 (predicted - observed).abs() < 0.05,
-                "{}: {predicted}, and it comes to {observed} (tells: {reports_load})",
+                "{}: predicted {predicted}, observed {observed} (load reports: {reports_load})",
                 cluster.key
             );
         }
@@ -427,7 +424,7 @@ fn drill_prediction_matches_actual_answers() {
             };
             assert!(
                 from == to || !survives(&from),
-                "{network} moves from {from:?} to {to:?}, and nothing of that fell"
+                "{network} moves from {from:?} to {to:?}, although its cluster did not fail"
             );
             if from != to {
                 *observed.entry((from, to)).or_default() += 1;
@@ -444,7 +441,7 @@ fn drill_prediction_matches_actual_answers() {
             let z_score = (count - n * p).abs() / (n * p * (1.0 - p)).sqrt().max(1.0);
             assert!(
                 z_score < 4.5,
-                "{:?} -> {:?}: {count} of {n} clients, foreseen {p}",
+                "{:?} -> {:?}: {count} of {n} clients, predicted {p}",
                 entry.from,
                 entry.to
             );

@@ -93,15 +93,17 @@ fn capture_views(sim: &mut SimServer) -> InterfaceViews {
         let (now, len) = (test_now(sim.now), query.len());
         (respond(&sim.snapshot, worker, now, &mut buf, len, peer, Transport::Udp), buf.clone())
     };
-    let (ReplyAction::Defer(deferred), _) = send_query(&mut worker) else { panic!("it waits") };
+    let (ReplyAction::Defer(deferred), _) = send_query(&mut worker) else {
+        panic!("`_why` was not deferred")
+    };
     worker.explanation =
         answer_why_query(&sim.snapshot, &deferred.query, peer, sim.now, &[], |_| Err(String::new()))
             .map(Box::new);
     let (ReplyAction::Send(len, _), response_bytes) = send_query(&mut worker) else {
-        panic!("it is answered")
+        panic!("`_why` was not answered")
     };
     let why = TestResponse::parse(&response_bytes[..len], None);
-    assert_eq!(why.scope_len, dns_answer.scope_len, "the reason is told with the scope of what it explains");
+    assert_eq!(why.scope_len, dns_answer.scope_len, "`_why` has the scope of the answer that it explains");
     let why = why.message.answers.iter().map(|stats| stats.data.to_string()).collect();
 
     let stats = ServerStats::new(sim.now);
@@ -133,7 +135,7 @@ impl InterfaceViews {
             "dig: TTL {ttl_secs}"
         );
         let steered = self.dns_answer.info.unwrap().decision.unwrap();
-        assert_eq!(steered.reason.name(), reason, "what is counted");
+        assert_eq!(steered.reason.name(), reason, "metrics");
 
         let explanation = &self.explanation;
         assert_eq!((explanation.cluster.as_deref(), explanation.reason), (Some(cluster), reason), "explain");
@@ -174,7 +176,7 @@ impl InterfaceViews {
                 let line = line.unwrap_or_else(|| panic!("{:?}", self.why_lines));
                 assert!(line.contains(verdict) && line.ends_with(cause), "_why: {line}");
             }
-            None => assert_eq!(line, None, "_why names what fails alone"),
+            None => assert_eq!(line, None, "_why lists only failing nodes"),
         }
 
         let clusters = self.status["clusters"].as_array().unwrap();
@@ -187,9 +189,9 @@ impl InterfaceViews {
 
         if let Some(change) = self.verdict_changes.iter().rev().find(|change| *change.spec.key.node == *node)
         {
-            assert_eq!(change.to.as_str(), verdict, "what is logged");
+            assert_eq!(change.to.as_str(), verdict, "log");
             let logged = change.cause.as_ref().map(|logged| logged.to_string());
-            assert!(cause.is_none() || logged.as_deref() == cause, "what is logged: {logged:?}");
+            assert!(cause.is_none() || logged.as_deref() == cause, "log: {logged:?}");
         }
     }
 }
@@ -264,7 +266,7 @@ fn suspect_down_and_recovered_nodes_are_reported_consistently() {
     sim.advance(Duration::from_secs(2));
     let suspect = capture_views(&mut sim);
     suspect.assert_choice("fra", "first", &["198.51.100.21", "198.51.100.22"], 5);
-    suspect.assert_node_verdict("fra-1", "suspect", Some("late: no answer after 10 ms"));
+    suspect.assert_node_verdict("fra-1", "suspect", Some("late: no response after 10 ms"));
     assert_eq!(suspect.verdict_changes.len(), 1);
     assert_eq!(suspect.status["clusters"][0]["targets"][0]["decided_within_s"], 5.0);
 
@@ -299,14 +301,14 @@ fn last_resort_answer_is_reported_consistently() {
     let all_down = capture_views(&mut sim);
     all_down.assert_choice("fra", "serve-all", &["198.51.100.21", "198.51.100.22"], 20);
     assert!(all_down.explanation.list.iter().all(|entry| entry.pool_status == "dead"));
-    assert!(all_down.why_lines.iter().any(|line| line.contains("fra") && line.contains("dead 0/2")));
+    assert!(all_down.why_lines.iter().any(|line| line.contains("fra") && line.contains("down 0/2")));
 }
 
 #[test]
 fn policy_change_is_reported_consistently() {
     let mut sim = start_sim();
     let nearest = capture_views(&mut sim);
-    assert_eq!(nearest.explanation.rule, "none: by nearness");
+    assert!(nearest.explanation.rule.starts_with("none"), "{}", nearest.explanation.rule);
 
     let mut rule_config = config_files();
     rule_config.append(

@@ -102,13 +102,13 @@ fn held_back_alerts(sim: &SimServer) -> Vec<AlertCondition> {
 fn alert_shows_the_clear_command_until_the_cluster_is_cleared() {
     let mut sim = healthy_server();
     mark_down(&mut sim, "sin");
-    assert!(held_back_alerts(&sim).is_empty(), "it is down, which another alert says");
+    assert!(held_back_alerts(&sim).is_empty(), "a cluster that is down has its own alert");
     sim.advance(Duration::from_secs(60));
     mark_up(&mut sim, "sin");
     assert_eq!(serving_clusters(&sim), ["fra"; 2]);
     let alerts = held_back_alerts(&sim);
-    let summary =
-        "sin is up again, but its clients stay elsewhere until an operator runs `steerdns clear sin`";
+    let summary = "cluster sin has recovered and is awaiting manual failback; its traffic stays on other \
+                   clusters until you run `steerdns clear sin`";
     assert_eq!((alerts.len(), &*alerts[0].summary), (1, summary));
     assert_eq!(alerts[0].identity.kind.severity(), AlertSeverity::Warning);
     assert_eq!(alerts[0].since, Duration::from_secs(1_800_000_000 - 60));
@@ -127,9 +127,9 @@ fn service_can_use_manual_failback_when_its_clusters_do_not() {
     mark_down(&mut sim, "sin");
     mark_up(&mut sim, "sin");
     assert_eq!(serving_clusters(&sim), ["sin", "fra"]);
-    assert!(held_back_alerts(&sim)[0].summary.starts_with("sin is up again, but some of its clients stay"));
+    assert!(held_back_alerts(&sim)[0].summary.contains("some of its traffic"));
     sim.apply_override("clear", "region:*", None).unwrap();
-    assert_eq!(serving_clusters(&sim), ["sin", "fra"], "it has no region");
+    assert_eq!(serving_clusters(&sim), ["sin", "fra"], "`sin` has no region");
     sim.apply_override("clear", "s*", None).unwrap();
     assert_eq!(serving_clusters(&sim), ["sin"; 2]);
 }
@@ -218,7 +218,7 @@ fn hold_back_reaches_new_fleet_members_and_clear_applies_fleet_wide() {
         mark_up(sim, "sin");
     }
     fleet.push(healthy_server());
-    assert_eq!(serving_clusters(&fleet[2]), ["sin"; 2], "it knows nothing yet");
+    assert_eq!(serving_clusters(&fleet[2]), ["sin"; 2], "the new member has not synced yet");
     exchange_failback_state(&mut fleet, 2);
     assert!(fleet.iter().all(|sim| serving_clusters(sim) == ["fra"; 2]));
     fleet[2].apply_override("clear", "sin", None).unwrap();

@@ -188,7 +188,7 @@ async fn wait_until_all(
         }
         time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("a minute was not enough");
+    panic!("the fleet did not converge within a minute");
 }
 
 /// Simulates a fleet that forms, detects a node failure, loses a region, and regains it.
@@ -222,12 +222,12 @@ async fn run_fleet_scenario(count: usize) {
     }
     time::sleep(Duration::from_secs(20)).await;
     servers.iter_mut().for_each(SimulatedServer::process_received);
-    assert!(servers.iter().any(|server| !server.is_node_down(&regions)), "the cut was none");
+    assert!(servers.iter().any(|server| !server.is_node_down(&regions)), "the partition had no effect");
     net.partitioned.lock().unwrap().clear();
     let heal_time = wait_until_all(&mut servers, |server| server.is_node_down(&regions)).await;
     println!(
-        "{count} servers: met after {join_time:.1?}, a verdict is everywhere within {worst:.1?}, agreed {heal_time:.1?} after a cut, \
-         {:.1} kbit/s each while nothing happens",
+        "{count} servers: joined in {join_time:.1?}, health status propagated within {worst:.1?}, converged \
+         {heal_time:.1?} after a partition, {:.1} kbit/s per server when idle",
         idle_bytes as f64 * 8.0 / 1000.0 / idle_time.as_secs_f64() / count as f64
     );
     assert!(worst <= MAX_VOTE_PROPAGATION, "{worst:?}");
@@ -314,11 +314,11 @@ async fn drain_is_not_delayed_by_the_gossip_of_a_large_outage() {
     let counts: &[usize] = if is_long { &[4, 20] } else { &[4] };
     for count in counts {
         let elapsed = measure_drain_propagation(*count, GossipPriority::Immediate).await;
-        println!("{count} servers, 10,000 dead nodes, 64 receivers: all have a drain after {elapsed:.1?}");
+        println!("{count} servers, 10,000 failed nodes, 64 receivers: a drain propagated in {elapsed:.1?}");
         assert!(elapsed < Duration::from_secs(2), "{elapsed:?}");
     }
     if is_long {
         let gossip_only = measure_drain_propagation(4, GossipPriority::High).await;
-        println!("4 servers, by gossip alone: after {gossip_only:.1?}");
+        println!("4 servers, gossip only: {gossip_only:.1?}");
     }
 }

@@ -97,17 +97,17 @@ fn database_is_read_directly_from_its_archive() {
     }
     let complete = gzip(&archive);
     for (download, expected) in [
-        (complete[..complete.len() - 9].to_vec(), "its archive cannot be unpacked"),
-        (gzip(b"network,geoname_id"), "a gzip archive of something else"),
-        (gzip(&build_tar(&[("Blocks.csv", b"network")])), "a tar archive without a file `*.mmdb`"),
-        (build_tar(&[("a.mmdb", b"network")]), "`a.mmdb` in this tar archive is no database"),
-        (build_tar(&[("a.mmdb", &database), ("b.mmdb", &database)]), "several, `a.mmdb` and `b.mmdb`"),
+        (complete[..complete.len() - 9].to_vec(), "cannot unpack the archive"),
+        (gzip(b"network,geoname_id"), "neither a database nor a tar archive"),
+        (gzip(&build_tar(&[("Blocks.csv", b"network")])), "no `.mmdb` file"),
+        (build_tar(&[("a.mmdb", b"network")]), "`a.mmdb` in the tar archive is truncated"),
+        (build_tar(&[("a.mmdb", &database), ("b.mmdb", &database)]), "databases (`a.mmdb` and `b.mmdb`)"),
         (b"PK\x03\x04....".to_vec(), "is a zip archive: unpack it with `unzip`"),
     ] {
         dir.write_file("City.mmdb", download).assert_diagnostic(Error, expected);
         assert!(
             dir.load().unwrap_err()[0].external_file.is_some(),
-            "a running server keeps the database of before"
+            "a running server keeps the previous database"
         );
     }
 }
@@ -135,7 +135,7 @@ fn compressed_text_file_is_reported_as_an_archive() {
 fn prefixes_longer_than_a_client_subnet_are_used_or_reported() {
     let dir = write_config(GEOIP_WITH_FEED, "");
     dir.write_file("feed.csv", "91.1.0.0/24,SG\n91.1.2.7,BR\n91.1.3.0/25,SG\n2a00:1:0:1::/64,BR\n");
-    dir.assert_diagnostic(Note, "feed.csv:2:1: note: `91.1.2.7/32` (and 2 more) is finer than a /24");
+    dir.assert_diagnostic(Note, "feed.csv:2:1: note: `91.1.2.7/32` (and 2 more) is longer than /24");
     dir.write_file("feed.csv", "91.1.2.0/25,SG\n91.1.2.128/26,SG\n").assert_no_diagnostics();
     assert_eq!(explain_client(&dir, "client=91.1.2.200").cluster.as_deref(), Some("sin"));
     let measured = write_config("", "rtt = \"rtt.csv\"\n");
@@ -182,7 +182,7 @@ fn explanation_uses_the_majority_location_of_a_network_not_its_first_address() {
         let explanation = explain_client(&dir, client_param);
         assert_explanation(&explanation, "US", 2, "sin");
         assert!(
-            explanation.to_short_lines()[1].starts_with("follows 99 % of 2.17.0.0/24, from 2.17.0.1 on"),
+            explanation.to_short_lines()[1].starts_with("follows 99% of 2.17.0.0/24, starting at 2.17.0.1 "),
             "{explanation}"
         );
     }

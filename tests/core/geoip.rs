@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use steerdns_core::topology::geo::database::GeoDatabase;
+use steerdns_core::topology::geo::database::{DatabaseError, GeoDatabase};
 use steerdns_core::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
 
 fn lookup(database: &GeoDatabase, address: &str) -> Option<(GeoLocation, String)> {
@@ -46,9 +46,8 @@ fn maxmind_test_databases_return_their_known_locations() {
         GeoDatabase::parse("Enterprise", read_test_database("GeoIP2-Enterprise-Test.mmdb")).unwrap();
     assert_eq!(lookup(&enterprise, "74.209.24.1").unwrap().0.asn, Some(14671));
     let domain = GeoDatabase::parse("Domain", read_test_database("GeoIP2-Domain-Test.mmdb")).unwrap_err();
-    let message =
-        "`Domain` (`GeoIP2-Domain`) holds no country, subdivision, coordinates or AS number of any address";
-    assert_eq!(domain.to_string(), message);
+    let DatabaseError::NoUsableFields { name, kind } = &domain else { panic!("{domain}") };
+    assert_eq!((name.as_str(), kind.as_str()), ("Domain", "GeoIP2-Domain"));
 }
 
 #[test]
@@ -61,7 +60,7 @@ fn every_corrupt_database_is_rejected() {
         assert!(GeoDatabase::parse(&name, read_test_database(&format!("bad/{name}"))).is_err(), "{name}");
     }
     let empty = GeoDatabase::parse("empty.mmdb", Vec::new()).unwrap_err();
-    assert!(empty.to_string().starts_with("`empty.mmdb` is not a readable GeoIP database: "), "{empty}");
+    assert!(matches!(&empty, DatabaseError::Corrupt { name, .. } if name == "empty.mmdb"), "{empty}");
 }
 
 proptest! {

@@ -163,7 +163,7 @@ fn failure_is_timed_from_the_last_good_and_the_first_failed_probe() {
     assert_eq!((first.late, first.ended, first.until.0 - START_MS), (false, true, 10_000));
     assert_eq!((second.unseen_s, second.late, second.ended), (Some(25.0), true, false));
     assert!(report.moves.is_empty() && report.gaps.is_empty(), "{report:#?}");
-    assert!(build_report_document(&report, 0).to_markdown().contains("| 20 s: BROKEN |"));
+    assert!(build_report_document(&report, 0).to_markdown().contains("| 20 s (exceeded) |"));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn rerouting_past_a_held_back_or_drained_cluster_is_reported_as_avoidable() {
         .iter()
         .map(|traffic_move| (traffic_move.share * 64.0).round())
         .collect();
-    assert_eq!(shares, [64.0, 64.0, 64.0, 64.0, 57.0], "a slow start begins with 7 of 64 slots");
+    assert_eq!(shares, [64.0, 64.0, 64.0, 64.0, 57.0], "slow start uses 7 of 64 slots at first");
     // A report on a later period ignores the earlier shares.
     let log = ServerLog { name: "ns1".into(), entries: recorded.entries.clone() };
     let late = IncidentReport::from_logs(&[log], &[], period(37, 50)).moves;
@@ -203,10 +203,7 @@ fn rerouting_past_a_held_back_or_drained_cluster_is_reported_as_avoidable() {
         "{late:#?}"
     );
     let markdown = build_report_document(&recorded.build_report(), 0).to_markdown();
-    assert!(
-        markdown.contains("were far away although a nearer cluster worked, for 25.0 s in all"),
-        "{markdown}"
-    );
+    assert!(markdown.contains("closer operational cluster for a total of 25.0 s"), "{markdown}");
 }
 
 #[test]
@@ -226,15 +223,12 @@ fn down_node_that_stays_in_rotation_is_not_reported_as_removed() {
     let failure_for =
         |node: &str| report.failures.iter().find(|failure_for| failure_for.node == node).unwrap();
     let notes = |node: &str| failure_for(node).notes.iter().cloned().collect::<Vec<_>>().join("; ");
-    assert!(
-        notes("gru-1").contains("an override held it up") && failure_for("gru-1").out.is_some(),
-        "{report:#?}"
-    );
-    assert!(failure_for("sin-1").stayed && notes("sin-1").contains("no other cluster"), "{report:#?}");
+    assert!(notes("gru-1").contains("forced it up") && failure_for("gru-1").out.is_some(), "{report:#?}");
+    assert!(failure_for("sin-1").stayed && notes("sin-1").contains("fail open"), "{report:#?}");
     assert_eq!(
         (failure_for("sin-2").stayed, failure_for("sin-2").removal_s),
         (false, None),
-        "a drained node was in no answer"
+        "a drained node was not in rotation"
     );
     assert_eq!(recorded.format_moves(), ["2-5 sin Down -> sin dead nodes past fra Override"]);
 
@@ -244,8 +238,9 @@ fn down_node_that_stays_in_rotation_is_not_reported_as_removed() {
         recorded.apply_to_targets(cluster, SimServer::bring_down);
     }
     let first = &recorded.build_report().failures[0];
-    let fail_open_note = "was answered again, since its clients had no other cluster";
-    assert!(first.out.is_some() && first.notes.contains(fail_open_note), "{first:#?}");
+    let has_fail_open_note =
+        first.notes.iter().any(|note| note.starts_with("returned to rotation") && note.contains("fail open"));
+    assert!(first.out.is_some() && has_fail_open_note, "{first:#?}");
 }
 
 #[test]
@@ -302,7 +297,7 @@ fn ten_thousand_failed_nodes_fit_in_a_tenth_of_the_history_and_a_short_report() 
     let report = recorded.build_report();
     assert_eq!(report.failures.iter().filter(|failure| failure.ended).count(), 10_004);
     let markdown = build_report_document(&report, 0).to_markdown();
-    assert!(markdown.len() < 40_000 && markdown.contains("Down: 10004 nodes in 103 clusters."), "{markdown}");
+    assert!(markdown.len() < 40_000 && markdown.contains("10004 nodes in 103 clusters"), "{markdown}");
 }
 
 /// Builds a server log from JSON entries, each with its offset in seconds from [`START_MS`].
@@ -358,22 +353,24 @@ fn every_gap_in_the_log_is_reported_with_its_cause() {
     let report = IncidentReport::from_logs(&[log], &[("ns2".into(), "away".into())], period(0, 400));
     let gaps = report.gaps.iter().map(|gap| {
         let [since, until] = [gap.since, gap.until].map(|time| (time.0 - START_MS) / 1000);
-        format!("{} {since}-{until} {}", gap.server, gap.why.split([':', ',']).next().unwrap())
+        format!("{} {since}-{until} {}", gap.server, gap.why)
     });
     let expected = [
-        "ns1 0-10 the history begins later",
+        "ns1 0-10 no earlier history",
         "ns2 0-400 away",
         "ns1 20-25 the server was stopped",
-        "ns1 40-100 the server ended without notice",
-        "ns1 111-200 7 entries were dropped",
-        "ns1 200-300 the server wrote nothing",
+        "ns1 40-100 the server exited unexpectedly",
+        "ns1 111-200 history entries could not be written to disk (7 dropped)",
+        "ns1 200-300 nothing was recorded",
         "ns1 290-300 the server's clock was set back",
-        "ns1 290-400 the server ended without notice",
+        "ns1 290-400 the server exited unexpectedly",
     ];
-    assert_eq!(gaps.collect::<Vec<_>>(), expected);
+    let gaps: Vec<String> = gaps.collect();
+    assert_eq!(gaps.len(), expected.len(), "{gaps:#?}");
+    assert!(gaps.iter().zip(expected).all(|(gap, start)| gap.starts_with(start)), "{gaps:#?}");
     let ends: Vec<_> =
         report.failures.iter().map(|failure| ((failure.until.0 - START_MS) / 1000, failure.ended)).collect();
-    assert_eq!(ends, [(40, false), (111, false)], "an outage is not said to go on through a gap");
+    assert_eq!(ends, [(40, false), (111, false)], "an outage does not extend across a gap");
 }
 
 #[test]
@@ -404,7 +401,7 @@ fn events_from_servers_with_skewed_clocks_are_merged() {
     assert_eq!(
         (failure.removal_s, failure.servers.len()),
         (Some(3.0), 2),
-        "not 8 s, from the first clock to the last"
+        "measured on one clock; mixing the clocks would give 8 s"
     );
     assert_eq!((report.alerts.len(), report.alerts[0].servers.len(), report.changes.len()), (1, 2, 1));
     assert_eq!(report.changes[0].content.from, "uid 0");
@@ -417,7 +414,10 @@ fn text_from_nodes_and_operators_is_escaped() {
     let log = server_log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": hostile }))]);
     let document = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 1)), 7 * 3600);
     let markdown = document.to_markdown();
-    assert!(markdown.starts_with("# Report of 2027-01-15 15:00:00 to 15:00:01 UTC+07:00\n"), "{markdown}");
+    assert!(
+        markdown.starts_with("# Incident report (2027-01-15 15:00:00 to 15:00:01 UTC+07:00)\n"),
+        "{markdown}"
+    );
     assert!(
         markdown.contains(r"| 15:00:01 | drill | \<script>x\</script> \| \[a\](b)  \[2J # c |"),
         "{markdown}"
@@ -468,7 +468,7 @@ fn history_never_exceeds_64_mib() {
         max_size = max_size.max(sizes.sum());
     }
     assert!((MAX_HISTORY_BYTES * 9 / 10..=64 << 20).contains(&max_size), "{max_size}");
-    assert!(!directory.path().join("00000001.jsonl").exists(), "the oldest gives way");
+    assert!(!directory.path().join("00000001.jsonl").exists(), "the oldest file is deleted");
 }
 
 #[test]

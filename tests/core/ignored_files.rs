@@ -16,28 +16,35 @@ fn config_with_file(name: &str, text: impl AsRef<[u8]>) -> ConfigDir {
 #[test]
 fn misnamed_file_is_not_silently_ignored() {
     for (name, text, expected) in [
-        ("example.com.toml.txt", "", "`zones/example.com.toml.txt` is not read (call it `example.com.toml`)"),
-        ("example.com.TOML", "", "call it `example.com.toml`"),
-        ("example.com.expect.toml.TXT", "", "call it `example.com.expect.toml`"),
-        ("Clusters.toml.rtf", "", "call it `clusters.toml`"),
-        ("clusters.txt", "[cluster.sin]\n", "TOML is read from `clusters.toml`"),
+        (
+            "example.com.toml.txt",
+            "",
+            "`zones/example.com.toml.txt` is ignored because of its name (rename the file to \
+             `example.com.toml`)",
+        ),
+        ("example.com.TOML", "", "rename the file to `example.com.toml`"),
+        ("example.com.expect.toml.TXT", "", "rename the file to `example.com.expect.toml`"),
+        ("Clusters.toml.rtf", "", "rename the file to `clusters.toml`"),
+        ("clusters.txt", "[cluster.sin]\n", "move these settings to `clusters.toml`"),
         (
             "example.net.zone.txt",
             ZONE_HEADER,
-            "is a master file, and is not read (call it `example.net.zone`)",
+            "looks like a zone file, but is ignored because of its name (rename the file to \
+             `example.net.zone`)",
         ),
-        ("example.net.zone.new", ZONE_HEADER, "call it `example.net.zone`"),
-        ("example.com.zone.txt", ZONE_HEADER, "is not read, but `example.com.zone` is"),
-        ("db.example.com", ZONE_HEADER, "is not read, but `example.com.zone` is"),
-        ("db.example.swiss", ZONE_HEADER, "call it `example.swiss.zone`"),
-        ("db.local", ZONE_HEADER, "call it after its zone"),
-        ("forward", &format!("$ORIGIN example.org.\n{ZONE_HEADER}"), "call it `example.org.zone`"),
+        ("example.net.zone.new", ZONE_HEADER, "rename the file to `example.net.zone`"),
+        ("example.com.zone.txt", ZONE_HEADER, "is ignored; `example.com.zone` is loaded instead"),
+        ("db.example.com", ZONE_HEADER, "is ignored; `example.com.zone` is loaded instead"),
+        ("db.example.swiss", ZONE_HEADER, "rename the file to `example.swiss.zone`"),
+        ("db.local", ZONE_HEADER, "name the file after its zone"),
+        ("forward", &format!("$ORIGIN example.org.\n{ZONE_HEADER}"), "rename the file to `example.org.zone`"),
     ] {
         config_with_file(name, text).assert_diagnostic(Note, expected);
     }
     let utf_16: Vec<u8> =
         format!("\u{feff}{ZONE_HEADER}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    config_with_file("example.net.dns", utf_16).assert_diagnostic(Note, "call it `example.net.zone`");
+    config_with_file("example.net.dns", utf_16)
+        .assert_diagnostic(Note, "rename the file to `example.net.zone`");
     config_with_file("example.net.zone.gz", b"\x1f\x8b\x08\0").assert_diagnostic(Note, "is a gzip archive");
 }
 
@@ -60,18 +67,20 @@ fn suggested_file_name_is_a_zone_that_clients_query() {
         ("2001:db8:1::_48.rev", v6),
         ("db.1.0.0.0.8.b.d.0.1.0.0.2", v6),
     ] {
-        config_with_file(name, ZONE_HEADER).assert_diagnostic(Warning, &format!("(call it `{zone}.zone`"));
+        config_with_file(name, ZONE_HEADER)
+            .assert_diagnostic(Warning, &format!("(rename the file to `{zone}.zone`"));
     }
     config_with_file("db.192-0-2", ZONE_HEADER)
-        .assert_diagnostic(Note, "`2.0.192.in-addr.arpa.zone`, if it is the reverse zone of 192.0.2.0/24");
+        .assert_diagnostic(Note, "`2.0.192.in-addr.arpa.zone` if it is the reverse zone for 192.0.2.0/24");
     config_with_file("reverse.example.net", format!("{ZONE_HEADER}1 PTR a.example.\n"))
-        .assert_diagnostic(Warning, "call it after its zone");
+        .assert_diagnostic(Warning, "name the file after its zone");
     config_with_file("192.0.2.zone", ZONE_HEADER).assert_diagnostic(
         Note,
-        "no client asks for the zone of `zones/192.0.2.zone` (call it `2.0.192.in-addr.arpa.zone`",
+        "`zones/192.0.2.zone` is named after a zone that no client will query (rename the file to \
+         `2.0.192.in-addr.arpa.zone`",
     );
     config_with_file("example.net.txt.zone", ZONE_HEADER)
-        .assert_diagnostic(Note, "call it `example.net.zone`");
+        .assert_diagnostic(Note, "rename the file to `example.net.zone`");
 }
 
 #[test]
@@ -83,11 +92,11 @@ fn zones_in_subdirectories_are_reported_but_not_loaded() {
         .write_file("zones/customers/README.md", "");
     config.assert_diagnostic(
         Note,
-        "`zones/customers` holds `a/example.org.zone` (and 2 more), but directories below are not read",
+        "`zones/customers` contains `a/example.org.zone` (and 2 more), but subdirectories are not loaded",
     );
     assert_eq!(config.load().unwrap().plan.served_zones.len(), 1);
     symlink("..", config.path("zones/customers/again")).unwrap();
-    config.assert_diagnostic(Note, "`zones/customers` holds");
+    config.assert_diagnostic(Note, "`zones/customers` contains");
 }
 
 #[test]
@@ -96,7 +105,7 @@ fn dangling_symlink_is_reported() {
     symlink("gone", config.path("zones/example.org.zone")).unwrap();
     config.assert_diagnostic(
         Note,
-        "`zones/example.org.zone` is not read: it is a directory, a link that leads nowhere",
+        "`zones/example.org.zone` is ignored because it is a directory or a broken symlink",
     );
 }
 
@@ -136,10 +145,9 @@ fn ignored_file_is_not_backed_up_and_may_be_emptied() {
 #[test]
 fn misplaced_key_gets_a_hint_with_the_right_file() {
     ConfigDir::new("[dnssec]\nsign = true\n")
-        .assert_diagnostic(Error, "`dnssec` is not a key (it belongs into `zones/<origin>.toml`)");
-    ConfigDir::new("[cluster.sin]\n").assert_diagnostic(Error, "it belongs into `zones/clusters.toml`");
+        .assert_diagnostic(Error, "unknown key `dnssec` (this key belongs in `zones/<origin>.toml`)");
+    ConfigDir::new("[cluster.sin]\n").assert_diagnostic(Error, "belongs in `zones/clusters.toml`");
     config_with_file("clusters.toml", "[service.play]\n")
-        .assert_diagnostic(Error, "it belongs into `zones/<origin>.toml`");
-    config_with_file("example.com.toml", "[geoip]\n")
-        .assert_diagnostic(Error, "it belongs into `steerdns.toml`");
+        .assert_diagnostic(Error, "belongs in `zones/<origin>.toml`");
+    config_with_file("example.com.toml", "[geoip]\n").assert_diagnostic(Error, "belongs in `steerdns.toml`");
 }

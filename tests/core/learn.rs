@@ -307,7 +307,7 @@ fn oversized_table_drops_carrier_rows_first() {
     assert_eq!(
         (full.rows.len(), full.stats.dropped_rows),
         (9 + 3, 0),
-        "a row for each cluster and town, and one carrier in each"
+        "one row per cluster and city, plus one carrier row per city"
     );
     assert_eq!(
         (&truncated.rows[..9], truncated.rows.len(), truncated.stats.dropped_rows),
@@ -383,7 +383,7 @@ fn daily_evening_detour_moves_only_its_carrier_once_each_direction_per_day() {
         }
         chosen = next;
     }
-    println!("town, carrier, to which cluster, at which hour: {moves:?}");
+    println!("moves (city, carrier, new cluster, hour): {moves:?}");
     // The last return may fall after the end of the week.
     assert!((13..=14).contains(&moves.len()), "{moves:?}");
     for (number, (city, carrier, to, hour)) in moves.into_iter().enumerate() {

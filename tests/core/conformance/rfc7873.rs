@@ -100,7 +100,11 @@ fn s5_2_5_valid_cookie_is_echoed() {
     server.unix_secs += 1000;
     assert_eq!(query_with_cookie(&mut server, &valid).edns_option(10), Some(&valid[..]));
     server.peer = "192.0.2.201".parse().unwrap();
-    assert_ne!(query_with_cookie(&mut server, &valid).edns_option(10), Some(&valid[..]), "another client's");
+    assert_ne!(
+        query_with_cookie(&mut server, &valid).edns_option(10),
+        Some(&valid[..]),
+        "a cookie is not valid for another client"
+    );
 }
 
 /// §5.4: a query with a cookie and no question gets NOERROR with a cookie, and nothing else.
@@ -135,7 +139,7 @@ fn s5_2_3_badcookie_under_rate_limiting() {
     assert_eq!(
         (plain.rcode_and_counts(), plain.message.has_flag("tc")),
         ((0, 0, 0, 0), true),
-        "who has none comes back by TCP"
+        "a client without a cookie must retry over TCP"
     );
 }
 

@@ -15,7 +15,7 @@ fn s8_1_1_the_server_is_configured_for_the_zone() {
     assert_eq!(soa.answer_types(), [6]);
     assert!(soa.message.has_flag("aa") && !soa.message.has_flag("ra"));
     assert_eq!(soa.message.question, Some((encode_name(ZONE), 6, 1)));
-    assert!(soa.message.opt.is_none(), "no OPT where none was sent");
+    assert!(soa.message.opt.is_none(), "a query without OPT gets no OPT");
 }
 
 /// §8.1.2: an unknown type is NOERROR without data.
@@ -191,7 +191,7 @@ fn s8_2_10_several_defined_options() {
     assert_eq!(response.edns_option(3), Some(&b"ns1"[..]));
     assert_eq!(response.edns_option(8), Some(&b"\0\x01\0\0"[..]));
     assert_eq!(response.edns_option(10).map(<[u8]>::len), Some(24));
-    assert_eq!(response.options.len(), 3, "EXPIRE is answered in SOA queries by who is a secondary alone");
+    assert_eq!(response.options.len(), 3, "only secondaries answer the EXPIRE option");
 }
 
 /// §3.1.2, §3.1.5: the only messages that get no response are responses (QR=1) and anything shorter than a
@@ -202,7 +202,7 @@ fn s3_only_non_queries_are_dropped() {
     packet[2] |= 0x80;
     assert!(
         PacketServer::new().send_packet(&packet).is_none(),
-        "QR=1: two servers would answer each other for ever"
+        "answering a response could cause a loop between two servers"
     );
     for len in 0..12 {
         assert!(PacketServer::new().send_packet(&encode_query(ZONE, "SOA")[..len]).is_none());
@@ -252,21 +252,18 @@ fn s3_2_2_other_classes_are_refused() {
 fn malformed_queries_get_formerr() {
     let valid = encode_query(ZONE, "SOA");
     let packets: &[(&str, Vec<u8>)] = &[
-        ("cut in the question", valid[..valid.len() - 1].to_vec()),
-        ("an octet behind the question", [&valid[..], &[0]].concat()),
+        ("a truncated question", valid[..valid.len() - 1].to_vec()),
+        ("a byte after the question", [&valid[..], &[0]].concat()),
         ("a pointer in the question", [encode_header(0, [1, 0, 0, 0]), vec![0xc0, 12, 0, 1, 0, 1]].concat()),
-        ("a pointer forwards", [encode_header(0, [1, 0, 0, 0]), vec![0xc0, 200, 0, 1, 0, 1]].concat()),
+        ("a forward pointer", [encode_header(0, [1, 0, 0, 0]), vec![0xc0, 200, 0, 1, 0, 1]].concat()),
         ("a label of kind 0x40", [encode_header(0, [1, 0, 0, 0]), vec![0x41, b'a', 0, 0, 1, 0, 1]].concat()),
         ("a label of kind 0x80", [encode_header(0, [1, 0, 0, 0]), vec![0x81, b'a', 0, 0, 1, 0, 1]].concat()),
-        ("a name of 256 octets", {
+        ("a name of 256 bytes", {
             let name =
                 [[&[63][..], &[b'a'; 63]].concat().repeat(3), vec![62], vec![b'a'; 62], vec![0]].concat();
             [encode_header(0, [1, 0, 0, 0]), name, vec![0, 1, 0, 1]].concat()
         }),
-        (
-            "an OPT that is not there",
-            [encode_header(0, [1, 0, 0, 1]), encode_question(ZONE, "SOA", 1)].concat(),
-        ),
+        ("a missing OPT record", [encode_header(0, [1, 0, 0, 1]), encode_question(ZONE, "SOA", 1)].concat()),
         (
             "300 records",
             [

@@ -23,7 +23,7 @@ fn query_extended_error(server: &mut PacketServer, name: &str, qtype: &str) -> O
 #[test]
 fn s4_21_not_authoritative() {
     let (code, text) = query_extended_error(&mut PacketServer::new(), "www.example.org.", "A").unwrap();
-    assert_eq!((code, text.contains("no zone")), (20, true), "{text}");
+    assert_eq!((code, text.contains("not authoritative")), (20, true), "{text}");
 }
 
 /// §4.22: unsupported types and classes.
@@ -53,7 +53,7 @@ fn s4_19_prohibited() {
 #[test]
 fn s4_1_all_is_down() {
     for (all_down, expected_text, rcode) in [
-        ("", "as if they were up", 0),
+        ("", "failing open", 0),
         ("all_down = { fallback = \"spare\" }\n", "fallback", 0),
         ("all_down = \"servfail\"\n", "all nodes are down", 2),
     ] {

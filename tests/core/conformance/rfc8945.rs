@@ -327,10 +327,10 @@ fn s5_1_misplaced_or_malformed_tsig_is_formerr() {
     let build_packet = |counts: [u16; 4], parts: &[&[u8]]| {
         [&encode_header(0, counts), &encode_question(ZONE, "SOA", 1), &parts.concat()[..]].concat()
     };
-    assert_formerr(build_packet([1, 0, 0, 2], &[&record, &default_opt()]), "an OPT behind it");
-    assert_formerr(build_packet([1, 0, 0, 2], &[&record, &record]), "two");
-    assert_formerr(build_packet([1, 1, 0, 0], &[&record]), "an answer");
-    assert_formerr(build_packet([1, 0, 1, 0], &[&record]), "authority");
+    assert_formerr(build_packet([1, 0, 0, 2], &[&record, &default_opt()]), "followed by an OPT record");
+    assert_formerr(build_packet([1, 0, 0, 2], &[&record, &record]), "two TSIG records");
+    assert_formerr(build_packet([1, 1, 0, 0], &[&record]), "in the answer section");
+    assert_formerr(build_packet([1, 0, 1, 0], &[&record]), "in the authority section");
     let class = encode_name("test.").len() + 2;
     for (offset, description) in [(class + 1, "class"), (class + 2, "TTL")] {
         let mut other = record.clone();
@@ -421,7 +421,7 @@ fn s5_2_1_key_names() {
     assert_eq!(
         (error_with_key_name(b"none"), error_with_key_name(b"wide"), error_with_key_name(b"TEST")),
         (BADKEY, BADKEY, 0),
-        "§4.2: compared without case"
+        "§4.2: key names are case-insensitive"
     );
 }
 
@@ -450,7 +450,7 @@ fn tsig_with_a_long_unknown_key_name_fits_or_is_omitted() {
                             TsigParams { key: key.into(), secret: b"x".into(), ..TsigParams::new_valid() }
                                 .sign(&packet);
                         let response = PacketServer::new().send_packet(&signed).unwrap();
-                        assert!(response.bytes.len() <= max_len, "{} octets", response.bytes.len());
+                        assert!(response.bytes.len() <= max_len, "{} bytes", response.bytes.len());
                         assert_eq!(response.message.rcode, NOTAUTH);
                     }
                 }

@@ -89,7 +89,7 @@ fn s7_3_hints_match_a_and_aaaa_answers() {
         );
         assert_eq!((hints(2, 4), hints(3, 16)), (answer_addresses(&v4), answer_addresses(&v6)));
         assert_eq!(answer_addresses(&v4).len(), count);
-        assert_eq!(response.edns_option(8), v4.edns_option(8), "as narrow as A");
+        assert_eq!(response.edns_option(8), v4.edns_option(8), "the scope is the same as for A");
     }
 }
 
@@ -184,7 +184,7 @@ fn every_cluster_and_node_has_its_name() {
     assert_eq!(
         PacketServer::new().query(&format!("sin.{ZONE}"), "A").message.rcode,
         3,
-        "not where nobody wants it"
+        "cluster names do not exist without `expose`"
     );
 }
 

@@ -35,7 +35,7 @@ fn s3_1_in_domain_glue_or_tc() {
         assert!([0, NS_COUNT].contains(&response.message.authority.len()), "{payload}");
         untruncated += usize::from(!response.message.has_flag("tc"));
     }
-    assert_eq!(untruncated, 0, "1232 octets do not hold them");
+    assert_eq!(untruncated, 0, "the glue does not fit in 1232 bytes");
     let response = server.over_tcp().query("x.in.a.", "A");
     assert_eq!(
         (response.rcode_and_counts(), response.message.has_flag("tc")),

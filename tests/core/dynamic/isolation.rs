@@ -52,7 +52,7 @@ fn identical_cnames_are_served_while_any_writer_has_one() {
     assert_eq!(served(&mut zone), "www 30 cname lb.example.net.");
     assert_rejected(&mut zone, "ams", "add www 60 CNAME other.example.net.", "REFUSED");
     zone.update_and_probe("sin", &["delete www CNAME"]);
-    assert_rejected(&mut zone, "sin", "add www 60 TXT a", "another key wrote a CNAME");
+    assert_rejected(&mut zone, "sin", "add www 60 TXT a", "another key's CNAME");
     assert_eq!(served(&mut zone), "www 60 cname lb.example.net.");
     zone.update_and_probe("ams", &["delete www"]);
     zone.update_and_probe("ci", &["delete www"]);
@@ -73,7 +73,7 @@ fn address_hints_of_clusters_must_be_in_networks() {
                 &mut zone,
                 "sin",
                 &format!("add app 60 {rtype} 1 . {hint}"),
-                "outside `networks`",
+                "outside the `networks`",
             );
             zone.update_and_probe("ci", &[&format!("add ordinary 60 {rtype} 1 . {hint}")]);
         }
@@ -184,7 +184,7 @@ fn a_name_has_one_resinfo_record() {
     zone.update_and_probe("ci", &["add info 60 TYPE261 0x0161"]);
     zone.update_and_probe("ams", &["add info 60 TYPE261 0x0161"]);
     for key in ["ci", "sin"] {
-        assert_rejected(&mut zone, key, "add info 60 TYPE261 0x0162", "at most one record");
+        assert_rejected(&mut zone, key, "add info 60 TYPE261 0x0162", "only one record");
     }
     store_unvalidated(&mut zone, "old", "TYPE261", &["0x0161", "0x0162"]);
     assert_eq!(zone.query_records(None, "old", "TYPE261").1.len(), 1);

@@ -67,7 +67,7 @@ impl DynamicZoneFixture {
     fn send_update(&mut self, key: &str, lines: &[impl AsRef<str>]) -> String {
         let packet = sign_message(key, &encode_update(lines), NOW_SECS);
         let (ReplyAction::Defer(deferred), _) = self.server.handle_packet(&packet) else {
-            panic!("not for the cold lane")
+            panic!("the update was not deferred to the slow path")
         };
         let authorship =
             Arc::new(ChangeAuthor { clock: self.writes.len() as u64 + 1, ..ChangeAuthor::default() });

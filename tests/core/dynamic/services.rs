@@ -83,12 +83,12 @@ fn a_name_that_is_down_for_the_viewers_of_a_rule_is_critical() {
         viewer_impacts(&zone),
         [("NamesDown".into(), partial_outage), ("NodeDown".into(), partial_outage)]
     );
-    assert!(active_problems(&zone)[0].summary.starts_with("app.k8s.example.com has no IPv4 address up"));
+    assert!(active_problems(&zone)[0].summary.starts_with("app.k8s.example.com has no healthy IPv4"));
     zone.update_and_probe("ams", &["delete app"]);
     assert_eq!(
         viewer_impacts(&zone),
         [("NamesDown".into(), partial_outage)],
-        "a deleted address serves them no better"
+        "a deleted address has the same impact as a failed one"
     );
     zone.update_and_probe("ams", &["add app 60 A 203.0.113.101"]);
     assert_eq!(viewer_impacts(&zone), []);
@@ -105,7 +105,7 @@ fn status_names_a_name_that_fails_over_and_reports_no_impact_for_a_redundant_add
         viewer_impacts(&zone),
         [("NodeDown".into(), ViewerImpact::Rerouted), ("NodeDown".into(), ViewerImpact::Unaffected)]
     );
-    assert!(active_problems(&zone)[0].summary.contains("ingest.k8s.example.com has lost this cluster"));
+    assert!(active_problems(&zone)[0].summary.contains("ingest.k8s.example.com can no longer use"));
 }
 
 #[test]
@@ -237,11 +237,11 @@ fn a_setting_that_stops_serving_many_records_is_a_destructive_change() {
     let networks = |list: &str| DYNAMIC_TOML.replace("\"203.0.113.0/24\"", list);
     assert!(
         destructive_summary(DYNAMIC_TOML, &networks("\"203.0.114.0/24\""))
-            .contains("solo.k8s.example.com. are answered no more")
+            .contains("solo.k8s.example.com. are no longer served")
     );
     assert_eq!(
         destructive_summary(DYNAMIC_TOML, &networks("\"203.0.113.0/26\"")),
-        "ams has 0 of 2 IPv4 addresses left"
+        "cluster ams has 0 of 2 IPv4 addresses left"
     );
     assert_eq!(destructive_summary(DYNAMIC_TOML, &networks("\"203.0.113.0/25\"")), "");
     assert_eq!(
@@ -333,11 +333,12 @@ fn probes_per_name_are_limited_for_updates_and_for_reloads() {
 #[test]
 fn invalid_patterns_and_domains_are_errors() {
     let error = |files: MemoryFiles| files.load().err().unwrap();
-    assert!(error(config_with("[dynamic.name.\"api-*\"]\n")).contains("`*` must be the whole first label"));
+    assert!(error(config_with("[dynamic.name.\"api-*\"]\n")).contains("entire first label"));
     assert!(
-        error(config_with("[dynamic.name.app]\nclusters = [\"fra\"]\n")).contains("does not write this zone")
+        error(config_with("[dynamic.name.app]\nclusters = [\"fra\"]\n"))
+            .contains("`fra` is not allowed to update")
     );
-    assert!(error(config_with("[dynamic.name.app]\nttl = \"1s\"\n")).contains("longer than its TTL"));
+    assert!(error(config_with("[dynamic.name.app]\nttl = \"1s\"\n")).contains("exceeds the TTL"));
     assert!(error(config_with_load_balancers("*.elb.example.net")).contains("a domain name"));
 }
 

@@ -11,8 +11,9 @@ use steerdns_io::admin::explain_request::ExplainRequest;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::TestQuery;
+use steerdns_core::observability::alert::condition::{AlertLabel, AlertSeverity};
 use steerdns_core::observability::alert::evaluate::health_conditions;
-use steerdns_core::observability::alert::summary::ProblemSummary;
+use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
 
 /// Starts a server where both clusters have added `app`, and only `sin` has added `solo`.
 fn server_with_dynamic_names() -> DynamicZoneFixture {
@@ -37,7 +38,7 @@ fn viewers_get_the_nearest_cluster_that_wrote_the_name_and_is_up() {
     assert_eq!(
         zone.viewer_answers("solo"),
         ["203.0.113.2"; 2],
-        "all down: as if it were up, and never another name's address"
+        "failing open never returns another name's address"
     );
     zone.set_health("203.0.113.1", false);
     assert_eq!(zone.viewer_answers("app"), ["203.0.113.101"; 2]);
@@ -136,7 +137,11 @@ fn cluster_drain_applies_to_addresses_added_later() {
     zone.server.sim.apply_override("drain", "sin", None).unwrap();
     zone.update_and_probe("sin", &["add app 300 A 203.0.113.3"]);
     assert_eq!(zone.viewer_answers("app"), ["203.0.113.101"; 2]);
-    assert_eq!(zone.viewer_answers("solo"), ["203.0.113.2"; 2], "drained is better than none");
+    assert_eq!(
+        zone.viewer_answers("solo"),
+        ["203.0.113.2"; 2],
+        "a drained cluster serves if no other cluster has the name"
+    );
     zone.server.sim.apply_override("hold-down", "sin", None).unwrap();
     assert_eq!(zone.viewer_answers("solo"), ["SERVFAIL"; 2]);
 }
@@ -191,11 +196,12 @@ fn records_that_a_reload_stops_serving_come_back_with_a_revert() {
     let snapshot = &zone.server.sim.snapshot;
     assert!(
         snapshot.plan.targets.iter().all(|target| target.spec.format_address() != "203.0.113.1"),
-        "no probe leaves `networks`"
+        "addresses outside `networks` are not probed"
     );
     assert_eq!(
         snapshot.dynamic.describe_lost_records(&before, &snapshot.plan),
-        ["2 RRsets that `sin` wrote into k8s.example.com. are answered no more: `networks` lacks an address"]
+        ["2 RRsets written to k8s.example.com. by cluster `sin` are no longer served: an address is \
+          outside `networks`"]
     );
     zone.server.sim.reload(&config_files()).unwrap();
     zone.server.sim.advance(Duration::from_secs(2));
@@ -239,53 +245,60 @@ fn guards_count_names_served_only_by_the_removed_clusters() {
     assert_eq!(stranded_names("ams"), [""; 0]);
 }
 
-/// Returns the viewer impact that `status` shows, followed by the summaries of critical alerts.
-fn critical_status_lines(zone: &DynamicZoneFixture) -> Vec<String> {
+/// Returns the summary that `status` shows.
+fn problem_summary(zone: &DynamicZoneFixture) -> ProblemSummary {
     let sim = &zone.server.sim;
     let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
-    let ProblemSummary { viewers, problems, .. } =
-        ProblemSummary::new(&sim.snapshot, &conditions, &Default::default());
-    let critical = problems.into_iter().filter(|problem| problem.severity.name() == "critical");
-    [viewers]
-        .into_iter()
-        .chain(critical.map(|problem| format!("{}: {}", problem.alert, problem.summary)))
-        .collect()
+    ProblemSummary::new(&sim.snapshot, &conditions, &Default::default())
+}
+
+/// Returns the only critical problem, or `None` if there is none. Panics if there are several.
+fn critical_problem(zone: &DynamicZoneFixture) -> Option<ActiveProblem> {
+    let mut problems = problem_summary(zone).problems;
+    problems.retain(|problem| problem.severity == AlertSeverity::Critical);
+    assert!(problems.len() <= 1, "{problems:?}");
+    problems.pop()
 }
 
 #[test]
 fn a_name_without_an_address_up_is_an_outage_though_its_cluster_has_others() {
     let mut zone = server_with_dynamic_names();
     zone.update_and_probe("sin", &["add app 60 AAAA 2001:db8:9::1"]);
-    assert_eq!(critical_status_lines(&zone), ["Viewers are served"], "`solo` lacks IPv6, which is no outage");
+    assert!(problem_summary(&zone).are_viewers_served());
+    assert_eq!(critical_problem(&zone), None, "`solo` has no IPv6 address, which is not an outage");
     zone.set_health("203.0.113.2", false);
     assert_eq!(
-        critical_status_lines(&zone),
-        [
-            "Viewers of solo.k8s.example.com get dead addresses",
-            "NamesDown: solo.k8s.example.com has no IPv4 address up in any cluster"
-        ]
+        problem_summary(&zone).viewers,
+        "Clients of solo.k8s.example.com are routed to unhealthy nodes"
+    );
+    let names_down = critical_problem(&zone).unwrap();
+    assert_eq!(
+        (&*names_down.alert, &*names_down.summary),
+        ("NamesDown", "solo.k8s.example.com has no healthy IPv4 address in any cluster")
     );
     assert_eq!(
         zone.send_update("sin", &["add also 60 A 203.0.113.2", "add both 60 A 203.0.113.2"]),
         "NOERROR"
     );
     assert_eq!(
-        critical_status_lines(&zone)[0],
-        "Viewers of also.k8s.example.com and 2 more names get dead addresses"
+        problem_summary(&zone).viewers,
+        "Clients of also.k8s.example.com and 2 other names are routed to unhealthy nodes"
     );
     assert_eq!(zone.send_update("ams", &["add also 60 A 203.0.113.101"]), "NOERROR");
     assert_eq!(
-        critical_status_lines(&zone)[0],
-        "Viewers of both.k8s.example.com and 1 more name get dead addresses"
+        problem_summary(&zone).viewers,
+        "Clients of both.k8s.example.com and 1 other name are routed to unhealthy nodes"
     );
     assert_eq!(zone.send_update("sin", &["delete both", "delete solo"]), "NOERROR");
-    assert_eq!(critical_status_lines(&zone), ["Viewers are served"]);
+    assert!(problem_summary(&zone).are_viewers_served());
+    assert_eq!(critical_problem(&zone), None);
 
     zone.set_health("203.0.113.1", false);
     zone.set_health("203.0.113.101", false);
+    let all_down = critical_problem(&zone).unwrap();
     assert_eq!(
-        critical_status_lines(&zone)[1..],
-        ["AllDown: *.k8s.example.com. has no IPv4 node up in any cluster"]
+        (&*all_down.alert, all_down.label(AlertLabel::Service), all_down.label(AlertLabel::Family)),
+        ("AllDown", "*.k8s.example.com.", "ipv4")
     );
 }
 
@@ -293,13 +306,11 @@ fn a_name_without_an_address_up_is_an_outage_though_its_cluster_has_others() {
 fn name_whose_only_cluster_is_forced_down_gets_servfail_and_status_reports_it() {
     let mut zone = server_with_dynamic_names();
     zone.server.sim.apply_override("drain", "sin", None).unwrap();
-    assert_eq!(
-        (&*zone.viewer_answers("solo")[0], &*critical_status_lines(&zone)[0]),
-        ("203.0.113.2", "Viewers are served")
-    );
+    assert_eq!(zone.viewer_answers("solo")[0], "203.0.113.2");
+    assert!(problem_summary(&zone).are_viewers_served());
     zone.server.sim.apply_override("hold-down", "sin", None).unwrap();
     assert_eq!(zone.viewer_answers("solo"), ["SERVFAIL"; 2]);
-    assert_eq!(critical_status_lines(&zone)[0], "Viewers of solo.k8s.example.com get no answer");
+    assert_eq!(problem_summary(&zone).viewers, "Clients of solo.k8s.example.com get no answer");
 }
 
 #[test]
@@ -327,7 +338,7 @@ fn dynamic_addresses_do_not_move_service_clients_off_a_mostly_failing_cluster() 
     let pools = &sim.snapshot.pools[usize::from(failing[0].cluster.0)].pools;
     let failing: Vec<_> = pools.iter().filter(|pool| pool.is_mostly_failing).collect();
     let is_open = |pool: &&PoolSnapshot| pool.pool.accepts_slot(0);
-    assert!(failing.first().is_some_and(is_open), "the last IPv4 nodes of a service stay");
+    assert!(failing.first().is_some_and(is_open), "the last IPv4 nodes of a service stay in rotation");
 }
 
 #[test]

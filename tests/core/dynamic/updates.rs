@@ -22,7 +22,7 @@ fn each_cluster_sees_only_its_own_records_and_ttls() {
     assert_eq!(
         zone.transfer_records("ams2"),
         ["a-app 60 TXT \"owner=ams\"", "app 60 A 203.0.113.101"],
-        "by its second key"
+        "a cluster's second key sees the same records"
     );
     assert_eq!(
         zone.transfer_records("ci2"),
@@ -33,7 +33,7 @@ fn each_cluster_sees_only_its_own_records_and_ttls() {
     assert_eq!(
         zone.query_records(Some("sin"), "app", "A"),
         (0, vec!["app 300 A 203.0.113.1".into()]),
-        "though it is down"
+        "the writer sees its address even while it is down"
     );
     assert_eq!(zone.query_records(Some("ams"), "solo", "A"), (0, Vec::new()));
     assert_eq!(zone.query_records(Some("ams"), "none", "A"), (3, Vec::new()));
@@ -57,27 +57,19 @@ fn rejected_update_reports_its_cause_and_changes_nothing() {
     zone.update_and_probe("ci", &["add fixed 60 A 192.0.2.1"]);
     let before = zone.writes.len();
     for (key, line, cause) in [
-        ("test", "add x 60 TXT a", "REFUSED: this key does not write this zone"),
-        ("ams", "add x 60 A 198.51.100.1", "REFUSED: an address is outside `networks`"),
-        ("ams", "add x 60 AAAA ::ffff:203.0.113.1", "REFUSED: an address is outside `networks`"),
-        (
-            "ams",
-            "add app 60 CNAME elb.example.net.",
-            "REFUSED: another key wrote this name, and a CNAME cannot be steered",
-        ),
-        (
-            "ams",
-            "add lb 60 CNAME other.example.net.",
-            "REFUSED: another key wrote this name, and a CNAME cannot be steered",
-        ),
-        ("ams", "add lb 60 A 203.0.113.101", "REFUSED: another key wrote a CNAME at this name"),
-        ("ams", "add fixed 60 A 203.0.113.101", "REFUSED: an ordinary key wrote addresses at this name"),
-        ("ci", "add app 60 A 192.0.2.1", "REFUSED: clusters wrote addresses at this name"),
-        ("ci", "add sub 60 NS ns.example.org.", "REFUSED: UPDATE changes no SOA, NS, DNAME or DNSSEC record"),
-        ("ci", "delete @ NS ns1.example.com.", "REFUSED: UPDATE changes no SOA, NS, DNAME or DNSSEC record"),
-        ("ci", "add x 60 A 0x0102", "FORMERR: a record is malformed"),
-        ("ci", "add x 60 TXT 0x0561", "FORMERR: a record is malformed"),
-        ("ci", "add x.live.example.com. 60 TXT a", "NOTZONE: a name is outside the zone"),
+        ("test", "add x 60 TXT a", "REFUSED: key is not authorized"),
+        ("ams", "add x 60 A 198.51.100.1", "REFUSED: address is outside the `networks`"),
+        ("ams", "add x 60 AAAA ::ffff:203.0.113.1", "REFUSED: address is outside the `networks`"),
+        ("ams", "add app 60 CNAME elb.example.net.", "REFUSED: CNAME conflicts with another key's records"),
+        ("ams", "add lb 60 CNAME other.example.net.", "REFUSED: CNAME conflicts with another key's records"),
+        ("ams", "add lb 60 A 203.0.113.101", "REFUSED: record conflicts with another key's CNAME"),
+        ("ams", "add fixed 60 A 203.0.113.101", "REFUSED: cannot add steered addresses"),
+        ("ci", "add app 60 A 192.0.2.1", "REFUSED: cannot add unsteered addresses"),
+        ("ci", "add sub 60 NS ns.example.org.", "REFUSED: SOA, NS, DNAME and DNSSEC records"),
+        ("ci", "delete @ NS ns1.example.com.", "REFUSED: SOA, NS, DNAME and DNSSEC records"),
+        ("ci", "add x 60 A 0x0102", "FORMERR: malformed record"),
+        ("ci", "add x 60 TXT 0x0561", "FORMERR: malformed record"),
+        ("ci", "add x.live.example.com. 60 TXT a", "NOTZONE: name is outside the zone"),
     ] {
         let response = zone.send_update(key, &["add first 60 TXT a", line]);
         assert!(response.starts_with(cause), "{line}: {response}");
@@ -91,15 +83,20 @@ fn limits_reject_growth_but_allow_cleanup() {
     let lines = |count: usize, line: &dyn Fn(usize) -> String| (0..count).map(line).collect::<Vec<_>>();
     let mut zone = DynamicZoneFixture::new();
     for (key, count, line, cause) in [
+        ("ci", 256, &(|index| format!("add many 60 TXT {index}")) as &dyn Fn(usize) -> String, "256 records"),
+        ("ci", 65, &|index| format!("add long 60 TXT {index:0250}"), "16 KiB"),
         (
             "ci",
-            256,
-            &(|index| format!("add many 60 TXT {index}")) as &dyn Fn(usize) -> String,
-            "at most 256 records",
+            32,
+            &|index| format!("add types 60 TYPE{} 0x00", 1000 + index),
+            "record types at this name (limit: 32)",
         ),
-        ("ci", 65, &|index| format!("add long 60 TXT {index:0250}"), "16 KiB"),
-        ("ci", 32, &|index| format!("add types 60 TYPE{} 0x00", 1000 + index), "at most 32 types"),
-        ("sin", 128, &|index| format!("add n{index} 60 A 203.0.113.{index}"), "at most 128 addresses"),
+        (
+            "sin",
+            128,
+            &|index| format!("add n{index} 60 A 203.0.113.{index}"),
+            "addresses for this cluster (limit: 128",
+        ),
     ] {
         assert!(zone.send_update(key, &lines(count + 1, line)).contains(cause), "{cause}");
         assert_eq!(zone.send_update(key, &lines(count, line)), "NOERROR", "{cause}");
@@ -110,7 +107,7 @@ fn limits_reject_growth_but_allow_cleanup() {
     zone.server.sim.reload(&files).unwrap();
     assert!(zone.send_update("ci", &["add more 60 TXT a"]).contains("`max_records`"));
     assert_eq!(zone.send_update("ci", &["delete many", "add less 60 TXT a"]), "NOERROR");
-    assert_eq!(zone.send_update("ams", &["add own 60 TXT a"]), "NOERROR", "another writer is not kept out");
+    assert_eq!(zone.send_update("ams", &["add own 60 TXT a"]), "NOERROR", "each writer has its own quota");
 }
 
 #[test]
@@ -146,10 +143,7 @@ fn server_sends_no_negative_answers_and_rejects_updates_while_catching_up() {
     for (key, owner, rtype) in [(None, "new", "A"), (None, "db", "AAAA"), (Some("ci"), "@", "AXFR")] {
         assert_eq!(zone.query_records(key, owner, rtype).0, 2, "{owner} {rtype}");
     }
-    assert!(
-        zone.send_update("ci", &["add db 60 A 192.0.2.2"])
-            .starts_with("SERVFAIL: the server has just started")
-    );
+    assert!(zone.send_update("ci", &["add db 60 A 192.0.2.2"]).starts_with("SERVFAIL: server is starting"));
     zone.server.sim.handle_event(PublisherEvent::CatchingUp(false));
     assert_eq!(zone.query_records(None, "new", "A").0, 3);
 }
