@@ -244,7 +244,7 @@ impl Drop for StubServer {
 fn wait_until(description: &str, condition: impl Fn() -> bool) {
     let started = Instant::now();
     while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "not yet: {description}");
+        assert!(started.elapsed() < TIMEOUT, "timed out waiting until: {description}");
         thread::yield_now();
     }
 }

@@ -55,7 +55,7 @@ impl ConfigDir {
         let (max_severity, output) = self.load_diagnostics();
         assert!(
             max_severity == Some(severity) && output.lines().count() == 1 && output.contains(expected),
-            "no {severity:?} with «{expected}»:\n{output}"
+            "expected exactly one {severity:?} containing {expected:?}, found:\n{output}"
         );
     }
 

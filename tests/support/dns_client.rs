@@ -111,7 +111,7 @@ impl TestQuery {
         buf[..query.len()].copy_from_slice(&query);
         match respond(snapshot, worker, test_now(now), &mut buf, query.len(), self.peer, self.transport) {
             ReplyAction::Send(len, info) => TestResponse::parse(&buf[..len], Some(info)),
-            reply => panic!("no answer but {reply:?}"),
+            reply => panic!("expected an immediate response, found {reply:?}"),
         }
     }
 }
@@ -248,7 +248,7 @@ pub fn type_number(mnemonic: &str) -> u16 {
         "IXFR" => return 251,
         _ => {}
     }
-    mnemonic.parse::<hickory_proto::rr::RecordType>().unwrap_or_else(|_| panic!("type {mnemonic}")).into()
+    mnemonic.parse::<hickory_proto::rr::RecordType>().unwrap_or_else(|_| panic!("unknown record type {mnemonic}")).into()
 }
 
 /// Returns the mnemonic of an RCODE, as dig prints it.

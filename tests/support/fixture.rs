@@ -106,7 +106,7 @@ impl ServerFixture {
     /// the test runs as root.
     pub(crate) fn with_user_nobody() -> Option<ServerFixture> {
         if !Uid::effective().is_root() {
-            report_skipped("only root may become another user");
+            report_skipped("switching to another user requires root");
             return None;
         }
         let fixture = ServerFixture::new();
@@ -155,14 +155,14 @@ impl ServerFixture {
     /// Starts a server with this configuration.
     pub(crate) fn start_server(&self) -> ServerProcess {
         // If a killed server had just forked, its child holds the control socket until it execs.
-        wait_until("the last server is gone", || !control::is_server_reachable(&self.path("state")));
+        wait_until("the previous server has exited", || !control::is_server_reachable(&self.path("state")));
         ServerProcess::start(&self.config_path())
     }
 
     /// Starts a server, and waits until every node has been probed.
     pub(crate) fn start_warm_server(&self) -> ServerProcess {
         let server = self.start_server();
-        wait_until("all is observed", || {
+        wait_until("every node has been probed", || {
             fetch_verdicts(&server).iter().all(|(_, verdict, _)| verdict != "unknown")
         });
         server

@@ -36,7 +36,7 @@ pub fn start_busy_server() -> (ServerFixture, ServerProcess) {
     assert!(drained.status.success(), "{}", String::from_utf8_lossy(&drained.stderr));
     fixture.write_file("steerdns.toml", "listen = 7\n");
     server.send_signal("HUP");
-    wait_until("the reload is refused", || server.metric("steerdns_reload_refused") == 1.0);
+    wait_until("the reload has failed", || server.metric("steerdns_reload_refused") == 1.0);
     fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{EXTRA_CONFIG}{HTTPS_TOML}"));
     fixture.backends[0].close();
     wait_for_verdict(&server, "sin-1", "down");

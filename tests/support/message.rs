@@ -61,7 +61,7 @@ pub struct ParsedMessage {
 impl ParsedMessage {
     /// Parses a response. The error describes how it is malformed.
     pub fn parse(bytes: &[u8]) -> Result<ParsedMessage, String> {
-        let header = bytes.get(..12).ok_or("shorter than a header")?;
+        let header = bytes.get(..12).ok_or("truncated header")?;
         let flag = |byte_index: usize, bit: u8, label| (header[byte_index] & bit != 0).then_some(label);
         let flags = [
             flag(2, 0x04, "aa"),
@@ -84,7 +84,7 @@ impl ParsedMessage {
             additional_len: 0,
         };
         if header[2] & 0x80 == 0 {
-            return Err("a query, not an answer".into());
+            return Err("expected a response, found a query".into());
         }
         let read_count = |offset: usize| u16::from_be_bytes([header[offset], header[offset + 1]]);
         let mut offset = 12;
@@ -109,7 +109,7 @@ impl ParsedMessage {
         if offset == bytes.len() {
             Ok(message)
         } else {
-            Err(format!("{} octets behind the end", bytes.len() - offset))
+            Err(format!("{} trailing bytes", bytes.len() - offset))
         }
     }
 
@@ -122,7 +122,7 @@ impl ParsedMessage {
         let len = usize::from(read_u16(bytes, offset)?);
         let end = *offset + len;
         if end > bytes.len() {
-            return Err("RDATA beyond the end".into());
+            return Err("truncated RDATA".into());
         }
         if rtype == 41 {
             if self.opt.is_some() {
@@ -165,15 +165,15 @@ fn read_rdata(bytes: &[u8], offset: &mut usize, end: usize, rtype: u16) -> Resul
     let (fixed_len, strings, names) = rdata_layout(rtype);
     let mut prefix_len = fixed_len;
     for _ in 0..strings {
-        prefix_len += 1 + usize::from(*bytes.get(*offset + prefix_len).ok_or("a string beyond the end")?);
+        prefix_len += 1 + usize::from(*bytes.get(*offset + prefix_len).ok_or("truncated character string")?);
     }
-    rdata.extend(bytes.get(*offset..*offset + prefix_len).ok_or("RDATA beyond the end")?);
+    rdata.extend(bytes.get(*offset..*offset + prefix_len).ok_or("truncated RDATA")?);
     *offset += prefix_len;
     for _ in 0..names {
         rdata.extend(read_name(bytes, offset)?);
     }
     if *offset > end {
-        return Err(format!("RDATA of type {rtype} is longer than it says"));
+        return Err(format!("RDATA of type {rtype} exceeds its RDLENGTH"));
     }
     rdata.extend(&bytes[*offset..end]);
     *offset = end;
@@ -212,7 +212,7 @@ fn rdata_layout(rtype: u16) -> (usize, usize, usize) {
 
 /// Reads a big-endian `u16` at `offset` and advances past it.
 fn read_u16(bytes: &[u8], offset: &mut usize) -> Result<u16, String> {
-    let pair = bytes.get(*offset..*offset + 2).ok_or("a field beyond the end")?;
+    let pair = bytes.get(*offset..*offset + 2).ok_or("truncated field")?;
     *offset += 2;
     Ok(u16::from_be_bytes([pair[0], pair[1]]))
 }
@@ -222,30 +222,30 @@ fn read_name(bytes: &[u8], offset: &mut usize) -> Result<Vec<u8>, String> {
     let mut name = Vec::new();
     let (mut pos, mut end, mut pointers) = (*offset, None, 0);
     loop {
-        let len = *bytes.get(pos).ok_or("a name beyond the end")?;
+        let len = *bytes.get(pos).ok_or("truncated name")?;
         match len {
             0 => break,
             1..=63 => {
-                let label = bytes.get(pos..pos + 1 + usize::from(len)).ok_or("a label beyond the end")?;
+                let label = bytes.get(pos..pos + 1 + usize::from(len)).ok_or("truncated label")?;
                 name.extend(label);
                 pos += label.len();
             }
             0xc0.. => {
-                let low = *bytes.get(pos + 1).ok_or("a pointer beyond the end")?;
+                let low = *bytes.get(pos + 1).ok_or("truncated compression pointer")?;
                 let target = usize::from(len & 0x3f) << 8 | usize::from(low);
                 pointers += 1;
                 if target >= pos || pointers > POINTERS_MAX {
-                    return Err(format!("a pointer at {pos} to {target}"));
+                    return Err(format!("invalid compression pointer at {pos} to {target}"));
                 }
                 end.get_or_insert(pos + 2);
                 pos = target;
             }
-            _ => return Err(format!("a label of kind {len:#x}")),
+            _ => return Err(format!("invalid label type {len:#x}")),
         }
     }
     name.push(0);
     if name.len() > 255 {
-        return Err("a name of more than 255 octets".into());
+        return Err("name exceeds 255 bytes".into());
     }
     *offset = end.unwrap_or(pos + 1);
     Ok(name)
@@ -267,13 +267,13 @@ impl fmt::Debug for ParsedRecord {
 impl fmt::Display for ParsedMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags: Vec<_> = self.flags.iter().copied().collect();
-        write!(f, "rcode {} {} ({} octets, {:?})", self.rcode, flags.join(" "), self.len, self.opt)?;
+        write!(f, "rcode {} {} ({} bytes, {:?})", self.rcode, flags.join(" "), self.len, self.opt)?;
         for (label, section) in [("ans", &self.answer), ("aut", &self.authority), ("add", &self.additional)] {
             for rr in section.iter().take(5) {
                 write!(f, "\n      {label} {rr:?}")?;
             }
             if section.len() > 5 {
-                write!(f, "\n      {label} … {} in all", section.len())?;
+                write!(f, "\n      {label} … {} in total", section.len())?;
             }
         }
         Ok(())

@@ -52,7 +52,7 @@ impl MockSmtpServer {
         let mut delivered = self.state.delivered.lock().unwrap();
         while delivered.len() < count {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            assert!(!remaining.is_zero(), "{count} are not in {delivered:#?}");
+            assert!(!remaining.is_zero(), "timed out waiting for {count} messages; received {delivered:#?}");
             delivered = self.state.mail_added.wait_timeout(delivered, remaining).unwrap().0;
         }
         let mut delivered = delivered.clone();

@@ -85,7 +85,7 @@ impl MockWebhook {
         let mut requests = self.state.requests.lock().unwrap();
         while requests.len() < count {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            assert!(!remaining.is_zero(), "{count} are not in {requests:#?}");
+            assert!(!remaining.is_zero(), "timed out waiting for {count} requests; received {requests:#?}");
             requests = self.state.request_added.wait_timeout(requests, remaining).unwrap().0;
         }
         requests.clone()

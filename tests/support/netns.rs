@@ -42,12 +42,12 @@ pub(crate) fn run_in_namespaces(body: impl FnOnce(NetworkMode)) {
     }
     let test = current_test_name();
     let Some(unshare) = find_unshare_command() else {
-        report_missing("a right to make network namespaces, so that cables are cut and packets lost,");
+        report_missing("network namespace support (needed to simulate link failures and packet loss)");
         return body(NetworkMode::Loopback);
     };
     let mut command = Command::new(unshare[0]);
     command.args(&unshare[1..]).arg(env::current_exe().unwrap()).args(["--exact", &test, "--nocapture"]);
-    assert!(command.env(NETWORK_MODE_VAR, "namespaces").status().unwrap().success(), "see above");
+    assert!(command.env(NETWORK_MODE_VAR, "namespaces").status().unwrap().success(), "the test failed in its namespaces; see the output above");
 }
 
 /// Returns an `unshare` command that creates namespaces in which veth pairs and nftables work, if there is

@@ -102,7 +102,7 @@ pub(crate) async fn start_nginx() -> Option<NginxServer> {
             return Some(nginx);
         }
     }
-    panic!("nginx does not start");
+    panic!("failed to start nginx");
 }
 
 fn spawn_on_free_ports() -> NginxServer {

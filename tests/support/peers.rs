@@ -229,7 +229,7 @@ impl PeerServer {
             match peer.wait_for_zones(&origins) {
                 Ok(()) => return Some(peer),
                 Err(output) if output.to_lowercase().contains("address already in use") => {}
-                Err(output) => panic!("{} does not answer: {output}", kind.binary_name()),
+                Err(output) => panic!("{} did not start answering: {output}", kind.binary_name()),
             }
         }
         panic!("{}: no free port", kind.binary_name());
@@ -239,7 +239,7 @@ impl PeerServer {
     pub fn start_secondary(kind: PeerKind, port: u16, primary: &PrimaryConfig) -> PeerServer {
         let mut peer = PeerServer::launch(kind, port, |dir| kind.secondary_config(dir, port, primary));
         if let Err(output) = peer.wait_for_zones(&primary.origins) {
-            panic!("{} has not its zones: {output}", kind.binary_name());
+            panic!("{} did not transfer its zones: {output}", kind.binary_name());
         }
         peer
     }
@@ -318,7 +318,7 @@ impl PeerServer {
                 let errors: Vec<_> = log.lines().filter(is_error).take(20).collect();
                 if has_exited || !errors.is_empty() || Instant::now() > deadline {
                     let output = if errors.is_empty() { log } else { errors.join("\n") };
-                    return Err(format!("{origin} SOA: {response:02x?}, gone: {has_exited}\n{output}"));
+                    return Err(format!("{origin} SOA: {response:02x?}, exited: {has_exited}\n{output}"));
                 }
             }
         }
@@ -342,7 +342,7 @@ impl PeerServer {
         self.has_timed_out.store(true, Ordering::Relaxed);
         let state = fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap_or_default();
         let is_alive = state.lines().any(|line| line.starts_with("State") && !line.contains('Z'));
-        assert!(is_alive, "{} has ended at {query:02x?}\n{}", self.kind.binary_name(), self.read_log());
+        assert!(is_alive, "{} exited on query {query:02x?}\n{}", self.kind.binary_name(), self.read_log());
         [&query[..2], &[0x80, NO_RESPONSE_RCODE as u8, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
     }
 

@@ -53,7 +53,7 @@ pub async fn probe_with_state(
     let (result, mut details) = run_probe(spec, prepared, memory, timeout).await;
     // Ignore the clock detail, because a local server's clock is always correct.
     details.retain(|detail| !matches!(detail, ProbeDetail::Clock { ahead_secs: -5..=5 }));
-    assert!(started.elapsed() < timeout + TIMEOUT_SLACK, "outlived its deadline");
+    assert!(started.elapsed() < timeout + TIMEOUT_SLACK, "the probe overran its timeout");
     let text = match result {
         ProbeResult::Succeeded(duration) => {
             assert!(duration <= started.elapsed());

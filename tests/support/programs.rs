@@ -27,7 +27,7 @@ pub(crate) fn find_conda_programs<const N: usize>(names: [&str; N]) -> Option<[S
     let paths = names.map(|name| format!("{CONDA_BIN_DIR}/{name}"));
     let absent = paths.iter().find(|path| !Path::new(path).exists());
     if let Some(absent) = absent {
-        report_skipped(&format!("{absent} of conda-forge is not installed"));
+        report_skipped(&format!("{absent} (from conda-forge) is not installed"));
     }
     absent.is_none().then_some(paths)
 }
@@ -44,7 +44,7 @@ pub(crate) fn assert_succeeds(command: &mut Command) -> String {
 pub(crate) fn find_node_module(name: &str) -> Option<PathBuf> {
     let exists = Path::new(NPM_PREFIX).join("node_modules").join(name).exists();
     if !exists {
-        report_missing(&format!("{name} of npm (npm install --prefix target/peers {name})"));
+        report_missing(&format!("npm package {name} (npm install --prefix target/peers {name})"));
     }
     exists.then(|| NPM_PREFIX.into())
 }

@@ -38,6 +38,9 @@ use steerdns_core::observability::why_txt::answer_why_query;
 use super::dns_client::{TestQuery, TestResponse, test_now};
 use super::sim_server::{MemoryFiles, SimServer};
 
+/// The error for a command that needs a running server.
+const NOT_STARTED: &str = "no server is running: use `load zones/` or `start` first";
+
 /// A response that differs from the expected one.
 #[derive(Debug)]
 pub struct ResponseMismatch {
@@ -143,10 +146,10 @@ impl ScenarioRunner<'_> {
                 self.sim = Some(sim);
             }
             ["start"] => self.sim = Some(SimServer::start(&self.files)?),
-            ["reload"] => self.sim.as_mut().ok_or("nothing runs yet")?.reload(&self.files)?,
+            ["reload"] => self.sim.as_mut().ok_or(NOT_STARTED)?.reload(&self.files)?,
             ["after", time] => {
                 let time = parse_duration(time)?;
-                self.sim.as_mut().ok_or("nothing runs yet")?.advance(time);
+                self.sim.as_mut().ok_or(NOT_STARTED)?.advance(time);
             }
             [action @ ("drain" | "hold-down" | "hold-up" | "clear"), target, ref rest @ ..] => {
                 let (delay, lifetime) = match *rest {
@@ -156,15 +159,15 @@ impl ScenarioRunner<'_> {
                     ["in", delay] => (Some(parse_duration(delay)?), None),
                     ["for", lifetime] => (None, Some(parse_duration(lifetime)?)),
                     [] => (None, None),
-                    _ => return Err("from when on, and for how long?".into()),
+                    _ => return Err("expected `[in DELAY] [for DURATION]` after the target".into()),
                 };
                 self.sim
                     .as_mut()
-                    .ok_or("nothing runs yet")?
+                    .ok_or(NOT_STARTED)?
                     .schedule_override(action, target, delay, lifetime)?;
             }
             ["canaries", state @ ("fail" | "answer")] => {
-                self.sim.as_mut().ok_or("nothing runs yet")?.set_canaries_up(state == "answer");
+                self.sim.as_mut().ok_or(NOT_STARTED)?.set_canaries_up(state == "answer");
             }
             [action @ ("up" | "down" | "fail" | "succeed" | "suspect"), ref args @ ..] => {
                 self.run_health_command(action, args)?
@@ -189,7 +192,7 @@ impl ScenarioRunner<'_> {
 
     /// Runs `up`, `down`, `fail`, `succeed` or `suspect` on the targets that `args` select.
     fn run_health_command(&mut self, action: &str, args: &[&str]) -> Result<(), String> {
-        let sim = self.sim.as_mut().ok_or("nothing runs yet")?;
+        let sim = self.sim.as_mut().ok_or(NOT_STARTED)?;
         let value_after = |key: &str| {
             args.iter().position(|token| *token == key).and_then(|index| args.get(index + 1)).copied()
         };
@@ -208,7 +211,7 @@ impl ScenarioRunner<'_> {
                         "down" => sim.bring_down(&target),
                         "fail" => sim.record_failure(&target),
                         "succeed" => sim.record_success(&target),
-                        _ => sim.record_late_probe(&target, parse_duration(time.ok_or("for how long?")?)?),
+                        _ => sim.record_late_probe(&target, parse_duration(time.ok_or("missing `for DURATION`")?)?),
                     }
                 }
             }
@@ -224,7 +227,7 @@ impl ScenarioRunner<'_> {
         block: &[&str],
         line_number: usize,
     ) -> Result<Option<ResponseMismatch>, String> {
-        let sim = self.sim.as_ref().ok_or("nothing runs yet")?;
+        let sim = self.sim.as_ref().ok_or(NOT_STARTED)?;
         let QueryCommand { query, rotation, in_order } = parse_query_command(line)?;
         let actual = response_lines(sim, &query, rotation);
         let expected: Vec<String> =
@@ -245,12 +248,12 @@ struct QueryCommand {
 /// Parses the line of an `ask` command.
 fn parse_query_command(line: &str) -> Result<QueryCommand, String> {
     let mut tokens = line.split_whitespace().skip(1);
-    let name = tokens.next().ok_or("ask what?")?;
+    let name = tokens.next().ok_or("missing query name")?;
     let name = if name.ends_with('.') { name.to_owned() } else { format!("{name}.") };
-    let mut query = TestQuery::new(&name, tokens.next().ok_or("of which type?")?);
+    let mut query = TestQuery::new(&name, tokens.next().ok_or("missing query type")?);
     let (mut rotation, mut in_order) = (0, false);
     while let Some(token) = tokens.next() {
-        let mut value = || tokens.next().ok_or(format!("`{token}` what?"));
+        let mut value = || tokens.next().ok_or(format!("missing value after `{token}`"));
         match token {
             "ecs" => query = query.with_subnet(value()?),
             "from" => query.peer = value()?.parse::<IpAddr>().map_err(|error| error.to_string())?,
@@ -272,7 +275,7 @@ fn parse_query_command(line: &str) -> Result<QueryCommand, String> {
                 query.subnet = Some(bytes.collect::<Result<_, _>>().map_err(|error| error.to_string())?);
                 query.edns = query.edns.or(Some(1232));
             }
-            _ => return Err(format!("`{token}` is nothing that can stand beside a question")),
+            _ => return Err(format!("unknown query option `{token}`")),
         }
     }
     Ok(QueryCommand { query, rotation, in_order })
@@ -344,15 +347,15 @@ fn format_response(query: &TestQuery, response: &TestResponse) -> Vec<String> {
         assert_eq!(
             response.subnet_option().map(without_scope),
             query.subnet.clone().map(without_scope),
-            "the client subnet"
+            "the response echoes the client subnet"
         );
         assert_eq!(
             response.message.edns.is_some(),
             query.edns.is_some(),
-            "EDNS in the answer as in the query"
+            "the response has EDNS if and only if the query has"
         );
     } else {
-        assert_eq!(response.subnet_option(), None, "no client subnet back where none was understood");
+        assert_eq!(response.subnet_option(), None, "a rejected query's client subnet is not echoed");
     }
     let mut lines = vec![status_line];
     lines.extend(response.answers());
@@ -402,7 +405,7 @@ fn is_address_record(line: &str) -> bool {
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("`{text}` is no duration: `3s`, `500ms`");
+    let invalid = || format!("invalid duration `{text}`: expected a value such as `3s` or `500ms`");
     let (number, unit) = text.split_at(text.find(|c: char| c.is_alphabetic()).ok_or_else(invalid)?);
     let number: u64 = number.parse().map_err(|_| invalid())?;
     match unit {

@@ -31,14 +31,14 @@ fn collect_violations(
         let results: Vec<_> =
             alternatives.iter().map(|alternative| schema_violations(document, alternative, value)).collect();
         if !results.iter().any(Vec::is_empty) {
-            violations.push(format!("{path}: {value} is none of {results:?}"));
+            violations.push(format!("{path}: {value} matches no alternative: {results:?}"));
         }
         return;
     }
     if let Some(allowed) = schema["enum"].as_array()
         && !allowed.contains(value)
     {
-        violations.push(format!("{path}: {value} is not among {allowed:?}"));
+        violations.push(format!("{path}: expected one of {allowed:?}, found {value}"));
     }
     let types = match &schema["type"] {
         Value::Array(types) => types.clone(),
@@ -56,7 +56,7 @@ fn collect_violations(
         other => panic!("{other}"),
     };
     if !types.is_empty() && !types.iter().any(has_type) {
-        violations.push(format!("{path}: {value} is no {types:?}"));
+        violations.push(format!("{path}: expected type {types:?}, found {value}"));
     }
     for (index, element) in value.as_array().into_iter().flatten().enumerate() {
         collect_violations(document, &schema["items"], element, &format!("{path}/{index}"), violations);
@@ -69,7 +69,7 @@ fn collect_violations(
     }
     for (key, value) in object {
         match schema["properties"].get(key).unwrap_or(&schema["additionalProperties"]) {
-            Value::Bool(false) => violations.push(format!("{path}: `{key}` is not told of: {value}")),
+            Value::Bool(false) => violations.push(format!("{path}: undocumented key `{key}`: {value}")),
             Value::Bool(true) | Value::Null => {}
             schema => collect_violations(document, schema, value, &format!("{path}/{key}"), violations),
         }

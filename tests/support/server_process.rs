@@ -90,7 +90,7 @@ impl ServerProcess {
         let address_list = server.wait_for_log(0, "answering on ");
         server.addresses = address_list.split(", ").map(|address| address.parse().unwrap()).collect();
         let messages = server.log_messages();
-        let admin = messages.iter().find_map(|message| message.strip_prefix("metrics and state on http://"));
+        let admin = messages.iter().find_map(|message| message.strip_prefix("serving the dashboard and API on http://"));
         server.admin = admin.map(|address| address.parse().unwrap());
         server
     }
@@ -107,7 +107,7 @@ impl ServerProcess {
                 return rest.to_owned();
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
-            assert!(!remaining.is_zero() && !buffer.is_closed, "`{prefix}` is not in {:#?}", buffer.lines);
+            assert!(!remaining.is_zero() && !buffer.is_closed, "no log message starts with `{prefix}`: {:#?}", buffer.lines);
             buffer = self.log.changed.wait_timeout(buffer, remaining).unwrap().0;
         }
     }
@@ -145,7 +145,7 @@ impl ServerProcess {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            assert!(Instant::now() < deadline, "it does not end: {:#?}", self.log_messages());
+            assert!(Instant::now() < deadline, "the server did not exit: {:#?}", self.log_messages());
             thread::sleep(POLL_INTERVAL);
         }
     }
@@ -185,7 +185,7 @@ impl ServerProcess {
     pub fn metric(&self, name: &str) -> f64 {
         let text = self.admin_get("/metrics");
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value.unwrap_or_else(|| panic!("`{name}` is not in\n{text}")).parse().unwrap()
+        value.unwrap_or_else(|| panic!("metric `{name}` not found in:\n{text}")).parse().unwrap()
     }
 
     /// Returns the sum of all series of a metric.
@@ -205,7 +205,7 @@ impl ServerProcess {
     /// Sends a query to the server's first address over UDP, and returns the response.
     pub fn query(&self, query: &TestQuery) -> TestResponse {
         let bytes = udp_exchange(&connect_udp(self.addresses[0]), &query.to_bytes());
-        TestResponse::parse(&bytes.expect("it answers"), None)
+        TestResponse::parse(&bytes.expect("the server responds"), None)
     }
 }
 
@@ -269,7 +269,7 @@ pub fn wait_until_with_details(
 ) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "not yet: {description}\n{}", details());
+        assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting until: {description}\n{}", details());
         thread::sleep(POLL_INTERVAL);
     }
 }

@@ -223,7 +223,7 @@ impl SimServer {
                 self.handle_event(PublisherEvent::Override(OverrideChange::Clear(target, ClearScope::All)));
                 return Ok(());
             }
-            other => return Err(format!("`{other}` is no override")),
+            other => return Err(format!("unknown override `{other}`")),
         };
         let (reason, author, since) = ("a scenario".into(), "nobody".into(), self.now);
         let start = delay.map(|delay| {
@@ -363,7 +363,7 @@ impl SimServer {
     /// fail and all retries succeed.
     pub fn simulate_partial_failure(&mut self, target: &ProbeTarget, failures_in_four: u32) {
         let spec = target.spec.clone();
-        let mut tracker = self.scheduler.tracker(&spec).expect("it is probed").clone();
+        let mut tracker = self.scheduler.tracker(&spec).expect("the target is probed").clone();
         let cause = FailureCause::new("status", "503");
         let (failed, succeeded) =
             (ProbeResult::Failed(cause), ProbeResult::Succeeded(Duration::from_millis(10)));

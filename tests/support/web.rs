@@ -89,7 +89,7 @@ impl TestProber {
         let (result, mut details) = run_probe(&self.spec, &self.prepared, &self.state, self.timeout).await;
         // Ignore the clock detail, because a local server's clock is always correct.
         details.retain(|detail| !matches!(detail, ProbeDetail::Clock { ahead_secs: -5..=5 }));
-        assert!(started.elapsed() < self.timeout + TIMEOUT_SLACK, "outlived its deadline");
+        assert!(started.elapsed() < self.timeout + TIMEOUT_SLACK, "the probe overran its timeout");
         let text = match result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => "succeeded".into(),
             ProbeResult::Failed(cause) => cause.to_string(),

@@ -23,7 +23,7 @@ fn run_until_persisted(fixture: &ServerFixture) {
     let before = read_last_good(fixture);
     let mut server = fixture.start_warm_server();
     let has_maps = || fixture.path("state/maps/databases.json").exists();
-    wait_until("all is kept", || read_last_good(fixture) != before && has_maps());
+    wait_until("the configuration and maps are saved", || read_last_good(fixture) != before && has_maps());
     server.send_signal("KILL");
     server.wait_for_exit();
 }
@@ -37,30 +37,30 @@ fn a_restart_after_a_bad_edit_serves_the_last_good_configuration() {
     let fixture = ServerFixture::new();
     run_until_persisted(&fixture);
     let mode = fs::metadata(fixture.path("state/last-good.tar")).unwrap().permissions().mode();
-    assert_eq!(mode & 0o777, 0o600, "keys and tokens are in it");
+    assert_eq!(mode & 0o777, 0o600, "the archive contains keys and tokens");
     fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("everywhere", "nowhere"));
     let before = read_last_good(&fixture);
 
     let server = fixture.start_server();
-    server.wait_for_log(0, "the files have mistakes; those that served at ");
-    assert!(server.log_messages().iter().any(|message| message.contains("`nowhere`")), "and which");
+    server.wait_for_log(0, "the configuration has errors; falling back");
+    assert!(server.log_messages().iter().any(|message| message.contains("`nowhere`")), "the error is logged");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
-    wait_until("the alert stands", || alerts_json(&server).contains("ReloadRefused"));
+    wait_until("the alert is active", || alerts_json(&server).contains("ReloadRefused"));
     assert!(server.metric("steerdns_reload_refused") == 1.0);
-    assert_eq!(server.run_cli(&["reload"]).status.code(), Some(1), "they are as bad as before");
+    assert_eq!(server.run_cli(&["reload"]).status.code(), Some(1), "the configuration is still invalid");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(server.stop().code(), Some(0));
-    assert_eq!(read_last_good(&fixture), before, "what is bad is not kept");
+    assert_eq!(read_last_good(&fixture), before, "an invalid configuration is not saved");
 
     // The fallback lasts until the configuration is fixed.
     let server = fixture.start_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("5s", "6s"));
     assert!(server.run_cli(&["reload"]).status.success());
-    wait_until("the alert is over", || {
+    wait_until("the alert resolves", || {
         !alerts_json(&server).contains("\"firing\"") && server.metric("steerdns_reload_refused") == 0.0
     });
-    wait_until("these are kept now", || read_last_good(&fixture) != before);
+    wait_until("the fixed configuration is saved", || read_last_good(&fixture) != before);
 }
 
 /// RFC 2317 zone names contain a slash, and a file name may exceed the length limit of tar.
@@ -116,7 +116,7 @@ fn the_state_directory_is_found_in_a_broken_steerdns_toml() {
     let good = format!("state = \"elsewhere/state\"\n{SERVER_TOML}");
     fixture.write_file("steerdns.toml", &good);
     let server = fixture.start_warm_server();
-    wait_until("the files are kept", || fixture.path("elsewhere/state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("elsewhere/state/last-good.tar").exists());
     server.stop();
     for broken in
         [format!("oops\n{good}"), format!("listen = [\n{good}"), format!("\"\"\"\n[geoip\n{good}oops\n")]
@@ -124,13 +124,13 @@ fn the_state_directory_is_found_in_a_broken_steerdns_toml() {
         fixture.write_file("steerdns.toml", &broken);
         let server = fixture.start_server();
         assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"], "{broken}");
-        assert!(server.run_cli(&["overrides"]).status.success(), "commands find it, too: {broken}");
+        assert!(server.run_cli(&["overrides"]).status.success(), "commands also find the state directory: {broken}");
         server.stop();
     }
     fixture.write_file("steerdns.toml", "");
     let output = run_steerdns(&["serve"], &fixture.config_path());
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(message.contains("were searched in") && message.contains("/var/lib/steerdns"), "{message}");
+    assert!(message.contains("no last known good configuration found") && message.contains("/var/lib/steerdns"), "{message}");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_database_corrupted_between_runs_is_served_from_the_cache() {
     let server = fixture.start_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"]);
-    assert!(server.run_cli(&["reload"]).status.success(), "it refuses nobody's change");
+    assert!(server.run_cli(&["reload"]).status.success(), "the corrupt database does not block a reload");
     fs::write(fixture.path("own.mmdb"), build_database("DE", "SG")).unwrap();
     assert!(server.run_cli(&["reload"]).status.success());
     assert_eq!(resolve_play(&server, GERMANY), SINGAPORE_ADDRESSES);
@@ -156,7 +156,7 @@ fn starting_as_root_ignores_a_fallback_written_by_another_user() {
     fixture.write_file("zones/live.example.com.zone", "bad");
     let output = run_steerdns(&["serve"], &fixture.config_path());
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(1) && message.contains("belongs to another user"), "{message}");
+    assert!(output.status.code() == Some(1) && message.contains("must be owned by root"), "{message}");
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn moving_the_state_directory_removes_the_old_fallback() {
     run_until_persisted(&fixture);
     fixture.write_file("steerdns.toml", &format!("state = \"kept\"\n{SERVER_TOML}"));
     let _server = fixture.start_warm_server();
-    wait_until("the old one is gone", || {
+    wait_until("the archive has moved", || {
         read_last_good(&fixture).is_empty() && fixture.path("kept/last-good.tar").exists()
     });
 }
@@ -185,9 +185,9 @@ fn a_fallback_that_is_corrupt_or_for_another_config_file_is_not_used() {
     let offset = damaged.windows(10).position(|bytes| bytes == b"192.0.2.11").unwrap();
     damaged[offset] = b'2';
     fs::write(fixture.path("state/last-good.tar"), damaged).unwrap();
-    assert_start_fails(&fixture.config_path(), "last-good.tar` cannot be used: it is damaged");
+    assert_start_fails(&fixture.config_path(), "last-good.tar`: corrupt archive");
     fs::write(fixture.path("state/last-good.tar"), good).unwrap();
     fs::write(fixture.path("other.toml"), "listen = [").unwrap();
-    assert_start_fails(&fixture.path("other.toml"), "a list that is not closed");
+    assert_start_fails(&fixture.path("other.toml"), "unclosed list");
     assert_eq!(resolve_play(&fixture.start_server(), SINGAPORE), SINGAPORE_ADDRESSES);
 }

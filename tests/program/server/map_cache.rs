@@ -104,7 +104,7 @@ fn a_database_changed_without_a_new_size_or_mtime_is_detected_and_read() {
     let mtime = database_mtime(&fixture);
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
-    wait_until("the maps are kept", || is_cache_written(&fixture));
+    wait_until("the maps are cached", || is_cache_written(&fixture));
     assert_eq!(server.stop().code(), Some(0));
     let maps_before = cached_maps(&fixture);
 
@@ -112,17 +112,17 @@ fn a_database_changed_without_a_new_size_or_mtime_is_detected_and_read() {
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"]);
     assert_eq!(server.stop().code(), Some(0));
-    assert_eq!(cached_maps(&fixture), maps_before, "nothing new");
+    assert_eq!(cached_maps(&fixture), maps_before, "no new map is cached");
 
     swap_database(&fixture, mtime);
     let server = fixture.start_warm_server();
-    server.wait_for_log(0, &format!("`{}` changed, though", fixture.path("own.mmdb").display()));
+    server.wait_for_log(0, &format!("`{}` changed even though", fixture.path("own.mmdb").display()));
     let is_swapped = |server: &ServerProcess| {
         resolve_play(server, GERMANY) == SINGAPORE_ADDRESSES
             && resolve_play(server, SINGAPORE) == ["203.0.113.11"]
     };
-    wait_until("it is read, and in force", || is_swapped(&server));
-    wait_until("what is no more in force goes", || {
+    wait_until("the new database is active", || is_swapped(&server));
+    wait_until("the stale map is removed", || {
         cached_maps(&fixture).len() == 1 && cached_maps(&fixture) != maps_before
     });
 }
@@ -132,28 +132,28 @@ fn changing_rules_does_not_need_the_database() {
     let fixture = fixture_with_database();
     let mtime = database_mtime(&fixture);
     let server = fixture.start_warm_server();
-    wait_until("all is kept", || is_cache_written(&fixture));
+    wait_until("the maps are cached", || is_cache_written(&fixture));
     let (maps_before, locations_before) = (cached_maps(&fixture), cached_locations(&fixture));
     fixture.write_file("zones/clusters.toml", &clusters_with_rule(&fixture, "DE"));
     server.run_cli(&["reload"]);
     assert_eq!(resolve_play(&server, GERMANY), SINGAPORE_ADDRESSES);
-    wait_until("another map is kept", || {
+    wait_until("the new map is cached", || {
         cached_maps(&fixture).len() == 1 && cached_maps(&fixture) != maps_before
     });
-    assert_eq!(cached_locations(&fixture), locations_before, "of the same places");
+    assert_eq!(cached_locations(&fixture), locations_before, "the location table is reused");
 
     // The server must not have read the database, or this would test nothing.
     swap_database(&fixture, mtime);
     fixture.write_file("zones/clusters.toml", &clusters_with_rule(&fixture, "SG"));
     let log_start = server.log_line_count();
     server.run_cli(&["reload"]);
-    server.wait_for_log(log_start, &format!("`{}` changed, though", fixture.path("own.mmdb").display()));
+    server.wait_for_log(log_start, &format!("`{}` changed even though", fixture.path("own.mmdb").display()));
     let is_swapped = || {
         resolve_play(&server, GERMANY) == SINGAPORE_ADDRESSES
             && resolve_play(&server, SINGAPORE) == ["203.0.113.11"]
     };
-    wait_until("it is read, and in force", is_swapped);
-    wait_until("places that are no more in force go", || {
+    wait_until("the new database is active", is_swapped);
+    wait_until("the stale location table is removed", || {
         cached_locations(&fixture).len() == 1 && cached_locations(&fixture) != locations_before
     });
 }
@@ -176,7 +176,7 @@ fn a_database_is_read_again_only_if_the_cache_is_stale_or_corrupt() {
     assert!(has_read_databases(&first));
     first.cache_update.unwrap().run().unwrap();
     assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &cache)), "a reload");
-    assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &Arc::default())), "another life");
+    assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &Arc::default())), "a restart");
 
     // A changed policy needs a new map, which can be built from the cached location table.
     let clusters = fixture.clusters_toml(&["sin-1", "sin-2"], "");
@@ -187,41 +187,41 @@ fn a_database_is_read_again_only_if_the_cache_is_stale_or_corrupt() {
     assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &Arc::default())));
 
     // If one of the two files is corrupt, the other is enough.
-    let [locations] = &cached_locations(&fixture)[..] else { panic!("one file of places") };
+    let [locations] = &cached_locations(&fixture)[..] else { panic!("expected one location table") };
     let mut bytes = fs::read(locations).unwrap();
     bytes[100] ^= 1;
     fs::write(locations, &bytes).unwrap();
     assert!(
         !has_read_databases(&load_with_cache(&fixture.config_path(), &Arc::default())),
-        "there is the map"
+        "the cached map is sufficient"
     );
     fixture.write_file("zones/clusters.toml", &clusters_with_rule(&fixture, "FR"));
     let damaged = load_with_cache(&fixture.config_path(), &cache);
     assert!(has_read_databases(&damaged));
     damaged.cache_update.unwrap().run().unwrap();
-    assert_ne!(fs::read(locations).unwrap(), bytes, "it is whole again");
+    assert_ne!(fs::read(locations).unwrap(), bytes, "the location table is rewritten");
     fixture.write_file("zones/clusters.toml", &clusters_with_rule(&fixture, "DE"));
     let foreign = fs::read(&cached_maps(&fixture)[0]).unwrap();
     fs::write(locations, foreign).unwrap();
     let foreign = load_with_cache(&fixture.config_path(), &cache);
-    assert!(has_read_databases(&foreign), "a map is no places");
+    assert!(has_read_databases(&foreign), "a map is not accepted as a location table");
     foreign.cache_update.unwrap().run().unwrap();
 
-    let [map] = &cached_maps(&fixture)[..] else { panic!("one map") };
+    let [map] = &cached_maps(&fixture)[..] else { panic!("expected one map") };
     let mut bytes = fs::read(map).unwrap();
     bytes[1000] ^= 1;
     fs::write(map, &bytes).unwrap();
-    assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &cache)), "from memory");
+    assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &cache)), "the map is still in memory");
     let damaged = load_with_cache(&fixture.config_path(), &Arc::default());
-    assert!(!has_read_databases(&damaged), "compiled of places");
+    assert!(!has_read_databases(&damaged), "the map is compiled from the location table");
     damaged.cache_update.unwrap().run().unwrap();
-    assert_ne!(fs::read(map).unwrap(), bytes, "it is whole again");
+    assert_ne!(fs::read(map).unwrap(), bytes, "the map is rewritten");
     fs::write(map, &bytes).unwrap();
     fs::remove_file(locations).unwrap();
     let damaged = load_with_cache(&fixture.config_path(), &Arc::default());
     assert!(has_read_databases(&damaged));
     damaged.cache_update.unwrap().run().unwrap();
-    assert!(locations.exists() && fs::read(map).unwrap() != bytes, "both are there again");
+    assert!(locations.exists() && fs::read(map).unwrap() != bytes, "both files are rewritten");
 
     // A database with a new modification time is read even if its contents are unchanged.
     let file = File::options().write(true).open(fixture.path("own.mmdb")).unwrap();
@@ -231,7 +231,7 @@ fn a_database_is_read_again_only_if_the_cache_is_stale_or_corrupt() {
     fs::write(fixture.path("state/maps/databases.json"), "{").unwrap();
     assert!(
         has_read_databases(&load_with_cache(&fixture.config_path(), &Arc::default())),
-        "nobody knows what it holds"
+        "the cache is unusable without its index"
     );
     fs::remove_file(fixture.path("own.mmdb")).unwrap();
     let diagnostics = ConfigLoader { map_cache: Some(&cache), ..ConfigLoader::new(&fixture.config_path()) }

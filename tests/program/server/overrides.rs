@@ -28,7 +28,7 @@ fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared()
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     let reply = server.cli_stdout(&[&["drain", "sin/sin-1", "--for", "2h"], &BY_ANA[..]].concat());
-    assert_eq!(reply, "sin/sin-1 (1 node): drain for 2h\nits clients go to the other nodes of sin\n");
+    assert_eq!(reply, "sin/sin-1 (1 node): drain for 2h\nclients move to the remaining nodes of sin\n");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
     let first_override = |server: &ServerProcess| {
         let mut entry = fetch_status(server)["overrides"][0].clone();
@@ -49,19 +49,19 @@ fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared()
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
     assert_eq!(first_override(&server), entry);
     let listing = server.cli_stdout(&["overrides"]);
-    assert!(listing.starts_with("sin/sin-1  drain  for ") && listing.lines().count() == 1, "{listing}");
-    assert!(listing.ends_with(" more, 1 node, set by ana: disk replaced\n"), "{listing}");
+    assert!(listing.starts_with("sin/sin-1  drain  expires in ") && listing.lines().count() == 1, "{listing}");
+    assert!(listing.ends_with(", 1 node, set by ana: disk replaced\n"), "{listing}");
     let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
     assert!(explanation.contains("drain by ana: disk replaced"), "{explanation}");
     assert_eq!(
         server.cli_stdout(&["clear", "sin/sin-1"]),
-        "sin/sin-1: override cleared, probes decide again\n"
+        "sin/sin-1: override cleared; health checks apply again\n"
     );
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
-    assert_eq!(server.cli_stdout(&["overrides"]), "there are no overrides\n");
+    assert_eq!(server.cli_stdout(&["overrides"]), "no overrides\n");
     drop(server);
     let server = fixture.start_warm_server();
-    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES, "what was cleared does not come back");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES, "a cleared override is not restored");
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn down_reports_where_clients_go_and_clear_accepts_the_same_flags() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
     let message = server.cli_stdout(&[&["down", "sin"], &BY_ANA[..]].concat());
-    assert!(message.contains("\nits clients go to fra\n"), "{message}");
+    assert!(message.contains("\nclients move to fra\n"), "{message}");
     let cleared = server.cli_stdout(&[&["clear", "sin", "--format", "json"], &BY_ANA[..]].concat());
     let cleared: Value = serde_json::from_str(&cleared).unwrap();
-    assert_eq!(cleared["outcome"], "sin: override cleared, probes decide again");
+    assert_eq!(cleared["outcome"], "sin: override cleared; health checks apply again");
     server.cli_stdout(&[&["reload"], &BY_ANA[..]].concat());
     let audit_log = server.cli_stdout(&["audit", "--format", "json"]);
     let audit_log: Vec<Value> = audit_log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -135,8 +135,8 @@ fn a_reload_that_renames_a_drained_node_reports_the_lost_drain() {
     let clusters = fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
     fixture.write_file("zones/clusters.toml", &clusters.replace("sin-1", "sin-one"));
     let reloaded = server.cli_stdout(&["reload"]);
-    assert!(reloaded.contains("sin/sin-1 is overridden no more"), "{reloaded}");
-    assert!(!server.cli_stdout(&["reload"]).contains("overridden"), "it is news once");
+    assert!(reloaded.contains("sin/sin-1 is no longer overridden"), "{reloaded}");
+    assert!(!server.cli_stdout(&["reload"]).contains("overridden"), "it is reported only once");
 }
 
 /// Overriding the last nodes prints a warning. Drained nodes then stay in rotation.
@@ -145,11 +145,11 @@ fn an_override_of_all_nodes_prints_a_warning() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
     let message = server.cli_stdout(&[&["drain", "*"], &BY_ANA[..]].concat());
-    assert!(message.contains("no other node is up for play.live.example.com. A"), "{message}");
-    assert!(message.contains("these stay in the answers"), "{message}");
+    assert!(message.contains("no healthy node is left for play.live.example.com. A"), "{message}");
+    assert!(message.contains("stay in rotation"), "{message}");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     let message = server.cli_stdout(&[&["down", "*"], &BY_ANA[..]].concat());
-    assert!(message.contains("`all_down` decides"), "{message}");
+    assert!(message.contains("`all_down`"), "{message}");
 }
 
 /// An operator can remove a broken node from rotation even if the configuration is invalid.
@@ -160,14 +160,14 @@ fn overrides_are_accepted_while_the_configuration_is_invalid() {
     fixture.write_file("steerdns.toml", &format!("nsidd = \"a\"\n{SERVER_TOML}"));
     let output = server.run_cli(&[&["drain", "sin/sin-1"], &BY_ANA[..]].concat());
     assert!(output.status.success() && resolve_play(&server, SINGAPORE).len() == 1, "{}", stderr(&output));
-    assert!(stderr(&output).contains("`nsidd` is not a key"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("unknown key `nsidd`"), "{}", stderr(&output));
     // The cluster name is optional, including in `clear`.
     let run_for_stdout = |args: &[&str]| String::from_utf8(server.run_cli(args).stdout).unwrap();
     assert_eq!(
         run_for_stdout(&[&["drain", "sin-2"], &BY_ANA[..]].concat()),
-        "sin/sin-2 (1 node): drain until it is cleared\nits clients go to fra\n"
+        "sin/sin-2 (1 node): drain until cleared\nclients move to fra\n"
     );
-    assert_eq!(run_for_stdout(&["undrain", "sin-2"]), "sin/sin-2: override cleared, probes decide again\n");
+    assert_eq!(run_for_stdout(&["undrain", "sin-2"]), "sin/sin-2: override cleared; health checks apply again\n");
 }
 
 #[test]
@@ -192,18 +192,18 @@ fn an_override_expires_and_is_reported_once() {
     let server = fixture.start_warm_server();
     let started = Instant::now();
     server.cli_stdout(&[&["drain", "sin/sin-1", "--for", "2s"], &BY_ANA[..]].concat());
-    wait_until("it is back", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES);
-    assert!(started.elapsed() >= Duration::from_secs(2), "not before its time");
+    wait_until("the node is back in rotation", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES);
+    assert!(started.elapsed() >= Duration::from_secs(2), "the override expired early");
     assert_eq!(fetch_status(&server)["overrides"], json!([]));
     server.wait_for_log(0, "override expired: ");
     let messages = server.log_messages();
     let log_message = |kind: &str| format!("override {kind}: sin/sin-1 drain");
     let entries: Vec<&String> = messages.iter().filter(|message| message.starts_with("override ")).collect();
-    assert_eq!(entries, [&log_message("given"), &log_message("expired")]);
+    assert_eq!(entries, [&log_message("applied"), &log_message("expired")]);
     let notification = hook.wait_for_requests(1).remove(0).body;
     assert_eq!(
         notification["summary"],
-        "the override `drain` of sin/sin-1 has ended (given by ana: disk replaced)"
+        "the `drain` override for sin/sin-1 has expired (set by ana: disk replaced)"
     );
     assert_eq!([&notification["alert"], &notification["severity"]], ["OverrideExpired", "info"]);
     assert_eq!(notification["alerts"][0]["labels"], json!({ "target": "sin/sin-1", "verdict": "drain" }));
@@ -212,7 +212,7 @@ fn an_override_expires_and_is_reported_once() {
     // A restart neither reports it again nor restores the override.
     let read_alert_state = || std::fs::read_to_string(fixture.path("state/alerts.json")).unwrap_or_default();
     wait_until_with_details(
-        "it is kept as told",
+        "the alert is saved as delivered",
         || {
             read_alert_state().contains("OverrideExpired")
                 && read_alert_state().contains("\"undelivered\":{}")
@@ -223,7 +223,7 @@ fn an_override_expires_and_is_reported_once() {
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(hook.wait_for_requests(2).remove(1).body["event"], "resolved");
-    wait_until("it is over", || fetch_status(&server)["alerts"] == json!([]));
+    wait_until("the alert resolves", || fetch_status(&server)["alerts"] == json!([]));
     assert_eq!(hook.wait_for_requests(2).len(), 2);
 }
 
@@ -242,15 +242,15 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     assert_eq!(
         drain("sin", later),
         format!(
-            "sin (2 nodes): drain at {formatted}, in 1 day 1 h, for 1h\n\
-             if the health of all nodes is then as it is now:\nits clients go to fra\n"
+            "sin (2 nodes): drain at {formatted} (in 1 day 1 h) for 1h\n\
+             expected effect, based on current node health:\nclients move to fra\n"
         )
     );
     let soon = from_now(4);
     drain("sin-1", soon);
-    wait_until("it has begun", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
-    assert!(unix_now() >= soon, "not before its time");
-    server.wait_for_log(0, "override given: sin/sin-1 drain");
+    wait_until("the override starts", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
+    assert!(unix_now() >= soon, "the override started early");
+    server.wait_for_log(0, "override applied: sin/sin-1 drain");
     let messages = server.log_messages();
     let override_messages: Vec<_> =
         messages.iter().filter(|message| message.starts_with("override ")).collect();
@@ -258,7 +258,7 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
         format!("override scheduled: {target} drain at {}", humanize_rfc3339(&format_rfc3339(start_time)))
     };
     let expected =
-        [scheduled("sin", later), scheduled("sin/sin-1", soon), "override given: sin/sin-1 drain".into()];
+        [scheduled("sin", later), scheduled("sin/sin-1", soon), "override applied: sin/sin-1 drain".into()];
     assert_eq!(override_messages, expected.iter().collect::<Vec<_>>());
     // The server is killed.
     drop(server);
@@ -266,21 +266,21 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
     let listing = server.cli_stdout(&["overrides"]);
     let lines: Vec<&str> = listing.lines().collect();
-    assert!(lines[0].starts_with("sin/sin-1  drain  for 59m"), "{listing}");
+    assert!(lines[0].starts_with("sin/sin-1  drain  expires in 59m"), "{listing}");
     assert_eq!(
         lines[1..],
-        [format!("sin  drain  at {formatted}, in 1 day 1 h, for 1h, 2 nodes, set by ana: disk replaced")]
+        [format!("sin  drain  starts at {formatted} (in 1 day 1 h), for 1h, 2 nodes, set by ana: disk replaced")]
     );
     let exported = server.cli_stdout(&["overrides", "--format", "toml"]);
-    assert!(exported.starts_with(&format!("# `drain sin` begins at {formatted}: ")), "{exported}");
-    assert_eq!(server.cli_stdout(&["clear", "sin"]), format!("sin: drain at {formatted} cancelled\n"));
-    assert_eq!(server.cli_stdout(&["clear", "sin-1"]), "sin/sin-1: override cleared, probes decide again\n");
+    assert!(exported.starts_with(&format!("# skipped `drain sin`, which starts at {formatted}: ")), "{exported}");
+    assert_eq!(server.cli_stdout(&["clear", "sin"]), format!("sin: canceled the `drain` override scheduled for {formatted}\n"));
+    assert_eq!(server.cli_stdout(&["clear", "sin-1"]), "sin/sin-1: override cleared; health checks apply again\n");
     assert_eq!(
         (resolve_play(&server, SINGAPORE), &*server.cli_stdout(&["overrides"])),
-        (SINGAPORE_ADDRESSES.map(String::from).into(), "there are no overrides\n")
+        (SINGAPORE_ADDRESSES.map(String::from).into(), "no overrides\n")
     );
     let invalid = server.run_cli(&["drain", "sin", "--at", "tomorrow", "--why", "a test"]);
-    assert!(stderr(&invalid).contains("`tomorrow` is no time: write e.g. `20"), "{}", stderr(&invalid));
+    assert!(stderr(&invalid).contains("invalid time `tomorrow`: use a time such as `20"), "{}", stderr(&invalid));
 }
 
 #[test]
@@ -304,16 +304,16 @@ fn an_override_that_expires_during_downtime_is_reported_only_at_the_next_start()
         let rows: Value = serde_json::from_str(&std::fs::read_to_string(&state_path).unwrap()).unwrap();
         rows.as_array().unwrap().iter().filter(|row| row["over"] != true).count()
     };
-    wait_until("the other one alone stands", || count_active() == 1);
+    wait_until("only the other override is active", || count_active() == 1);
     server.stop();
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[..1]);
     server.cli_stdout(&[&["up", "fra"], &BY_ANA[..]].concat());
-    server.wait_for_log(0, "override given: ");
+    server.wait_for_log(0, "override applied: ");
     let messages = server.log_messages();
     let override_messages: Vec<_> =
         messages.iter().filter(|message| message.starts_with("override ")).collect();
-    assert_eq!(override_messages, ["override given: fra up"], "nothing of the one that was told");
+    assert_eq!(override_messages, ["override applied: fra up"], "the expiry is not logged again");
 }
 
 #[test]
@@ -322,19 +322,19 @@ fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
     wait_for_verdict(&server, "sin-1", "down");
-    wait_until("it has left", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
+    wait_until("the node is out of rotation", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
     let reply = server.cli_stdout(&["up", "sin/sin-1", "--why", "the check is wrong"]);
-    assert_eq!(reply, "sin/sin-1 (1 node): up until it is cleared\n");
+    assert_eq!(reply, "sin/sin-1 (1 node): up until cleared\n");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(
         server.cli_stdout(&["down", "sin", "--why", "moving"]),
-        "sin (2 nodes): down until it is cleared\nits clients go to the other nodes of sin\n"
+        "sin (2 nodes): down until cleared\nclients move to the remaining nodes of sin\n"
     );
-    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the newest of two holds");
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the newer override takes precedence");
     server.cli_stdout(&["clear", "sin"]);
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     server.cli_stdout(&["clear", "sin/sin-1"]);
-    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..], "the probes decide");
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..], "health checks apply again");
 }
 
 /// Returns the override kind and reason for each node in Singapore.
@@ -356,8 +356,8 @@ fn apply_export(clusters: &str, exported: &str) -> String {
         match line.strip_prefix("# in [cluster.sin") {
             Some("]:") => index = Some((find_line("[cluster.sin]"), false)),
             Some(node) => {
-                let node = node.strip_prefix(".node], ").unwrap();
-                let (node, _) = node.split_once(" = { addresses = …, and this }:").unwrap();
+                let node = node.strip_prefix(".node], inside ").unwrap();
+                let (node, _) = node.split_once(" = { addresses = …, … }:").unwrap();
                 index = Some((find_line(&format!("{node} = {{ ")), true));
             }
             None if line.starts_with('#') => {}
@@ -426,7 +426,7 @@ fn exported_overrides_have_the_same_effect_in_the_configuration() {
     assert_eq!(
         exported,
         format!(
-            "# in [cluster.sin.node], sin-1 = {{ addresses = …, and this }}:\n\
+            "# in [cluster.sin.node], inside sin-1 = {{ addresses = …, … }}:\n\
              override = {{ verdict = \"up\", why = \"up (ana)\" }}\n# in [cluster.sin]:\n{drain}"
         )
     );
@@ -437,8 +437,8 @@ fn exported_overrides_have_the_same_effect_in_the_configuration() {
         ["down", "up"],
     );
     assert_eq!(exported.matches("override = ").count(), 2, "{exported}");
-    assert!(exported.starts_with("# ends by itself in "), "{exported}");
-    assert!(exported.contains("; in a file it stands until you take it out\n"), "{exported}");
+    assert!(exported.starts_with("# expires in "), "{exported}");
+    assert!(exported.contains("; in the configuration, it applies until you remove it\n"), "{exported}");
     // The configuration forces sin-2 up, but the override on its cluster takes precedence.
     let pinned = |fixture: &ServerFixture| {
         let clusters = default_clusters(fixture);
@@ -459,7 +459,7 @@ fn the_reason_is_exported_verbatim() {
     fixture.write_file("zones/clusters.toml", &apply_export(&default_clusters(&fixture), &exported));
     server.cli_stdout(&["reload"]);
     server.cli_stdout(&["clear", "sin"]);
-    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "now the file says so");
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the configured override applies");
     assert_eq!(singapore_overrides(&server)[0], ("drain".into(), "a \"quoted\" \\ reason (ana)".into()));
 }
 
@@ -485,24 +485,25 @@ fn invalid_commands_are_reported_and_change_nothing() {
     assert_error(&["down", "region:asia", "--why", "a test"], "no node matches `region:asia`");
     assert_error(
         &["up", "sin sin-1", "--why", "a test"],
-        "`sin sin-1` is not a node selector: write `cluster`, `cluster/node` or `region:name`, with `*` for any characters",
+        "invalid node selector `sin sin-1`: expected `cluster`, `cluster/node`, `region:name` or an IP \
+         address (`*` in a name matches any characters)",
     );
-    assert_error(&["drain", "sin", "--why", " "], "give a reason: --why \"disk replaced\"");
+    assert_error(&["drain", "sin", "--why", " "], "a reason is required, such as --why \"disk replaced\"");
     let duration_error =
-        |text: &str| format!("`{text}` is no length: write e.g. `30m`, `2h` or `7d`, at most a year");
+        |text: &str| format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year");
     for text in ["2", "0s", "400d", "soon"] {
         assert_error(&[&["drain", "sin", "--for", text], &reason_args[..]].concat(), &duration_error(text));
     }
-    assert_error(&["clear", "sin"], "there are no overrides");
+    assert_error(&["clear", "sin"], "no overrides are set");
     let (code, usage) = run_failing(&["drain", "sin"]);
     assert_eq!(code, Some(2));
-    assert!(usage.contains("--why <WORDS>"), "{usage}");
+    assert!(usage.contains("--why <REASON>"), "{usage}");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     server.cli_stdout(&["drain", "sin/sin-1", "--why", "a test"]);
-    assert_error(&["clear", "sin"], "there is no override of `sin`, only of `sin/sin-1`");
+    assert_error(&["clear", "sin"], "no override found for `sin`; overrides exist for `sin/sin-1`");
     assert_eq!(fetch_status(&server)["overrides"].as_array().unwrap().len(), 1);
     server.stop();
     let offline = run_steerdns(&["drain", "sin", "--why", "a test"], &fixture.config_path());
     assert_eq!(offline.status.code(), Some(1));
-    assert!(stderr(&offline).contains("no server answers on"), "{}", stderr(&offline));
+    assert!(stderr(&offline).contains("cannot connect to"), "{}", stderr(&offline));
 }

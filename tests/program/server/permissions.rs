@@ -14,14 +14,14 @@ fn the_state_directory_is_private_whichever_command_creates_it() {
     let (fixture, repository) = git_sync::git_fixture();
     git_sync::commit_marker(&fixture, &repository, "one");
     let server = fixture.start_warm_server();
-    assert_eq!(mode(&fixture), 0o700, "made for the mirror of a repository");
+    assert_eq!(mode(&fixture), 0o700, "created for the Git mirror");
     server.stop();
     for args in [&["key", "generate"][..], &["fleet", "init", "--name", "ns1"], &["drain", "sin"]] {
         let fixture = ServerFixture::new();
         fixture.write_file("zones/live.example.com.toml", &zone_toml("sign = true"));
         let _ = run_steerdns(args, &fixture.config_path());
         if fixture.path("state").exists() {
-            assert_eq!(mode(&fixture), 0o700, "made by {args:?}");
+            assert_eq!(mode(&fixture), 0o700, "created by {args:?}");
         }
         let _server = fixture.start_server();
         assert_eq!(mode(&fixture), 0o700, "after {args:?}");
@@ -37,7 +37,7 @@ fn a_world_readable_secret_is_reported_by_check_and_at_startup() {
     let is_reported = |mode| {
         fs::set_permissions(fixture.path("ana.token"), fs::Permissions::from_mode(mode)).unwrap();
         let output = run_steerdns(&["check", "--strict"], &fixture.config_path());
-        assert!(output.status.success(), "a note fails no check of today");
+        assert!(output.status.success(), "a note does not fail `--strict`");
         let server = fixture.start_server();
         let is_logged =
             server.log_messages().iter().any(|line| line.contains("ana.token") && line.contains("chmod 600"));

@@ -77,7 +77,7 @@ fn dnstap_records_complete_queries_and_responses_with_endpoints_and_timestamps()
             other => panic!("{other:?}"),
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-        assert!(time(&response_message, 8) <= time(&response_message, 12), "asked before it is answered");
+        assert!(time(&response_message, 8) <= time(&response_message, 12), "the query precedes the response");
         assert!(now.abs_diff(time(&query_message, 8).0) <= TEST_TIMEOUT.as_secs());
     };
     // A static name, a steered name, and an explanation from the slow path.
@@ -96,11 +96,11 @@ fn dnstap_records_complete_queries_and_responses_with_endpoints_and_timestamps()
         let response = tcp_round_trip(&mut stream, &play_query(SINGAPORE).to_bytes());
         assert_exchange(2, stream.local_addr().unwrap(), &play_query(SINGAPORE).to_bytes(), &response);
     }
-    wait_until("all are counted", || {
+    wait_until("all messages are counted", || {
         server.metric("steerdns_dnstap_messages_total{outcome=\"sent\"}") == 10.0
     });
     assert_eq!(server.stop().code(), Some(0));
-    assert!(reader.read_message().is_none(), "it says farewell");
+    assert!(reader.read_message().is_none(), "the stream ends cleanly");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_stalled_reader_loses_messages_but_no_responses() {
     let mut sent = 0;
     while server.metric(dropped) == 0.0 {
         sent += 100;
-        assert!(sent <= 2_000, "it holds {sent} of 60,000 octets");
+        assert!(sent <= 2_000, "nothing was dropped after {sent} queries of 60,000 bytes");
         for _ in 0..100 {
             assert_eq!(tcp_round_trip(&mut stream, &query)[3] & 0x0f, 0);
         }
@@ -189,6 +189,6 @@ fn queries_are_logged_with_their_reason_once_enabled_by_a_reload() {
         );
         server.log_messages()[log_start..].iter().any(|message| message == "reloaded")
     };
-    wait_until("a reload is not told", || !is_reload_logged("error"));
-    wait_until("a reload is told", || is_reload_logged("info"));
+    wait_until("reloads are not logged", || !is_reload_logged("error"));
+    wait_until("reloads are logged", || is_reload_logged("info"));
 }

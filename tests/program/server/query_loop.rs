@@ -53,7 +53,7 @@ pub(crate) fn with_query_load(server: &ServerProcess, work: impl FnOnce(&dyn Fn(
     thread::scope(|scope| {
         let query_thread = scope.spawn(|| run_query_loop(server, &done, &latest));
         work(&|next| {
-            wait_until("the new world answers", || {
+            wait_until("the new configuration is served", || {
                 latest.load(Ordering::Relaxed) == u32::from(next) || query_thread.is_finished()
             });
         });
@@ -83,7 +83,7 @@ fn run_query_loop(server: &ServerProcess, done: &AtomicBool, latest: &AtomicU32)
             socket.send(query).unwrap();
             sent += 1;
         }
-        let len = socket.recv(&mut buf).expect("none is lost");
+        let len = socket.recv(&mut buf).expect("no query is lost");
         assert_eq!(buf[..2], (answered as u16).to_be_bytes(), "one socket's queries are answered in order");
         answered += 1;
         let current = match seen_responses.get(&buf[2..len]) {
@@ -101,6 +101,6 @@ fn run_query_loop(server: &ServerProcess, done: &AtomicBool, latest: &AtomicU32)
         }
     }
     let rate = f64::from(answered) / started.elapsed().as_secs_f64();
-    println!("{answered} answers, {rate:.0} a second; the world turned {changes} times");
+    println!("{answered} responses ({rate:.0} per second), {changes} configuration changes");
     changes
 }

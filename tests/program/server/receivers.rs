@@ -78,22 +78,23 @@ fn alert_test_reports_the_real_outcome_for_each_kind() {
     let fixture =
         fixture_with_receivers(&MOCKED_RECEIVERS.map(|name| mocked_receiver(name, &services)).concat());
     let success_line = |name| {
-        format!("{name}: took the test alert{}", if name == "ana-call" { "" } else { " and its resolution" })
+        let suffix = if name == "ana-call" { "" } else { " and the resolved notification" };
+        format!("{name}: delivered the test alert{suffix}")
     };
     assert_eq!(run_alert_test(&fixture), (MOCKED_RECEIVERS.map(success_line).into(), true));
-    assert_eq!(requests_matching(&services, "Calls.json").len(), 1, "no phone rings for the end");
+    assert_eq!(requests_matching(&services, "Calls.json").len(), 1, "a resolved alert causes no call");
     let sms = parse_form(requests_matching(&services, "Messages.json")[0].body.as_str().unwrap());
     assert_eq!(
         [&sms["To"], &sms["Body"]],
-        ["+6580000000", "steerdns info: a test by `steerdns alert test`: nothing is wrong"]
+        ["+6580000000", "steerdns info: test alert from `steerdns alert test`; no action is required"]
     );
 
     write_secret_files(&fixture, ".secret", "SECwrong");
     let (lines, succeeded) = run_alert_test(&fixture);
-    let rejected: Vec<_> = lines.iter().filter(|line| !line.contains(": took ")).collect();
+    let rejected: Vec<_> = lines.iter().filter(|line| !line.contains(": delivered ")).collect();
     let expected = [
-        r#"dingtalk: the test alert was not taken: status 200, but the robot refused it: {"errcode":310000,"errmsg":"sign not match"}"#,
-        r#"feishu: the test alert was not taken: status 200, but the robot refused it: {"code":19021,"msg":"sign match fail"}"#,
+        r#"dingtalk: failed to deliver the test alert: status 200, but the bot did not accept the message: {"errcode":310000,"errmsg":"sign not match"}"#,
+        r#"feishu: failed to deliver the test alert: status 200, but the bot did not accept the message: {"code":19021,"msg":"sign match fail"}"#,
     ];
     assert!(rejected == expected && !succeeded, "{lines:#?}");
 
@@ -101,7 +102,7 @@ fn alert_test_reports_the_real_outcome_for_each_kind() {
     let (lines, succeeded) = run_alert_test(&fixture);
     assert_eq!((lines.len(), succeeded), (MOCKED_RECEIVERS.len(), false));
     assert!(
-        lines.iter().all(|line| line.contains(" was not taken: status ") && !line.contains("t0ken")),
+        lines.iter().all(|line| line.contains("failed to deliver the test alert: status ") && !line.contains("t0ken")),
         "{lines:#?}"
     );
     assert!(lines[7].ends_with("status 404: Cannot POST /hooks.slack.com/services/…"), "{lines:#?}");
@@ -128,12 +129,12 @@ fn a_plain_webhook_fails_if_the_response_body_is_a_rejection() {
         webhook("f", &wecom, &format!("{text}headers.Content-Type = \"application/x-www-form-urlencoded\"")),
     ];
     let expected = [
-        r#"a: the test alert was not taken: status 200, but the body is a refusal: {"errcode":40008,"errmsg":"invalid message type"}"#,
-        "b: took the test alert and its resolution",
-        "c: took the test alert and its resolution",
-        r#"d: the test alert was not taken: status 200, but `/errcode` is not 1: {"errcode":0,"errmsg":"ok"}"#,
-        r#"e: the test alert was not taken: status 200, but the body is a refusal: {"errcode":130101,"errmsg":"send too fast, exceed 20 times per minute"} (it asks for a pause of 600 s)"#,
-        "f: took the test alert and its resolution",
+        r#"a: failed to deliver the test alert: status 200, but the response body reports an error: {"errcode":40008,"errmsg":"invalid message type"}"#,
+        "b: delivered the test alert and the resolved notification",
+        "c: delivered the test alert and the resolved notification",
+        r#"d: failed to deliver the test alert: status 200, but `/errcode` in the response is not 1: {"errcode":0,"errmsg":"ok"}"#,
+        r#"e: failed to deliver the test alert: status 200, but the response body reports an error: {"errcode":130101,"errmsg":"send too fast, exceed 20 times per minute"} (retry requested after 600s)"#,
+        "f: delivered the test alert and the resolved notification",
     ];
     assert_eq!(
         run_alert_test(&fixture_with_receivers(&receivers.concat())),
@@ -172,7 +173,8 @@ fn a_long_alert_is_not_lost() {
             "steerdns_alert_notifications_total{{receiver=\"{name}\",outcome=\"{outcome}\"}}"
         ))
     };
-    server.wait_for_log(0, "discord took the summary alone, and refused more: status 400");
+    let reason = server.wait_for_log(0, "sent only the summary to receiver discord");
+    assert!(reason.contains("status 400"), "{reason}");
     wait_until("both are delivered", || {
         ["discord", "wecom"].map(|name| count_outcome(name, "delivered")) == [1.0; 2]
     });
@@ -189,11 +191,11 @@ fn a_long_alert_is_not_lost() {
         format!("steerdns warning: sin: 30 of 60 nodes down\n{runbook}#nodedown")
     );
     let [wecom] = &requests_matching(&services, "weixin")[..] else {
-        panic!("WeCom's limit is known, and kept at once")
+        panic!("expected one request, shortened to WeCom's size limit")
     };
     let text = wecom.body["text"]["content"].as_str().unwrap();
     assert!(
-        text.lines().count() > 10 && text.ends_with(&format!(" more\nwhat to do: {runbook}#nodedown")),
+        text.lines().count() > 10 && text.ends_with(&format!(" more\nRunbook: {runbook}#nodedown")),
         "{text}"
     );
 }
@@ -230,7 +232,7 @@ fn each_receiver_gets_the_alerts_for_its_region_with_a_runbook_link() {
     fixture.backends[0].open();
     hook.wait_for_requests(3);
     fixture.backends[2].close();
-    wait_until("all have got the last alert", || {
+    wait_until("the last alert reaches its receivers", || {
         ["europe", "phone", "boss"].iter().all(|name| notifications(name).contains(&json!(["firing", "fra"])))
     });
     assert_eq!(notifications("asia"), [json!(["firing", "sin"]), json!(["resolved", "sin"])]);

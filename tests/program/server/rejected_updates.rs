@@ -51,7 +51,7 @@ fn a_batch_that_is_rejected_repeatedly_is_listed_and_counted() {
         "{summary}"
     );
     assert_eq!(send_update(&server, "sin", &["add shop 60 TXT a"]), 0);
-    wait_until("the problem ends", || find_problem(&server, "UpdatesRejected").is_none());
+    wait_until("the problem clears", || find_problem(&server, "UpdatesRejected").is_none());
     let count = |by: &str, result: &str| {
         server.metric(&format!(
             "steerdns_updates_total{{zone=\"k8s.example.com.\",by=\"{by}\",result=\"{result}\"}}"
@@ -89,5 +89,5 @@ fn a_challenge_that_masks_a_wildcard_is_listed_until_it_is_deleted() {
             .is_some_and(|entry| entry["labels"]["name"] == "shop.apps.k8s.example.com.")
     });
     assert_eq!(send_update(&server, "ci", &["delete _acme-challenge.shop.apps"]), 0);
-    wait_until("the problem ends", || find_problem(&server, "WildcardMasked").is_none());
+    wait_until("the problem clears", || find_problem(&server, "WildcardMasked").is_none());
 }

@@ -57,22 +57,22 @@ fn a_reload_does_not_log_an_ongoing_outage_again() {
     let mut fixture = ServerFixture::new();
     fixture.backends.iter_mut().for_each(MockBackend::close);
     let server = fixture.start_warm_server();
-    server.wait_for_log(0, "all nodes of play.live.example.com. A are down");
+    server.wait_for_log(0, "all nodes are down for play.live.example.com. A");
     for line in ["one", "two"] {
         fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}{line} TXT \"here\"\n"));
         assert!(server.run_cli(&["reload"]).status.success());
     }
     // The service regains a node and loses it again, which is a new event.
     fixture.backends[0].open();
-    server.wait_for_log(0, "play.live.example.com. A has a node again");
+    server.wait_for_log(0, "at least one node is up again for play.live.example.com. A");
     fixture.backends[0].close();
     let all_down_messages = || -> Vec<String> {
         let log = server.log_entries();
         let messages = log.iter().filter_map(|line| line["message"].as_str().map(str::to_owned));
-        messages.filter(|message| message.starts_with("all nodes of")).collect()
+        messages.filter(|message| message.starts_with("all nodes are down")).collect()
     };
-    wait_until("it is told again", || all_down_messages().len() > 1);
-    assert_eq!(all_down_messages(), ["all nodes of play.live.example.com. A are down"; 2]);
+    wait_until("the second outage is logged", || all_down_messages().len() > 1);
+    assert_eq!(all_down_messages(), ["all nodes are down for play.live.example.com. A"; 2]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn sighup_reloads_even_right_after_startup() {
     let log_start = server.log_line_count();
     server.send_signal("HUP");
     server.wait_for_log(log_start, "reloaded");
-    wait_until("the new name is there", || query_txt(&server, "new").len() == 1);
+    wait_until("the new name resolves", || query_txt(&server, "new").len() == 1);
     assert_eq!(server.metric("steerdns_reloads_total{outcome=\"taken\"}"), 1.0);
 }
 
@@ -102,15 +102,15 @@ fn an_invalid_configuration_is_rejected_with_all_errors_and_the_old_one_stays_ac
     let log_start = server.log_line_count();
     let reload = server.run_cli(&["reload"]);
     assert_eq!(reload.status.code(), Some(1));
-    server.wait_for_log(log_start, "the reload is refused");
+    server.wait_for_log(log_start, "reload failed");
     let message = String::from_utf8(reload.stderr).unwrap();
     for expected in ["clusters.toml:", "`sni`", "live.example.com.zone:11:", "live.example.com.zone:12:"] {
         assert!(message.contains(expected), "{expected} is not in {message}");
     }
-    assert!(message.ends_with("the reload is refused; the last good files stay in force\n"), "{message}");
+    assert!(message.ends_with("reload failed; the server is still running the last known good configuration\n"), "{message}");
     let log_start = server.log_line_count();
     server.send_signal("HUP");
-    let logged = server.wait_for_log(log_start, "the reload is refused");
+    let logged = server.wait_for_log(log_start, "reload failed");
     assert!(logged.contains("live.example.com.zone:12:"), "{logged}");
 
     assert_eq!(query_txt(&server, "new"), [""; 0]);
@@ -129,7 +129,7 @@ fn reload_without_a_server_prints_one_line_and_exits_with_1() {
     assert_eq!(output.status.code(), Some(1));
     let message = combined_output(&output);
     assert!(
-        message.starts_with("steerdns: no server answers on `") && message.lines().count() == 1,
+        message.starts_with("steerdns: cannot connect to `") && message.lines().count() == 1,
         "{message}"
     );
 }
@@ -195,16 +195,16 @@ fn hundreds_of_good_and_bad_reloads_lose_no_query_and_never_mix_configurations()
             }
         }
     });
-    assert_eq!(changes, accepted, "each good reload is seen, and none before or after its time");
+    assert_eq!(changes, accepted, "each successful reload changes the responses exactly once");
     let count = |outcome| server.metric(&format!("steerdns_reloads_total{{outcome=\"{outcome}\"}}"));
     assert_eq!((count("taken"), count("refused")), (accepted as f64, (reloads - accepted) as f64));
     // The memory used by the last reload is released shortly afterward.
     wait_until_with_details(
-        "it needs no more memory than after a tenth of them",
+        "memory use returns to the baseline",
         || anon_rss_mb(&server) <= baseline_mb * MAX_MEMORY_GROWTH + EVENTS_MB,
         || format!("{baseline_mb} -> {} MB", anon_rss_mb(&server)),
     );
-    println!("{baseline_mb} MB after a tenth of {reloads} reloads, {} MB at their end", anon_rss_mb(&server));
+    println!("{baseline_mb} MB after a tenth of {reloads} reloads, {} MB at the end", anon_rss_mb(&server));
 }
 
 /// Returns the server's anonymous resident memory, or 0 if the system does not report it. This excludes
@@ -224,7 +224,7 @@ fn a_reload_moves_all_clients_of_a_cluster_removed_from_the_policy() {
     let without_fra: String =
         clusters.replace("[policy.everywhere]", "[policy.everywhere]\nclusters = [\"sin\"]");
     fixture.write_file("zones/clusters.toml", &without_fra);
-    assert!(server.run_cli(&["reload"]).status.success(), "a cluster that nobody is sent to is a warning");
+    assert!(server.run_cli(&["reload"]).status.success(), "an unused cluster is only a warning");
     assert_eq!(resolve_play(&server, GERMANY), ["192.0.2.11", "192.0.2.12"]);
 }
 
@@ -235,9 +235,9 @@ fn a_reload_reports_added_and_removed_zones() {
     let other = "zones/other.example.com.zone";
     fixture.write_file(other, &ZONE_TEXT.replace("hostmaster.example.com.", "hostmaster"));
     let message = combined_output(&server.run_cli(&["reload"]));
-    assert!(message.starts_with("reloaded; other.example.com. is new"), "{message}");
+    assert!(message.starts_with("reloaded; added zone other.example.com."), "{message}");
     fs::remove_file(fixture.path(other)).unwrap();
-    let expected = "other.example.com. is served no more";
+    let expected = "removed zone other.example.com.";
     let (log_start, message) = (server.log_line_count(), combined_output(&server.run_cli(&["reload"])));
     assert!(message.contains(expected), "{message}");
     server.wait_for_log(log_start, &format!("reloaded; {expected}"));
@@ -262,7 +262,7 @@ fn pipes_and_devices_are_rejected_without_blocking_the_reload() {
     let message = combined_output(&server.run_cli(&["reload"]));
     for path in ["zones/pipe", "/dev/zero"] {
         assert!(
-            message.contains(&format!("{path}` cannot be read: it is no regular file")),
+            message.contains(&format!("{path}`: not a regular file")),
             "{path}: {message}"
         );
     }

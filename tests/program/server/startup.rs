@@ -51,7 +51,7 @@ fn static_names_resolve_immediately_and_steered_ones_after_a_second_of_probing()
         assert_eq!(
             TestResponse::parse(&buf[..len], None).addresses().len(),
             2,
-            "unknown, and there is nothing better"
+            "nodes with unknown health are served if no node is up"
         );
         assert!(started.elapsed() < MAX_WARMUP, "{:?}", started.elapsed());
         static_came_first
@@ -69,7 +69,7 @@ fn a_restart_preserves_verdicts_and_their_age() {
     let sin_1_verdict = |server: &ServerProcess| {
         fetch_verdicts(server).into_iter().find(|(node, ..)| node == "sin-1").unwrap()
     };
-    wait_until("it is down for a second", || sin_1_verdict(&server).2 >= 1);
+    wait_until("the node has been down for a second", || sin_1_verdict(&server).2 >= 1);
     assert_eq!(server.stop().code(), Some(0));
 
     fixture.backends[0].open();
@@ -79,7 +79,7 @@ fn a_restart_preserves_verdicts_and_their_age() {
     server.wait_for_log(0, "down -> up");
     assert!(
         !server.log_messages().iter().any(|message| message.starts_with("unknown")),
-        "nothing was unknown"
+        "no node started as unknown"
     );
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
 }
@@ -90,19 +90,19 @@ fn a_restart_after_a_crash_uses_the_persisted_state() {
     let mut server = fixture.start_warm_server();
     fixture.backends[0].close();
     wait_for_verdict(&server, "sin-1", "down");
-    wait_until("the state file says so", || {
+    wait_until("the failure is saved", || {
         std::fs::read_to_string(fixture.path("state/verdicts.json"))
             .is_ok_and(|text| text.contains("\"down\""))
     });
     server.send_signal("KILL");
     assert_eq!(server.wait_for_exit().code(), None);
-    assert!(fixture.path("state/control.sock").exists(), "nobody took it away");
+    assert!(fixture.path("state/control.sock").exists(), "the stale socket remains");
 
     let server = fixture.start_server();
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
     assert!(
         !server.log_messages().iter().any(|message| message.starts_with("unknown")),
-        "nothing was unknown"
+        "no node started as unknown"
     );
     assert_eq!(server.run_cli(&["reload"]).status.code(), Some(0));
 }
@@ -114,8 +114,8 @@ fn an_unreadable_state_file_is_reported_and_ignored() {
     fixture.write_file("state/verdicts.json", "{ half of");
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
-    let message = server.wait_for_log(0, "verdicts of an earlier life are not known: ");
-    assert!(message.contains("verdicts.json: not a state file of steerdns"), "{message}");
+    let message = server.wait_for_log(0, "cannot load ");
+    assert!(message.contains("verdicts.json: not a valid steerdns state file"), "{message}");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn shutdown_is_clean_with_open_connections() {
         assert!(fixture.path("state/verdicts.json").exists());
         drop((idle, admin));
         let server = fixture.start_server();
-        assert_eq!(server.stop().code(), Some(0), "and it can start again");
+        assert_eq!(server.stop().code(), Some(0), "the server can start again");
     }
 }
 
@@ -148,7 +148,7 @@ fn a_port_in_use_prints_one_line_and_exits_with_1() {
     let output = run_steerdns(&["serve"], &fixture.config_path());
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message, format!("steerdns: `{address}` is in use: another program listens there\n"));
+    assert_eq!(message, format!("steerdns: cannot bind `{address}`: address already in use by another process\n"));
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_state_directory_in_use_prints_one_line_and_exits_with_1() {
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8(output.stderr).unwrap();
     let state = fixture.path("state");
-    assert_eq!(message, format!("steerdns: another server runs with `state = \"{}\"`\n", state.display()));
+    assert_eq!(message, format!("steerdns: another server is already running with `state = \"{}\"`\n", state.display()));
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_transfer_is_counted_even_if_the_secondary_resets_after_the_last_message() {
         query_over_stream(&mut stream, &axfr);
     }
     let count_transfers =
-        || server.log_messages().iter().filter(|message| message.ends_with(" by AXFR")).count();
+        || server.log_messages().iter().filter(|message| message.ends_with(" via AXFR")).count();
     wait_until_equal(count_transfers, || TRANSFERS);
 }
 
@@ -288,7 +288,7 @@ fn connections_over_the_limit_evict_the_longest_idle_one_with_all_engines() {
             query_over_stream(&mut stream, &query);
             stream
         });
-        assert_eq!(longest_idle.read(&mut [0]).ok(), Some(0), "{engine}: it is closed");
+        assert_eq!(longest_idle.read(&mut [0]).ok(), Some(0), "{engine}: the connection is closed");
         query_over_stream(&mut other, &query);
         assert_eq!(server.metric("steerdns_tcp_closed_total{cause=\"evicted\"}"), 1.0, "{engine}");
     }
@@ -343,7 +343,7 @@ fn find_privileged_port() -> Option<u16> {
 #[test]
 fn binds_a_privileged_port_and_drops_privileges() {
     let Some(port) = find_privileged_port() else {
-        report_skipped("only root may have a port below 1024");
+        report_skipped("binding a port below 1024 requires root");
         return;
     };
     let fixture = ServerFixture::new();
@@ -366,10 +366,10 @@ fn binds_a_privileged_port_and_drops_privileges() {
     assert!(server.run_cli(&["reload"]).status.success());
     let log_start = server.log_line_count();
     std::fs::set_permissions(fixture.path("zones/clusters.toml"), permissions(0o600)).unwrap();
-    assert!(!server.run_cli(&["reload"]).status.success(), "what it may not read is refused");
+    assert!(!server.run_cli(&["reload"]).status.success(), "an unreadable file fails the reload");
     assert_eq!(resolve_play(&server, SINGAPORE).len(), 2);
-    server.wait_for_log(log_start, "the reload is refused");
+    server.wait_for_log(log_start, "reload failed");
     server.stop();
     let server = fixture.start_server();
-    server.wait_for_log(0, "as user `nobody` it cannot read 1 of its files, ");
+    server.wait_for_log(0, "user `nobody` cannot read 1 of the configuration files");
 }

@@ -24,7 +24,7 @@ fn check_summarizes_the_configuration_and_fails_only_on_errors() {
     let fixture = ServerFixture::new();
     let good = run_steerdns(&["check"], &fixture.config_path());
     assert_eq!(good.status.code(), Some(0));
-    assert!(stdout(&good).contains("1 zones") || stdout(&good).contains("1 zone,"), "{}", stdout(&good));
+    assert!(stdout(&good).contains("1 zone,"), "{}", stdout(&good));
 
     fixture.write_file("zones/live.example.com.zone", &(ZONE_TEXT.to_owned() + "old CNAME gone\n"));
     let warned = run_steerdns(&["check"], &fixture.config_path());
@@ -59,7 +59,7 @@ fn check_reports_the_same_errors_in_every_format() {
         let message = diagnostic["what"].as_str().or(diagnostic["message"].as_str()).unwrap();
         assert!(line.contains(message) && full.contains(message), "{message}: {line}: {full}");
     }
-    assert!(full.contains("tll = \"5s\""), "the line itself is shown: {full}");
+    assert!(full.contains("tll = \"5s\""), "the source line is shown: {full}");
 }
 
 /// Parses the JSON output of `explain` and removes the verdict ages, which change every second.
@@ -103,20 +103,20 @@ fn sorted_addresses(addresses: &Value) -> Vec<String> {
 fn explain_errors_are_reported_with_exit_status_1() {
     let fixture = ServerFixture::new();
     for (args, expected) in [
-        (&["explain", "play.example.org"][..], "`play.example.org.` is in none of this server's zones"),
+        (&["explain", "play.example.org"][..], "`play.example.org.` is not in any configured zone"),
         (
             &["explain", "play"],
-            "`play.` is in none of this server's zones (there is a `play.live.example.com.`)",
+            "`play.` is not in any configured zone; did you mean `play.live.example.com.`?",
         ),
         (
             &["explain", "ns1.live.example.com"],
-            "`ns1.live.example.com.` is not steered: its A is in the zone file",
+            "`ns1.live.example.com.` is not steered: it has static A records in the zone file",
         ),
         (
             &["explain", "plya.live.example.com"],
-            "`plya.live.example.com.` does not exist (there is a `play.live.example.com.`)",
+            "`plya.live.example.com.` does not exist; did you mean `play.live.example.com.`?",
         ),
-        (&["explain", "play.live.example.com", "MX"], "`MX` is not steered: A and AAAA are"),
+        (&["explain", "play.live.example.com", "MX"], "unsupported record type `MX`: expected A or AAAA"),
         (
             &["explain", "play.live.example.com", "--down", "sni"],
             "no node matches `sni`. Did you mean `sin`?",
@@ -147,12 +147,12 @@ fn explain_uses_the_loaded_data_even_if_the_files_changed() {
     let loaded = std::fs::read(&countries).unwrap();
     std::fs::write(&countries, build_database("SG", "DE")).unwrap();
     let newer = location_line(&server);
-    assert!(newer.starts_with("place    not known: `"), "{newer}");
-    assert!(newer.ends_with("countries.mmdb` is newer than what is loaded: reload"), "{newer}");
+    assert!(newer.starts_with("place    unknown (`"), "{newer}");
+    assert!(newer.ends_with("countries.mmdb` has changed since it was loaded; run `steerdns reload`)"), "{newer}");
     assert_eq!(parse_explanation(&server.run_cli(&EXPLAIN))["rule"], "");
     std::fs::remove_file(&countries).unwrap();
     let gone = location_line(&server);
-    assert!(gone.contains("countries.mmdb` cannot be read: "), "{gone}");
+    assert!(gone.contains("cannot read `") && gone.contains("countries.mmdb`: "), "{gone}");
     std::fs::write(&countries, loaded).unwrap();
     assert!(location_line(&server).contains("country SG"));
 }
@@ -163,10 +163,9 @@ fn explain_without_a_server_reports_that_it_runs_offline() {
     let output = run_steerdns(&EXPLAIN, &fixture.config_path());
     assert_eq!(parse_explanation(&output)["cluster"], "sin");
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        message.starts_with("steerdns: no server answers on `") && message.lines().count() == 1,
-        "{message}"
-    );
+    let [error, notice] = message.lines().collect::<Vec<_>>()[..] else { panic!("{message}") };
+    assert!(error.starts_with("steerdns: cannot connect to `"), "{message}");
+    assert!(notice.contains("from the configuration"), "{message}");
 }
 
 #[test]
@@ -226,7 +225,7 @@ fn a_cluster_failure_shows_consistently_in_explain_why_status_and_log() {
     let by_cluster = status["answers_by_cluster"].as_array().unwrap();
     let next = by_cluster.iter().find(|row| row["cluster"] == "fra" && row["reason"] == online["reason"]);
     assert!(next.is_some_and(|row| row["answers"].as_u64() >= Some(1)), "{by_cluster:?}");
-    let down = server.log_messages().iter().filter(|message| message.ends_with("-> down")).count();
+    let down = server.log_entries().iter().filter(|line| line["verdict"] == "down").count();
     assert_eq!(down, 2);
 
     fixture.backends[0].open();
@@ -275,7 +274,7 @@ fn the_status_command_matches_the_admin_listener() {
     });
     assert_eq!(server.admin_get("/healthz"), "ok\n");
     let output = run_steerdns(&["status"], &ServerFixture::new().config_path());
-    assert_eq!(output.status.code(), Some(1), "nobody serves there");
+    assert_eq!(output.status.code(), Some(1), "no server is running");
 }
 
 #[test]
@@ -283,7 +282,7 @@ fn check_reports_the_build_date_of_a_database() {
     let fixture = ServerFixture::new();
     let today = format_rfc3339(unix_now())[..10].to_owned();
     let summary = stdout(&run_steerdns(&["check"], &fixture.config_path()));
-    assert!(summary.contains(&format!("countries.mmdb: Test of {today}, ")), "{summary}");
+    assert!(summary.contains(&format!("countries.mmdb: Test, built on {today}, ")), "{summary}");
 }
 
 #[test]
@@ -299,7 +298,7 @@ fn the_configured_log_level_is_applied() {
     );
     let output = run_steerdns(&["serve"], &fixture.config_path());
     let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message, "steerdns: `192.0.2.1:53` is no address of this machine\n");
+    assert_eq!(message, "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine\n");
 }
 
 #[test]

@@ -30,14 +30,14 @@ fn systemd_is_notified_of_readiness_status_reloads_and_shutdown() {
     // The watchdog interval is 200 ms.
     let variables = [("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "200000")];
     let mut server = ServerProcess::start_with_env(&fixture.config_path(), &variables);
-    assert!(wait_for_notification(&socket, "READY=1").contains("STATUS=answers for 1 zone"));
+    assert!(wait_for_notification(&socket, "READY=1").contains("STATUS=serving 1 zone"));
     assert_ne!(resolve_play(&server, SINGAPORE), [""; 0]);
-    let healthy = wait_for_notification(&socket, "STATUS=answers for 1 zone; 3 of 3 targets up");
+    let healthy = wait_for_notification(&socket, "STATUS=serving 1 zone; 3 of 3 targets up");
     assert!(healthy.starts_with("WATCHDOG=1\n"), "{healthy}");
 
     for (zone, status) in [
-        (format!("{ZONE_TEXT}new TXT \"\"\n"), "answers for 1 zone"),
-        ("bad".into(), "the reload is refused, the last good files serve: `steerdns check` says why"),
+        (format!("{ZONE_TEXT}new TXT \"\"\n"), "serving 1 zone"),
+        ("bad".into(), "reload failed; still running the last known good configuration (run `steerdns check` for details)"),
     ] {
         fixture.write_file("zones/live.example.com.zone", &zone);
         server.send_signal("HUP");
@@ -47,13 +47,13 @@ fn systemd_is_notified_of_readiness_status_reloads_and_shutdown() {
         let ready = wait_for_notification(&socket, "READY=1");
         assert!(ready.contains(&format!("STATUS={status}")), "{ready}");
     }
-    server.wait_for_log(0, "the reload is refused");
+    server.wait_for_log(0, "reload failed");
     // systemd sends this signal after `systemctl reload`. It must not cause the invalid file to be read
     // again.
     let log_start = server.log_line_count();
     server.send_signal("CONT");
     wait_for_notification(&socket, "RELOADING=1");
-    assert!(wait_for_notification(&socket, "READY=1").contains("STATUS=answers for 1 zone"));
+    assert!(wait_for_notification(&socket, "READY=1").contains("STATUS=serving 1 zone"));
     assert!(!server.log_messages()[log_start..].iter().any(|message| message.contains("reload")));
     server.send_signal("TERM");
     wait_for_notification(&socket, "STOPPING=1");

@@ -16,8 +16,8 @@ fn force_singapore_down(fixture: &ServerFixture) {
 
 /// Waits until the last good configuration and the map cache are on disk.
 fn wait_until_persisted(fixture: &ServerFixture) {
-    wait_until("the files are kept", || fixture.path("state/last-good.tar").exists());
-    wait_until("maps are kept", || fixture.path("state/maps/databases.json").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
+    wait_until("the maps are cached", || fixture.path("state/maps/databases.json").exists());
 }
 
 fn unusable_files(server: &ServerProcess) -> Vec<String> {
@@ -40,12 +40,12 @@ fn a_broken_geofeed_falls_back_to_its_last_good_version_and_the_reload_succeeds(
         let output = server.run_cli(&["reload"]);
         let message = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(
-            output.status.success() && message.contains("its last good version still serves"),
+            output.status.success() && message.contains("using the last known good version"),
             "{broken:?}: {message}"
         );
-        assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "{broken:?}: Singapore is out");
+        assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "{broken:?}: Singapore is out of rotation");
         assert_eq!(unusable_files(&server).len(), 1);
-        wait_until("an alert stands", || {
+        wait_until("the alert is active", || {
             fetch_status(&server)["alerts"].to_string().contains("SourceUnusable")
         });
         // Only the geofeed has the location of Singapore's clients.
@@ -57,7 +57,7 @@ fn a_broken_geofeed_falls_back_to_its_last_good_version_and_the_reload_succeeds(
     assert_eq!(
         run_steerdns(&["check"], &fixture.config_path()).status.code(),
         Some(1),
-        "`check` fails on it"
+        "`check` rejects the missing geofeed"
     );
     // The last good file survives this restart and the next one.
     drop(server);
@@ -66,7 +66,7 @@ fn a_broken_geofeed_falls_back_to_its_last_good_version_and_the_reload_succeeds(
         let server = fixture.start_warm_server();
         assert_eq!((resolve_play(&server, SINGAPORE).len(), unusable_files(&server).len()), (2, 1));
         assert!(!fetch_status(&server)["alerts"].to_string().contains("ReloadRefused"));
-        wait_until("they are kept", || fs::read(fixture.path("state/last-good.tar")).unwrap() != before);
+        wait_until("the configuration is saved", || fs::read(fixture.path("state/last-good.tar")).unwrap() != before);
     }
     let server = fixture.start_warm_server();
     fixture.write_file("own.csv", &good);

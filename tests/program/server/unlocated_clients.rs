@@ -22,6 +22,6 @@ fn status_reports_that_most_queries_have_no_known_location() {
     for _ in 0..300 {
         server.query(&play_query(SINGAPORE));
     }
-    wait_until("the alert has ended", || !has_unlocated_alert(&server));
+    wait_until("the alert resolves", || !has_unlocated_alert(&server));
     assert_eq!(server.metric_sum("steerdns_unlocated_answers_total"), 100.0);
 }

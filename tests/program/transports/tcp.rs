@@ -155,7 +155,7 @@ fn a_panic_returns_servfail_and_the_connection_stays_open() {
     let response = Message::from_vec(&read_response(&mut client).unwrap()).unwrap();
     assert_eq!((response.metadata.id, response.metadata.response_code), (0xABCD, ResponseCode::ServFail));
     assert_eq!(round_trip(&mut client, 2).unwrap(), 2);
-    wait_until("counted", || server.totals().by_transport[1].event_counts()[QueryEvent::Panicked] == 1);
+    wait_until("the panic is counted", || server.totals().by_transport[1].event_counts()[QueryEvent::Panicked] == 1);
 }
 
 #[test]
@@ -189,9 +189,9 @@ fn an_idle_connection_is_closed() {
     let started = Instant::now();
     assert_eq!(round_trip(&mut client, 1).unwrap(), 1);
     assert!(is_closed_by_server(&mut client));
-    assert!(started.elapsed() >= limits.idle_timeout, "it had its time: {:?}", started.elapsed());
-    wait_until("counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
-    wait_until("its seat is free", || server.connection_metrics().contains("steerdns_tcp_connections 0\n"));
+    assert!(started.elapsed() >= limits.idle_timeout, "closed before the idle timeout, after {:?}", started.elapsed());
+    wait_until("the idle timeout is counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
+    wait_until("the connection is released", || server.connection_metrics().contains("steerdns_tcp_connections 0\n"));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_trickling_message_does_not_keep_its_connection_open() {
             _ => assert!(started.elapsed() < TIMEOUT, "still open"),
         }
     }
-    wait_until("counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
+    wait_until("the idle timeout is counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn idle_connections_do_not_lock_out_new_clients() {
     assert_eq!(round_trip(&mut connect(server.address), 1).unwrap(), 1);
     assert!(started.elapsed() < Duration::from_secs(5), "served after {:?}", started.elapsed());
     assert!(is_closed_by_server(&mut open_connections[0]));
-    wait_until("no more than allowed", || {
+    wait_until("the connection count is within the limit", || {
         let text = server.connection_metrics();
         let open = text.lines().find_map(|line| line.strip_prefix("steerdns_tcp_connections "));
         open.is_some_and(|open| open.parse::<u32>().unwrap() <= 20)
@@ -259,10 +259,10 @@ fn a_client_that_does_not_read_gets_backpressure_and_is_then_closed() {
     // How much is accepted depends on the kernel's buffers.
     let _ = (&stalled_client).write_all(&batch);
     assert_eq!(round_trip(&mut connect(server.address), 1).unwrap(), 1, "others are served meanwhile");
-    wait_until("closed", || server.connection_metrics().contains("closed_total{cause=\"stalled\"} 1\n"));
+    wait_until("the stalled connection is closed", || server.connection_metrics().contains("closed_total{cause=\"stalled\"} 1\n"));
     assert!(
         server.totals().by_transport[1].answered_count() < 2000,
-        "it was not read from while it did not read"
+        "the server stops reading from a client that does not read"
     );
 }
 
@@ -296,14 +296,14 @@ fn memory_use_is_bounded_for_clients_that_do_not_read() {
                 // The write returns when the server closes the connection.
                 let _ = stalled_client.write_all(&batch);
                 let closed = format!("closed_total{{cause=\"stalled\"}} {STALLED_CLIENTS}\n");
-                wait_until("closed", || server.connection_metrics().contains(&closed));
+                wait_until("the stalled connections are closed", || server.connection_metrics().contains(&closed));
             });
         }
     });
     let growth = peak_allocated() - before;
     assert!(
         (1..=STALLED_CLIENTS * BYTES_PER_CONNECTION).contains(&growth),
-        "{growth} octets for {STALLED_CLIENTS} connections"
+        "{growth} bytes for {STALLED_CLIENTS} connections"
     );
 }
 
@@ -352,12 +352,12 @@ fn shutdown_drains_pending_queries() {
     assert!(is_closed_by_server(&mut idle));
     deferred.respond(&build_query(1, "later"));
     assert_eq!(message_id(&read_response(&mut active).unwrap()), 2);
-    assert_eq!(message_id(&read_response(&mut active).unwrap()), 1, "it was asked before the stop");
+    assert_eq!(message_id(&read_response(&mut active).unwrap()), 1, "a query received before shutdown is answered");
     assert!(is_closed_by_server(&mut active));
     let started = Instant::now();
     server.shut_down();
     assert!(started.elapsed() < Duration::from_secs(5));
-    assert!(TcpStream::connect(server.address).is_err(), "nobody listens any more");
+    assert!(TcpStream::connect(server.address).is_err(), "the listener is closed");
 }
 
 /// Reruns itself in a separate process with a low limit on open files.
@@ -387,8 +387,8 @@ fn running_out_of_file_descriptors_evicts_the_longest_idle_connection() {
     while let Ok(client) = TcpStream::connect(server.address) {
         open_connections.push(client);
     }
-    wait_until("the system has refused", || !server.connection_metrics().contains("accept_errors_total 0\n"));
-    assert!(is_closed_by_server(&mut first), "the idlest made room");
+    wait_until("an accept error is counted", || !server.connection_metrics().contains("accept_errors_total 0\n"));
+    assert!(is_closed_by_server(&mut first), "the longest idle connection is evicted");
     // The loop above may have used up the descriptors that the server freed, so release some.
     open_connections.truncate(open_connections.len() / 2);
     let mut last = connect(server.address);

@@ -22,7 +22,7 @@ fn connect(server: SocketAddr) -> UdpSocket {
 
 fn recv_response(client: &UdpSocket) -> Vec<u8> {
     let mut buf = [0; 4096];
-    let len = client.recv(&mut buf).expect("an answer");
+    let len = client.recv(&mut buf).expect("a response arrives");
     buf[..len].to_vec()
 }
 
@@ -70,7 +70,7 @@ fn a_burst_larger_than_a_batch_is_fully_answered() {
         }
         let answered: BTreeSet<u16> = ids.iter().map(|_| message_id(&recv_response(&client))).collect();
         assert_eq!(answered, ids, "{engine:?}");
-        wait_until("all counted", || server.totals().answered_count() == 200);
+        wait_until("all responses are counted", || server.totals().answered_count() == 200);
     }
 }
 
@@ -110,7 +110,7 @@ fn dropped_queries_do_not_affect_the_rest_of_a_batch() {
                 );
             }
         }
-        wait_until("all counted", || {
+        wait_until("all drops are counted", || {
             server.totals().by_transport[0].event_counts()[QueryEvent::Dropped] == 20 * 2 * 3
         });
         assert_eq!(server.totals().by_transport[0].event_counts()[QueryEvent::Panicked], 40);
@@ -130,7 +130,7 @@ fn a_panic_returns_servfail_and_the_engine_keeps_running() {
             );
             assert_eq!(message_id(&round_trip(&client, &build_query(9, "a"))), 9, "{engine:?}");
         }
-        wait_until("all counted", || {
+        wait_until("all panics are counted", || {
             server.totals().by_transport[0].event_counts()[QueryEvent::Panicked] == 3
         });
     }
@@ -163,7 +163,7 @@ fn a_full_slow_path_queue_drops_and_counts_queries() {
         for id in 0..5 {
             client.send(&build_query(id, "later")).unwrap();
         }
-        wait_until("all counted", || {
+        wait_until("all drops are counted", || {
             server.totals().by_transport[0].event_counts()[QueryEvent::DeferredDropped]
                 == 5 - SLOW_PATH_CAPACITY as u64
         });
@@ -174,7 +174,7 @@ fn a_full_slow_path_queue_drops_and_counts_queries() {
         assert_eq!(
             message_id(&server.deferred_queries.blocking_recv().unwrap().query.query),
             0,
-            "{engine:?}: the first came first"
+            "{engine:?}: the oldest query stays queued"
         );
     }
 }
@@ -193,7 +193,7 @@ fn a_wildcard_listener_responds_from_the_queried_address() {
             }
             client.send(&build_query(77, "later")).unwrap();
             server.deferred_queries.blocking_recv().unwrap().respond(&build_query(77, "later"));
-            assert_eq!(message_id(&recv_response(&client)), 77, "{ip}: through the cold lane");
+            assert_eq!(message_id(&recv_response(&client)), 77, "{ip}: via the slow path");
         }
     }
 }

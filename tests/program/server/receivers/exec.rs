@@ -31,18 +31,18 @@ fn the_exit_status_determines_delivery_and_errors_redact_secrets() {
     let (lines, succeeded) = run_alert_test(&fixture);
     assert!(
         lines[5].starts_with(
-            "missing: the test alert was not taken: `/no/such/program` does not start: No such file"
+            "missing: failed to deliver the test alert: cannot start `/no/such/program`: No such file"
         ),
         "{lines:#?}"
     );
     let expected = [
-        "deaf: took the test alert and its resolution",
-        "failing: the test alert was not taken: exit status 1: denied for …",
-        "killed: the test alert was not taken: killed by signal 9",
-        "leaving: took the test alert and its resolution",
-        "loud: took the test alert and its resolution",
+        "deaf: delivered the test alert and the resolved notification",
+        "failing: failed to deliver the test alert: exit status 1: denied for …",
+        "killed: failed to deliver the test alert: killed by signal 9",
+        "leaving: delivered the test alert and the resolved notification",
+        "loud: delivered the test alert and the resolved notification",
         &lines[5],
-        "slow: the test alert was not taken: killed, since it did not end within 1s",
+        "slow: failed to deliver the test alert: timed out after 1s and was killed",
     ];
     assert_eq!((&lines, succeeded), (&expected.map(String::from).to_vec(), false));
 }
@@ -61,12 +61,12 @@ fn a_tool_that_prints_a_rejection_but_exits_with_0_has_not_delivered() {
         );
         run_alert_test(&fixture)
     };
-    assert_eq!(run_with_code("OK"), (vec!["aliyun-call: took the test alert".into()], true));
+    assert_eq!(run_with_code("OK"), (vec!["aliyun-call: delivered the test alert".into()], true));
     assert_eq!(
         fs::read_to_string(fixture.path("aliyun.param")).unwrap(),
         r#"{"alert": "Test", "scope": ""}"#
     );
-    let rejection = r#"aliyun-call: the test alert was not taken: exit status 0, but `/Code` is not "OK": {"Code": "isv.LIMIT"}"#;
+    let rejection = r#"aliyun-call: failed to deliver the test alert: exit status 0, but `/Code` in the response is not "OK": {"Code": "isv.LIMIT"}"#;
     assert_eq!(run_with_code("isv_LIMIT"), (vec![rejection.into()], false));
 }
 
@@ -94,7 +94,7 @@ fn a_server_runs_the_program_as_its_user_until_it_delivers() {
     fixture.write_file("call.env", &format!("OUT={}\n", fixture.path("out").display()));
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
-    wait_until("it is delivered", || fixture.path("out/alert").exists());
+    wait_until("the alert is delivered", || fixture.path("out/alert").exists());
     let alert: Value = serde_json::from_slice(&fs::read(fixture.path("out/alert")).unwrap()).unwrap();
     assert_eq!(
         [&alert["alerts"][0]["labels"]["node"], &alert["runbook"]],
@@ -102,5 +102,5 @@ fn a_server_runs_the_program_as_its_user_until_it_delivers() {
     );
     let home = User::from_name("nobody").unwrap().unwrap().dir;
     assert_eq!(fs::read_to_string(fixture.path("out/who")).unwrap(), format!("nobody {}\n", home.display()));
-    server.wait_for_log(0, "notifications to call fail and are retried: exit status 1");
+    server.wait_for_log(0, "failed to deliver a notification to receiver call, will retry: exit status 1");
 }
