@@ -92,7 +92,7 @@ impl DemoProcess {
                 return TestResponse::parse(&buf[..len], None);
             }
         }
-        panic!("no answer from {}", self.address);
+        panic!("no response from {}", self.address);
     }
 }
 
@@ -164,14 +164,16 @@ fn replay_sessions(readme: &str) {
                 while demo.emulate_dig(&command) != expected && started.elapsed() < TIMEOUT {}
                 assert_eq!(demo.emulate_dig(&command), expected, "{command}");
                 if let Some(real) = run_real_dig(&demo.address, &command) {
-                    assert_eq!(real, demo.emulate_dig(&command), "dig itself: {command}");
+                    assert_eq!(real, demo.emulate_dig(&command), "real dig: {command}");
                 }
             }
             ReadmeStep::Input(command) => {
                 let reply = demo.send_command(&command);
-                let seconds =
-                    reply.split(" left the answers after ").nth(1).unwrap_or_else(|| panic!("{reply}"));
-                let seconds: f64 = seconds.trim_end_matches(" s").parse().unwrap();
+                let seconds = reply
+                    .split(" was removed from rotation after ")
+                    .nth(1)
+                    .unwrap_or_else(|| panic!("{reply}"));
+                let seconds: f64 = seconds.trim_end_matches('s').parse().unwrap();
                 assert!(seconds < 20.0, "within the TTL: {reply}");
             }
         }

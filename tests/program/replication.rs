@@ -167,7 +167,7 @@ fn a_restarted_server_on_a_slow_link_sends_no_nxdomain_and_loses_no_record() {
     thread::scope(|scope| {
         let address = ns2.addresses[0];
         scope.spawn(move || {
-            wait_until("it is confirmed", || send_update(address, &["add pool 60 A 192.0.2.3"]))
+            wait_until("the UPDATE is confirmed", || send_update(address, &["add pool 60 A 192.0.2.3"]))
         });
         wait_until("the name is served", || {
             let answer = ns2.query(&TestQuery::new(&qualify_name("new"), "A"));
@@ -269,7 +269,9 @@ fn a_missing_journal_raises_an_alert_and_the_serial_does_not_go_backwards() {
     server.stop();
     fs::remove_file(setup.server_path(1, "state/records.jsonl")).unwrap();
     let server = setup.start_server(1);
-    wait_until("status reports it", || server.admin_get("/status").contains("records.jsonl was missing"));
+    wait_until("status reports the loss", || {
+        server.admin_get("/status").contains("records.jsonl was missing")
+    });
     assert!(query_serial(&server) > before);
 }
 
@@ -302,7 +304,7 @@ fn the_serial_of_a_zone_with_secondaries_does_not_go_backwards_after_a_start() {
     let first = query_serial(&server);
     assert!(u64::from(first) + 3600 > unix_now().as_secs(), "{first}");
     update_until_confirmed(&server, &["add app 60 A 192.0.2.10"]);
-    wait_until("the serial rises", || query_serial(&server) > first);
+    wait_until("the serial increases", || query_serial(&server) > first);
     let before = query_serial(&server);
     server.stop();
     // A server in a fleet creates no zone version while it waits for its peers.

@@ -32,10 +32,14 @@ async fn agent_status_line_determines_the_result() {
         ("up 120%\n", "succeeded", vec![ProbeDetail::Drain(false)]),
         ("drain\n", "succeeded", vec![ProbeDetail::Drain(true)]),
         ("0%\n", "succeeded", vec![ProbeDetail::Drain(true), load(1.0)]),
-        ("down#disk full\n", "agent: down: disk full", vec![]),
-        ("maint\nup\n", "agent: maint", vec![]),
-        ("up stopped\n", "agent: stopped", vec![]),
-        ("220 mail.example.com ESMTP\r\n", "agent: says `220 mail.example.com ESMTP`", vec![]),
+        ("down#disk full\n", "agent: reported `down` (disk full)", vec![]),
+        ("maint\nup\n", "agent: reported `maint`", vec![]),
+        ("up stopped\n", "agent: reported `stopped`", vec![]),
+        (
+            "220 mail.example.com ESMTP\r\n",
+            "agent: unrecognized status line `220 mail.example.com ESMTP`",
+            vec![],
+        ),
     ];
     for (line, expected, details) in cases {
         // The newline is enough: the agent does not have to close the connection.
@@ -50,13 +54,13 @@ async fn agent_status_line_determines_the_result() {
 #[tokio::test]
 async fn agent_without_a_complete_line_fails() {
     let cases = [
-        ("up", false, "agent: closed before the end of the line"),
-        ("", false, "agent: closed before the end of the line"),
-        ("up", true, "agent: no answer within 400 ms"),
-        (&"up ".repeat(100), true, "agent: no end of the line within 256 octets"),
+        ("up", false, "agent: connection closed before the end of the status line"),
+        ("", false, "agent: connection closed before the end of the status line"),
+        ("up", true, "agent: no response within 400 ms"),
+        (&"up ".repeat(100), true, "agent: status line exceeds 256 bytes"),
     ];
     for (line, keep_open, expected) in cases {
-        let deadline = if expected.contains("no answer") { SHORT_TIMEOUT } else { LONG_TIMEOUT };
+        let deadline = if expected.contains("no response") { SHORT_TIMEOUT } else { LONG_TIMEOUT };
         assert_eq!(
             probe_with_details(CheckKind::Agent, spawn_agent(line, keep_open).await, deadline).await.0,
             expected,

@@ -34,7 +34,7 @@ async fn responses_to_other_queries_are_ignored() {
     .await;
     let result =
         probe_once(CheckKind::Dns(dns_check_config("www.example.com")), server.addr, SHORT_TIMEOUT).await;
-    assert_eq!(result, "query: no answer within 400 ms");
+    assert_eq!(result, "query: no response within 400 ms");
     assert_eq!(
         probe_once(CheckKind::Dns(dns_check_config("a.example")), closed_udp_addr().await, LONG_TIMEOUT)
             .await,

@@ -40,10 +40,10 @@ async fn exit_status_sets_the_result_and_the_first_line_gives_the_reason() {
             vec![ProbeDetail::Warning(Some("disk is filling".into())), ProbeDetail::Load { used: 0.37 }],
         ),
         ("echo CRITICAL - refused; echo more; exit 2", "command: CRITICAL - refused".into(), vec![]),
-        ("exit 2", "command: critical".into(), vec![]),
+        ("exit 2", "command: exited with status 2 (CRITICAL)".into(), vec![]),
         ("echo no such host; exit 3", local("no such host"), vec![]),
-        ("exit 77", local("the command exits with 77"), vec![]),
-        ("kill -9 $$", local("the command was killed by signal 9"), vec![]),
+        ("exit 77", local("command exited with status 77"), vec![]),
+        ("kill -9 $$", local("command was killed by signal 9"), vec![]),
     ];
     for (script, expected, details) in cases {
         assert_eq!(
@@ -66,8 +66,8 @@ async fn a_failing_command_reports_its_standard_error() {
             "echo PING; printf '\\n\\033no route\\nmore' >&2; exit 2",
             "command: PING; stderr:  no route".into(),
         ),
-        ("echo no plugin >&2; exit 127", local("the command exits with 127: no plugin")),
-        ("echo no memory >&2; kill -9 $$", local("the command was killed by signal 9: no memory")),
+        ("echo no plugin >&2; exit 127", local("command exited with status 127: no plugin")),
+        ("echo no memory >&2; kill -9 $$", local("command was killed by signal 9: no memory")),
         ("echo 'GET /a?key=1' >&2; exit 3", local("GET /a?…")),
         (
             "yes err | head -c 300000 >&2; yes out | head -c 300000; exit 2",
@@ -90,13 +90,13 @@ async fn a_failing_command_reports_its_standard_error() {
 async fn a_command_that_times_out_reports_its_standard_error() {
     let hangs = shell_check("echo connecting >&2; sleep 1000");
     let (result, _) = probe_with_details(hangs, dummy_addr(), Duration::from_secs(2)).await;
-    assert_eq!(result, "command: no answer within 2000 ms; stderr: connecting");
+    assert_eq!(result, "command: no response within 2000 ms; stderr: connecting");
 }
 
 #[tokio::test]
 async fn command_that_cannot_start_is_not_a_target_failure() {
     let result = probe_with_details(exec_check(&["/no/such/program"]), dummy_addr(), LONG_TIMEOUT).await.0;
-    assert!(result.starts_with("Local(\"`/no/such/program` does not start: "), "{result}");
+    assert!(result.starts_with("Local(\"cannot run `/no/such/program`: "), "{result}");
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn command_receives_the_target_in_its_environment_and_arguments() {
         probe_with_details(shell_check("exit ${PORT+2}"), "127.0.0.1:0".parse().unwrap(), LONG_TIMEOUT)
             .await
             .0;
-    assert_eq!(no_port, "succeeded", "no port is no variable");
+    assert_eq!(no_port, "succeeded", "`PORT` is unset for a target without a port");
 }
 
 #[tokio::test]
@@ -160,7 +160,7 @@ async fn wait_for_exit(pids: &[u32]) {
         state != "Z" || parent == own_pid
     };
     while pids.iter().any(is_present) {
-        assert!(started.elapsed() < LONG_TIMEOUT, "{pids:?} are not gone");
+        assert!(started.elapsed() < LONG_TIMEOUT, "processes {pids:?} did not exit");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -170,9 +170,12 @@ async fn timeout_kills_all_descendants_and_leaves_no_zombies() {
     let directory = tempfile::tempdir().unwrap();
     let kind = script_check(&directory, FORKS_AND_HANGS);
     let deadline = Duration::from_secs(5);
-    assert_eq!(probe_with_details(kind, dummy_addr(), deadline).await.0, "command: no answer within 5000 ms");
+    assert_eq!(
+        probe_with_details(kind, dummy_addr(), deadline).await.0,
+        "command: no response within 5000 ms"
+    );
     let pids = read_pids(&directory);
-    assert_eq!(pids.len(), 3, "it had forked");
+    assert_eq!(pids.len(), 3, "the script forked before it timed out");
     wait_for_exit(&pids).await;
 }
 
@@ -186,7 +189,7 @@ async fn canceled_probe_kills_all_descendants() {
     });
     let started = Instant::now();
     while !directory.path().join("ready").exists() || read_pids(&directory).len() < 3 {
-        assert!(started.elapsed() < LONG_TIMEOUT, "it does not start");
+        assert!(started.elapsed() < LONG_TIMEOUT, "the script did not start");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     running.abort();
@@ -210,8 +213,7 @@ async fn concurrent_commands_are_limited() {
     let (prepared, memory) = (SharedCheckState::new(&spec.check), TargetProbeState::default());
     let probes = (0..134).map(|_| run_probe(&spec, &prepared, &memory, Duration::from_secs(5)));
     let results: Vec<String> = join_probes(probes).await;
-    let rejected =
-        results.iter().filter(|message| message.contains("128 commands of this check are already running"));
+    let rejected = results.iter().filter(|message| message.contains("128 concurrent commands"));
     assert_eq!(rejected.count(), 6);
     assert!(read_pids(&directory).len() <= 128);
     wait_for_exit(&read_pids(&directory)).await;
@@ -230,7 +232,7 @@ async fn hung_commands_do_not_starve_healthy_targets() {
     while timeouts.iter().any(|timeouts| *timeouts < hanging.check.fall) {
         let probes = memories.iter().map(|memory| run_probe(&hanging, &prepared, memory, deadline));
         for (message, timeouts) in join_probes(probes).await.iter().zip(&mut timeouts) {
-            *timeouts += u32::from(message.contains("no answer within"));
+            *timeouts += u32::from(message.contains("no response within"));
         }
     }
     let healthy = probe_spec(script_check(&directory, "exit 0"), dummy_addr());

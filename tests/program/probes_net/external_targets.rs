@@ -106,7 +106,7 @@ fn resolver_response(query: &[u8], mode: u8) -> Vec<Vec<u8>> {
 #[tokio::test]
 async fn dynamic_target_is_probed_on_loopback_only_if_networks_allows_it() {
     let edge = TcpListener::bind(free_port()).await.unwrap();
-    for (network, expected) in [("127.0.0.0/8", "succeeded"), ("203.0.113.0/24", "which is not public")] {
+    for (network, expected) in [("127.0.0.0/8", "succeeded"), ("203.0.113.0/24", "non-public address")] {
         let mut target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
         let by_name = Arc::make_mut(target.spec.named_host.as_mut().unwrap());
         by_name.private_networks = Some([Prefix::parse(network).unwrap()].into());
@@ -128,10 +128,10 @@ async fn cached_addresses_are_probed_while_resolution_fails() {
             assert_eq!(target.run_probe().await, "succeeded", "{failure_mode:?}");
             quickest = quickest.min(started.elapsed());
         }
-        assert!(quickest < LONG_TIMEOUT / 20, "it waits for the resolver: {failure_mode:?}");
+        assert!(quickest < LONG_TIMEOUT / 20, "the probe waited for the resolver: {failure_mode:?}");
     }
     shut_down_listener(&edge);
-    assert_eq!(target.run_probe().await, "connect: refused", "and their death is seen");
+    assert_eq!(target.run_probe().await, "connect: refused", "a failure of a cached address is detected");
 }
 
 #[tokio::test]
@@ -139,12 +139,12 @@ async fn nxdomain_is_a_failure_but_a_name_never_resolved_is_not() {
     let edge = TcpListener::bind(free_port()).await.unwrap();
     let target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
     target.set_resolver_mode(ResolverMode::ServFail);
-    assert!(target.run_probe().await.starts_with("Local("), "nothing is known of it yet");
+    assert!(target.run_probe().await.starts_with("Local("), "the name has never been resolved");
     target.set_resolver_mode(ResolverMode::Answer);
     assert_eq!(target.run_probe().await, "succeeded");
     target.set_resolver_mode(ResolverMode::NxDomain);
     let gone = target.probe_until_changed("succeeded").await;
-    assert_eq!(gone, format!("resolve: `{TARGET_NAME}`: Non-Existent Domain"));
+    assert_eq!(gone, format!("resolve: lookup of `{TARGET_NAME}` failed (Non-Existent Domain)"));
     target.set_resolver_mode(ResolverMode::Answer);
     assert_eq!(target.probe_until_changed(&gone).await, "succeeded");
 }

@@ -197,7 +197,7 @@ async fn a_push_starts_a_stream_sends_a_key_frame_and_ends_the_stream() {
     let push = async |behavior, extra_command| {
         let ingest = MockIngestServer::start(behavior).await;
         assert_eq!(ingest.build_prober().probe_result().await, "succeeded", "{behavior:?}");
-        wait_until("the connection has ended", || !ingest.transcripts.lock().unwrap().is_empty());
+        wait_until("the connection is closed", || !ingest.transcripts.lock().unwrap().is_empty());
         assert_eq!(
             ingest.transcripts.lock().unwrap()[0].join(" "),
             format!(
@@ -221,33 +221,33 @@ async fn server_that_accepts_connections_but_not_streams_fails() {
         (
             IngestBehavior::Closes,
             LONG_TIMEOUT,
-            "closed after `publish`: does the server let the probe publish?",
+            "closed after `publish`; check that the server allows the probe to publish",
         ),
         (
             IngestBehavior::StartsAndCloses,
             LONG_TIMEOUT,
-            "closed after `NetStream.Publish.Start`: is the key right?",
+            "closed after `NetStream.Publish.Start`; check the stream key",
         ),
         (
             IngestBehavior::AnswersAndCloses,
             LONG_TIMEOUT,
-            "closed after `NetStream.Publish.Start`: is the key right?",
+            "closed after `NetStream.Publish.Start`; check the stream key",
         ),
         (
             IngestBehavior::StartsAndClosesLate,
             LONG_TIMEOUT,
-            "closed after `NetStream.Publish.Start`: is the key right?",
+            "closed after `NetStream.Publish.Start`; check the stream key",
         ),
         (
             IngestBehavior::FreezesBehindProxy,
             5 * SHORT_TIMEOUT,
-            "the stream started, and the server did not read it within 2000 ms",
+            "server accepted the stream but did not read it within 2000 ms",
         ),
-        (IngestBehavior::Hangs, 5 * SHORT_TIMEOUT, "no answer within 2000 ms"),
+        (IngestBehavior::Hangs, 5 * SHORT_TIMEOUT, "no response within 2000 ms"),
         (
             IngestBehavior::StartsAndFreezes,
             5 * SHORT_TIMEOUT,
-            "the stream started, and the server did not read it within 2000 ms",
+            "server accepted the stream but did not read it within 2000 ms",
         ),
     ];
     let probes = cases.map(|(behavior, deadline, suffix)| async move {
@@ -303,15 +303,16 @@ async fn publish_over_srt(reply_types: &'static [u8], passphrase: Option<&str>) 
 async fn srt_listener_must_acknowledge_the_frame_and_keep_the_stream_open() {
     const ACK: u8 = 2;
     const SHUTDOWN: u8 = 5;
-    let shut_down = "publish: accepted, then shut down: does the server let the probe publish?";
+    let shut_down = "publish: server accepted the stream, then shut it down; \
+                     check that the server allows the probe to publish";
     assert_eq!(publish_over_srt(&[ACK], None).await, "succeeded");
     assert_eq!(publish_over_srt(&[SHUTDOWN], None).await, shut_down);
     assert_eq!(publish_over_srt(&[ACK, SHUTDOWN], None).await, shut_down);
-    assert_eq!(publish_over_srt(&[], None).await, "publish: no answer within 2000 ms");
+    assert_eq!(publish_over_srt(&[], None).await, "publish: no response within 2000 ms");
     // The listener accepts the stream, but has no key to decrypt it.
     assert_eq!(
         publish_over_srt(&[ACK], Some("0123456789")).await,
-        "stream: rejected: 1010 (wrong passphrase)"
+        "stream: rejected with code 1010 (wrong passphrase)"
     );
 }
 
@@ -343,11 +344,11 @@ async fn an_srt_listener_whose_buffer_only_fills_is_not_reading() {
     assert_eq!(
         publish_over_srt_with_buffer(|packet| 8190 - packet.min(4), LONG_TIMEOUT).await,
         "succeeded",
-        "it reads late"
+        "a listener that starts reading late is healthy"
     );
     assert_eq!(
         publish_over_srt_with_buffer(|packet| 8190 - packet, 5 * SHORT_TIMEOUT).await,
-        "publish: the stream was accepted, and the server did not read it within 2000 ms"
+        "publish: server accepted the stream but did not read it within 2000 ms"
     );
 }
 
@@ -373,14 +374,14 @@ async fn key_file_is_reread_on_reload_and_the_key_is_never_exposed() {
     wait_until("the key is sent", || has_pushed("?k=s3cret-1"));
     let checked = server.run_cli(&["check"]);
     let checked = String::from_utf8([checked.stdout, checked.stderr].concat()).unwrap();
-    assert!(checked.contains("push.key` holds a secret, and its mode"), "{checked}");
+    assert!(checked.contains("push.key` contains a secret"), "{checked}");
 
     fixture.write_file("push.key", "s3cret-2\n");
     server.cli_stdout(&["reload"]);
     wait_until("the new key is sent", || has_pushed("?k=s3cret-2"));
     *ingest.behavior.lock().unwrap() = IngestBehavior::Rejects;
     wait_for_verdict(&server, "sin-1", "down");
-    wait_until("it has left the answers", || resolve_play(&server, SINGAPORE) == ["192.0.2.12"]);
+    wait_until("sin-1 is out of rotation", || resolve_play(&server, SINGAPORE) == ["192.0.2.12"]);
     assert!(server.admin_get("/status").contains("has the key ${KEY}"));
 
     let mut outputs = Vec::from(["/status", "/metrics", "/"].map(|path| server.admin_get(path)));

@@ -112,15 +112,15 @@ async fn a_stream_without_media_fails() {
     let codec_config = [encode_message(9, &[0x17, 0, 0, 0, 0]), encode_message(8, &[0xAF, 0, 0x12])].concat();
     let error = encode_on_status("error", "NetStream.Play.StreamNotFound");
     let cases = [
-        (start.clone(), true, "media: no answer within 2000 ms"),
-        ([start.clone(), metadata.clone(), codec_config].concat(), true, "media: no answer within 2000 ms"),
-        (error, true, "media: `play` refused: NetStream.Play.StreamNotFound"),
-        (start, false, "media: closed after `play`"),
-        (metadata.repeat(5000), true, "media: 64 KiB received, and neither audio nor video"),
+        (start.clone(), true, "media: no response within 2000 ms"),
+        ([start.clone(), metadata.clone(), codec_config].concat(), true, "media: no response within 2000 ms"),
+        (error, true, "media: `play` rejected: NetStream.Play.StreamNotFound"),
+        (start, false, "media: connection closed after `play`"),
+        (metadata.repeat(5000), true, "media: no audio or video after reading 64 KiB"),
     ];
     for (index, (play_reply, stay_open, expected)) in cases.into_iter().enumerate() {
         let address = start_mock_server(play_reply, stay_open).await;
-        let timeout = if expected.contains("no answer") { SHORT_TIMEOUT * 5 } else { LONG_TIMEOUT };
+        let timeout = if expected.contains("no response") { SHORT_TIMEOUT * 5 } else { LONG_TIMEOUT };
         assert_eq!(probe_once(CheckKind::Rtmp(play_check("a")), address, timeout).await, expected, "{index}");
     }
 }

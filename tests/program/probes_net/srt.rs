@@ -39,7 +39,7 @@ async fn induction_suffices_without_a_stream_id() {
         probe_once(srt_check(None, SrtRejectPolicy::Pass), server.addr, LONG_TIMEOUT).await,
         "succeeded"
     );
-    assert_eq!(server.received.load(Ordering::SeqCst), 1, "nothing more is asked");
+    assert_eq!(server.received.load(Ordering::SeqCst), 1, "only the induction is sent");
 }
 
 #[tokio::test]
@@ -62,10 +62,10 @@ async fn conclusion_carries_cookie_and_stream_id_and_is_followed_by_shutdown() {
         async { [receiver.recv().await, receiver.recv().await, receiver.recv().await].map(Option::unwrap) };
     let accepted = Instant::now();
     let [induction, conclusion, shutdown] = tokio::time::timeout(LONG_TIMEOUT, three_packets).await.unwrap();
-    assert!(accepted.elapsed() > SHORT_TIMEOUT, "its program must hear of us before we go");
+    assert!(accepted.elapsed() > SHORT_TIMEOUT, "the shutdown waits for the application to see the stream");
     assert_eq!(induction.len(), 64);
     assert_eq!(conclusion[44..48], *b"cake");
-    assert!(conclusion.ends_with(b"::!#\0a=r"), "word by word the other way round");
+    assert!(conclusion.ends_with(b"::!#\0a=r"), "the bytes of each 32-bit word are reversed");
     assert_eq!((&shutdown[..2], &shutdown[12..16]), (&[0x80, 5][..], &7u32.to_be_bytes()[..]));
 }
 
@@ -82,7 +82,7 @@ async fn a_stream_accepted_after_the_timeout_is_still_shut_down() {
         probe_once(srt_check(Some("a"), SrtRejectPolicy::Fail), address, 5 * SHORT_TIMEOUT),
         slow_listener
     );
-    assert_eq!(result, "stream: no answer within 2000 ms");
+    assert_eq!(result, "stream: no response within 2000 ms");
     server.send_to(&handshake_reply(&conclusion, 5, 5, 0xFFFF_FFFF), from).await.unwrap();
     let (mut shutdown, _) = recv_datagram(&server).await;
     if shutdown == conclusion {
@@ -115,23 +115,23 @@ async fn a_lost_datagram_does_not_fail_the_probe() {
 async fn missing_and_invalid_responses_are_reported() {
     let silent = spawn_udp_server(|_, _| vec![]).await;
     let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), silent.addr, 5 * SHORT_TIMEOUT).await;
-    assert_eq!(result, "handshake: no answer within 2000 ms");
-    assert_eq!(silent.received.load(Ordering::SeqCst), 2, "once, and once again");
+    assert_eq!(result, "handshake: no response within 2000 ms");
+    assert_eq!(silent.received.load(Ordering::SeqCst), 2, "the request is retransmitted once");
 
     let noise = spawn_udp_server(|_, request| {
         vec![vec![], vec![0xFF; 2000], request.to_vec(), request[..63].to_vec()]
     })
     .await;
     let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), noise.addr, SHORT_TIMEOUT).await;
-    assert_eq!(result, "handshake: no answer within 400 ms");
+    assert_eq!(result, "handshake: no response within 400 ms");
 
     let old = spawn_udp_server(|_, request| vec![handshake_reply(request, 4, 2, 1)]).await;
     let result = probe_once(srt_check(None, SrtRejectPolicy::Pass), old.addr, LONG_TIMEOUT).await;
-    assert_eq!(result, "handshake: version 4 with 0x0002, not 5 with 0x4a17");
+    assert_eq!(result, "handshake: expected version 5 with magic 0x4a17, got version 4 with 0x0002");
 
     let stuck = spawn_udp_server(|_, request| vec![handshake_reply(request, 5, 0x4A17, 1)]).await;
     let result = probe_once(srt_check(Some("a"), SrtRejectPolicy::Pass), stuck.addr, 5 * SHORT_TIMEOUT).await;
-    assert_eq!(result, "stream: no answer within 2000 ms");
+    assert_eq!(result, "stream: no response within 2000 ms");
 
     let refused =
         probe_once(srt_check(None, SrtRejectPolicy::Pass), closed_udp_addr().await, LONG_TIMEOUT).await;

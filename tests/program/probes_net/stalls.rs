@@ -69,7 +69,7 @@ async fn nameserver_stalls_count_as_neither_node_failures_nor_node_latency() {
         suspend_and_resume(&server, Duration::from_millis(1700), Duration::from_millis(80));
     }
     let before = successes();
-    wait_until("probes go on, and the delay is reported", || {
+    wait_until("probes resume and the lag is reported", || {
         successes() > before + 12.0 && server.metric("steerdns_probes_behind_seconds") > 1.0
     });
     assert_eq!(

@@ -27,7 +27,7 @@ async fn responses_are_evaluated_and_other_transactions_are_ignored() {
     let echo = spawn_udp_server(|_, request| vec![request.to_vec()]).await;
     assert_eq!(
         probe_once(CheckKind::Stun, echo.addr, SHORT_TIMEOUT).await,
-        "binding: no answer within 400 ms"
+        "binding: no response within 400 ms"
     );
     assert_eq!(probe_once(CheckKind::Stun, closed_udp_addr().await, LONG_TIMEOUT).await, "connect: refused");
 }

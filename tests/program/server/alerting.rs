@@ -34,8 +34,8 @@ fn wait_for_alerts(server: &ServerProcess, expected: &[(&str, &str)]) {
         let current = list_alerts(server);
         current.iter().map(|(alert, stage)| (&**alert, &**stage)).eq(expected.iter().copied())
     };
-    wait_until_with_details("these alerts stand", is_match, || {
-        format!("{expected:?} is not {:?}", list_alerts(server))
+    wait_until_with_details("the expected alerts are listed", is_match, || {
+        format!("expected {expected:?}, got {:?}", list_alerts(server))
     });
 }
 
@@ -52,7 +52,10 @@ fn a_webhook_is_notified_once_of_a_node_failure_and_once_of_its_recovery() {
     let (summary, address) = (field(&body, "summary"), fixture.backends[0].address);
     assert_eq!(
         summary,
-        format!("sin-1 (192.0.2.11) in sin is down (check edge, tcp {address}): connect: refused")
+        format!(
+            "node sin-1 (192.0.2.11) in cluster sin is down (health check \"edge\", tcp {address}): \
+             connect: refused"
+        )
     );
     assert_eq!([&body["status"], &body["event"], &body["severity"]], ["firing", "fired", "warning"]);
     assert_eq!((&body["server"], &body["count"], &body["firing"]), (&json!("test"), &json!(1), &json!(1)));
@@ -66,7 +69,7 @@ fn a_webhook_is_notified_once_of_a_node_failure_and_once_of_its_recovery() {
     assert_eq!([&received[1].body["status"], &received[1].body["key"]], [&json!("resolved"), &body["key"]]);
     wait_for_alerts(&server, &[]);
     let delivered = "steerdns_alert_notifications_total{receiver=\"chat\",outcome=\"delivered\"}";
-    wait_until("both are counted", || server.metric(delivered) == 2.0);
+    wait_until("both notifications are counted", || server.metric(delivered) == 2.0);
 }
 
 #[test]
@@ -80,16 +83,16 @@ fn a_cluster_alert_inhibits_the_alerts_for_its_nodes() {
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
     fixture.backends[1].close();
-    let received = hook.wait_for_requests(1).remove(0);
-    assert_eq!(received.body["summary"], "sin has no IPv4 address up (check edge)");
+    let body = hook.wait_for_requests(1).remove(0).body;
+    assert_eq!((&body["alert"], &body["count"]), (&json!("ClusterDown"), &json!(1)), "{body:#}");
+    assert_eq!(body["alerts"][0]["labels"], json!({ "cluster": "sin", "family": "ipv4", "check": "edge" }));
     let expected = [("ClusterDown", "firing"), ("NodeDown", "inhibited"), ("NodeDown", "inhibited")];
     wait_for_alerts(&server, &expected);
     // When the last cluster fails, the whole service is down, and that is the only notification.
     fixture.backends[2].close();
-    let received = hook.wait_for_requests(2);
-    let summary = received[1].body["summary"].as_str().unwrap();
-    assert!(summary.starts_with("play.live.example.com. has no IPv4 node up in any cluster"), "{summary}");
-    assert_eq!(received[1].body["severity"], "critical");
+    let body = hook.wait_for_requests(2).remove(1).body;
+    assert_eq!([&body["alert"], &body["severity"]], ["AllDown", "critical"], "{body:#}");
+    assert_eq!(body["alerts"][0]["labels"], json!({ "service": "play.live.example.com.", "family": "ipv4" }));
 }
 
 #[test]
@@ -138,9 +141,12 @@ fn a_failing_receiver_is_retried_and_a_hanging_one_does_not_delay_others() {
     assert_eq!(statuses(&hanging, 3), ["firing", "firing", "resolved"]);
     assert_eq!(statuses(&failing, 4), ["firing", "firing", "firing", "resolved"]);
     let log = server.log_messages();
-    let retry_message = "notifications to failing fail and are retried: status 503: its own words";
+    let retry_message =
+        "failed to deliver a notification to receiver failing, will retry: status 503: its own words";
     assert_eq!(
-        log.iter().filter(|message| message.starts_with("notifications to failing fail")).count(),
+        log.iter()
+            .filter(|message| message.starts_with("failed to deliver a notification to receiver failing"))
+            .count(),
         1,
         "{log:#?}"
     );
@@ -154,7 +160,7 @@ fn undelivered_notifications_are_sent_after_a_restart() {
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
     hook.wait_for_requests(1);
-    server.wait_for_log(0, "notifications to chat fail");
+    server.wait_for_log(0, "failed to deliver a notification to receiver chat");
     server.stop();
     let _server = fixture.start_warm_server();
     let received = hook.wait_for_requests(2);
@@ -174,7 +180,7 @@ fn a_rejected_reload_alerts_until_the_next_good_one_and_reloads_update_receivers
     assert!(!server.run_cli(&["reload"]).status.success());
     let fired = first.wait_for_requests(1).remove(0).body;
     let summary = fired["summary"].as_str().unwrap();
-    assert!(summary.starts_with("the reload is refused, the last good files serve: "), "{summary}");
+    assert_eq!(fired["alert"], "ReloadRefused", "{summary}");
     assert!(summary.contains("live.example.com.toml:2:10: error: "), "{summary}");
     fixture.write_file("zones/live.example.com.toml", &services);
     fixture.write_file(
@@ -195,25 +201,28 @@ fn a_test_alert_carries_the_token_and_the_response_is_reported() {
         fixture_with_receivers(&(webhook_config("chat", &good, body) + &webhook_config("other", &bad, "")));
     fixture.write_file("chat.token", "s3cret\n");
     let output = run_steerdns(&["alert", "test", "chat"], &fixture.config_path());
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "chat: took the test alert and its resolution\n");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "chat: delivered the test alert and the resolved notification\n"
+    );
     assert!(output.status.success());
     let received = good.wait_for_requests(2);
     assert!(received[0].head.contains("authorization: Bearer s3cret\r\n"), "{}", received[0].head);
     assert_eq!(
         received[0].body,
-        json!({ "text": "firing: a test by `steerdns alert test`: nothing is wrong" })
+        json!({ "text": "firing: test alert from `steerdns alert test`; no action is required" })
     );
     assert!(received[1].body["text"].as_str().unwrap().starts_with("resolved: "));
     let output = run_steerdns(&["alert", "test"], &fixture.config_path());
     assert!(!output.status.success());
     let message = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
-        message.ends_with("other: the test alert was not taken: status 403: its own words\n"),
+        message.ends_with("other: failed to deliver the test alert: status 403: its own words\n"),
         "{message}"
     );
     let output = run_steerdns(&["alert", "test", "chta"], &fixture.config_path());
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(message, "steerdns: no receiver is called `chta` (there is `chat`)\n");
+    assert_eq!(message, "steerdns: unknown receiver `chta` (did you mean `chat`?)\n");
 }
 
 #[test]
@@ -242,19 +251,20 @@ fn a_rejected_or_full_mailbox_does_not_affect_others_or_cause_duplicates() {
         let labels = format!("receiver=\"mail\",outcome=\"{outcome}\"");
         server.metric(&format!("steerdns_alert_notifications_total{{{labels}}}"))
     };
-    wait_until("all is counted", || {
+    wait_until("all outcomes are counted", || {
         [count_outcome("refused"), count_outcome("failed"), count_outcome("delivered")] == [2.0, 2.0, 4.0]
     });
-    let rejection = "mail (gone@example.com) rejects a notification, which is dropped: permanent error (550): no such mailbox";
+    let rejection = "dropped a notification that receiver mail (gone@example.com) rejected: \
+                     permanent error (550): no such mailbox";
     let logged_count = || server.log_messages().iter().filter(|message| *message == rejection).count();
-    wait_until("both are in the log", || logged_count() == 2);
+    wait_until("both rejections are logged", || logged_count() == 2);
     // `alert test` reports each mailbox separately.
     let output = server.run_cli(&["alert", "test"]);
     let stdout = String::from_utf8(output.stdout).unwrap();
     let expected_lines = [
-        "mail (gone@example.com): the test alert was not taken: permanent error (550): no such mailbox\n",
-        "mail (full@example.com): took the test alert and its resolution\n",
-        "mail (ana@example.com): took the test alert and its resolution\n",
+        "mail (gone@example.com): failed to deliver the test alert: permanent error (550): no such mailbox\n",
+        "mail (full@example.com): delivered the test alert and the resolved notification\n",
+        "mail (ana@example.com): delivered the test alert and the resolved notification\n",
     ];
     assert_eq!((stdout, output.status.code()), (expected_lines.concat(), Some(1)));
 }

@@ -108,7 +108,8 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         if query == "?id=" {
             path += &drill_id;
         }
-        let role = operation["security"][0].as_object().unwrap_or_else(|| panic!("{route} is not described"));
+        let role =
+            operation["security"][0].as_object().unwrap_or_else(|| panic!("{route} is not documented"));
         let token = match role.keys().next().map(String::as_str) {
             None => None,
             Some("operate") => Some(OPERATOR_TOKEN),
@@ -144,7 +145,7 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
             }
         }
     }
-    assert_eq!(untested, BTreeSet::new(), "nobody tried these");
+    assert_eq!(untested, BTreeSet::new(), "these routes are not tested");
     let unknown = admin_request(&server, "PATCH", "/overrides", Some(OPERATOR_TOKEN), "").0;
     assert_eq!((unknown, admin_request(&server, "GET", "/nothing", None, "").0), (405, 404));
 }
@@ -188,7 +189,8 @@ fn the_cli_api_dig_events_and_log_report_the_same_cause() {
     let query = format!("name={name}&client={SINGAPORE}");
     let text = admin_request(&server, "GET", &format!("/explain?format=text&{query}"), None, "").1;
     let without_ages = |text: &str| -> Vec<String> {
-        let is_word = |token: &&str| !token.bytes().all(|byte| byte.is_ascii_digit());
+        // Ages such as `3s` or `3s,` may differ between the two requests.
+        let is_word = |token: &&str| token.trim_end_matches(['s', ',']).parse::<u64>().is_err();
         text.lines().map(|line| line.split(' ').filter(is_word).collect::<Vec<_>>().join(" ")).collect()
     };
     assert_eq!(without_ages(&explanation), without_ages(&text));
@@ -241,9 +243,9 @@ fn events_follow_resumes_after_a_server_restart() {
     let mut next_event = |kind: &str| events.find(|event| event["kind"] == kind).unwrap();
     server.cli_stdout(&["drain", "sin/sin-1", "--why", "a test", "--who", "ana"]);
     let first = next_event("override");
-    assert_eq!(first["what"], "override given: sin/sin-1 drain");
+    assert_eq!(first["what"], "override applied: sin/sin-1 drain");
     assert_eq!((&first["who"], &first["why"]), (&"ana".into(), &"a test".into()));
-    assert!(server.stop().success(), "who looks on keeps nobody from ending");
+    assert!(server.stop().success(), "an event stream does not block shutdown");
     let server = fixture.start_warm_server();
     assert!(next_event("lost")["id"].as_u64() > first["id"].as_u64());
     next_event("start");
@@ -264,7 +266,7 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
     assert_eq!(
         fetch_status(&server)["overrides"][1]["who"],
         "bob (token ana)",
-        "nobody speaks for another one"
+        "the token's name is recorded, so a user cannot be impersonated"
     );
     assert_eq!(admin_request(&server, "POST", "/reload", Some("wrong"), "").0, 401);
     let read_audit_log =
@@ -274,7 +276,7 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
         [text("what"), text("who"), text("from"), text("token"), text("outcome")].join(" | ")
     };
     let wait_for_entries = |expected| {
-        wait_until("it is written down", || read_audit_log(&server).as_array().unwrap().len() == expected)
+        wait_until("the change is audited", || read_audit_log(&server).as_array().unwrap().len() == expected)
     };
     wait_for_entries(4);
     server.send_signal("HUP");
@@ -282,11 +284,12 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
     let uid = nix::unistd::getuid();
     let expected = [
         format!(
-            "override | ana | uid {uid} | - | sin/sin-1 (1 node): drain until it is cleared\nits clients go to the other nodes of sin"
+            "override | ana | uid {uid} | - | sin/sin-1 (1 node): drain until cleared\n\
+             clients move to the remaining nodes of sin"
         ),
         format!("override | ana | uid {uid} | - | no node matches `sni`. Did you mean `sin`?"),
-        "override | bob (token ana) | 127.0.0.1 | ana | fra (1 node): up until it is cleared".into(),
-        "token | unknown | 127.0.0.1 | - | a wrong token for `operate`".into(),
+        "override | bob (token ana) | 127.0.0.1 | ana | fra (1 node): up until cleared".into(),
+        "token | unknown | 127.0.0.1 | - | rejected an invalid admin token (required role `operate`)".into(),
         "reload | steerdns | signal | - | reloaded".into(),
     ];
     let audit_log = read_audit_log(&server);
@@ -294,7 +297,7 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
     assert_eq!([&audit_log[0]["done"], &audit_log[1]["done"]], [true, false]);
     assert_eq!(audit_log[0]["asked"]["why"], "disk");
     let listing = server.cli_stdout(&["audit"]);
-    assert!(listing.contains("ana from uid") && listing.contains("refused: no node matches"), "{listing}");
+    assert!(listing.contains("ana from uid") && listing.contains("rejected: no node matches"), "{listing}");
     server.stop();
     // The audit log can be read without a running server.
     let offline = run_steerdns(&["audit", "--format", "json"], &fixture.config_path());
@@ -312,13 +315,13 @@ fn an_applied_change_is_audited_even_if_the_client_disconnects() {
         let head = format!("POST /overrides HTTP/1.0\r\nAuthorization: Bearer {OPERATOR_TOKEN}\r\n");
         let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
         TcpStream::connect(server.admin.unwrap()).unwrap().write_all(request.as_bytes()).unwrap();
-        wait_until("what is in force is written down", || {
+        wait_until("the active override is audited", || {
             let reason = &fetch_status(&server)["overrides"][0]["why"];
             reason.is_null()
                 || audit_log().as_array().unwrap().iter().any(|entry| entry["asked"]["why"] == *reason)
         });
     }
-    assert!(!audit_log().as_array().unwrap().is_empty(), "some of them were heard");
+    assert!(!audit_log().as_array().unwrap().is_empty(), "at least one request was applied");
 }
 
 #[test]
@@ -331,7 +334,7 @@ fn a_request_in_progress_at_shutdown_gets_its_response() {
     // A later request is answered, so this connection has been accepted.
     fetch_status(&server);
     server.send_signal("TERM");
-    wait_until("nobody new is taken", || TcpStream::connect(server.admin.unwrap()).is_err());
+    wait_until("new connections are refused", || TcpStream::connect(server.admin.unwrap()).is_err());
     write!(stream, "\r\n").unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
@@ -348,20 +351,20 @@ fn rejected_requests_are_audited_on_every_route() {
             "POST",
             "/overrides",
             r#"{"target": "sin", "verdict": "off", "why": "disk"}"#,
-            "`off` is no override",
+            "invalid override `off`",
         ),
-        ("POST", "/overrides", r#"{"target": "sin", "verdict": "drain"}"#, "give a reason"),
+        ("POST", "/overrides", r#"{"target": "sin", "verdict": "drain"}"#, "reason is required"),
         (
             "POST",
             "/overrides",
             r#"{"target": "sin", "verdict": "drain", "why": "disk", "until": "2h"}"#,
             "`until`",
         ),
-        ("DELETE", "/overrides", "", "is not a node selector"),
-        ("POST", "/rollback", r#"{"why": "it broke"}"#, "no `[git]`"),
-        ("POST", "/drill", "{}", "not a drill"),
-        ("DELETE", "/drill?id=7", "", "this drill is over"),
-        ("DELETE", "/drill", "", "`id` is missing"),
+        ("DELETE", "/overrides", "", "invalid node selector"),
+        ("POST", "/rollback", r#"{"why": "it broke"}"#, "`[git]` is not configured"),
+        ("POST", "/drill", "{}", "invalid drill request"),
+        ("DELETE", "/drill?id=7", "", "no such drill"),
+        ("DELETE", "/drill", "", "missing required field `id`"),
     ];
     for (method, path, body, _) in rejected {
         assert_eq!(
@@ -425,7 +428,7 @@ fn run_in_terminal(server: &ServerProcess, command: &str, trigger: &str, keys: &
     }
     keyboard.write_all(keys.as_bytes()).unwrap();
     assert!(child.wait().unwrap().success());
-    assert_eq!(tcgetattr(&terminal.slave).unwrap(), before, "the terminal is as it was");
+    assert_eq!(tcgetattr(&terminal.slave).unwrap(), before, "the terminal settings are restored");
     drop(terminal.slave);
     screen_text.extend(chunks.iter().flatten());
     String::from_utf8(screen_text).unwrap()
@@ -439,12 +442,12 @@ fn in_a_terminal_status_prints_a_summary_and_top_restores_the_terminal() {
     wait_for_verdict(&server, "sin-1", "down");
     let summary = run_in_terminal(&server, "status", "clusters", "");
     let first = summary.lines().next().unwrap();
-    assert!(first.starts_with("Viewers are served. ") && first.contains(" down"), "{summary}");
+    assert!(first.starts_with("Clients are being served. ") && first.contains(" down"), "{summary}");
     assert!(summary.contains("1/2 up") && summary.contains("1 down"), "{summary}");
     let top = run_in_terminal(&server, "top", "queries/s", "q");
     assert!(top.contains("connect: refused"), "{top}");
     assert!(top.starts_with("\x1b[?1049h") && top.ends_with("\x1b[?1049l"), "{top:?}");
     let output = server.run_cli(&["top"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8(output.stderr).unwrap().contains("`top` needs a terminal"));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("`top` requires a terminal"));
 }

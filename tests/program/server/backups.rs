@@ -89,22 +89,18 @@ fn restore_recovers_answers_verdicts_and_overrides_of_a_lost_machine() {
     assert!(server.run_cli(&["drain", "fra", "--why", "moved"]).status.success());
     let sin_2_verdict =
         |server: &_| fetch_verdicts(server).into_iter().find(|(node, ..)| node == "sin-2").unwrap();
-    wait_until("it is down for a while", || sin_2_verdict(&server).2 >= 2);
+    wait_until("sin-2 has been down for 2s", || sin_2_verdict(&server).2 >= 2);
     let answers = [SINGAPORE, GERMANY].map(|network| resolve_play(&server, network));
     assert_eq!(answers, [["192.0.2.11"], ["192.0.2.11"]]);
 
     let backup_dir = tempfile::tempdir().unwrap();
     let archive = create_backup(&fixture, backup_dir.path());
-    assert_eq!(file_mode(&archive), 0o600, "there are keys in it");
+    assert_eq!(file_mode(&archive), 0o600, "the backup contains keys");
     let archive_path = archive.to_str().unwrap();
     let message = run_rejected(&["backup", archive_path], &fixture.config_path(), backup_dir.path());
-    assert!(message.ends_with("exists already: a backup needs a new file\n"), "{message}");
+    assert!(message.ends_with("already exists; choose a new file name for the backup\n"), "{message}");
     let output = run_steerdns(&["restore", archive_path, "--replace"], &fixture.config_path());
-    assert!(
-        combined_output(&output).contains("a server runs with `state = "),
-        "{}",
-        combined_output(&output)
-    );
+    assert!(combined_output(&output).contains("a server is running"), "{}", combined_output(&output));
     let cookie = fs::read(fixture.path("state/cookie.secret")).unwrap();
     drop(server);
     for lost in ["steerdns.toml", "own.csv", "standby.key"] {
@@ -116,7 +112,7 @@ fn restore_recovers_answers_verdicts_and_overrides_of_a_lost_machine() {
 
     let message =
         run_ok(&["restore", archive_path, "--who", "ana", "--why", "the disk died"], &fixture.config_path());
-    assert!(message.contains(" files are restored, saved by steerdns "), "{message}");
+    assert!(message.contains(" files from a backup created by steerdns "), "{message}");
     let audit = run_ok(&["audit", "--format", "json"], &fixture.config_path());
     let last: Value = serde_json::from_str(audit.lines().last().unwrap()).unwrap();
     assert_eq!((&last["who"], &last["what"]), (&"ana".into(), &"restore".into()));
@@ -146,7 +142,7 @@ fn the_certificate_and_key_are_restored_but_do_not_overwrite_existing_ones() {
     fs::write(&chain, "a chain").unwrap();
     let incomplete = backup_dir.path().join("lacking.tar");
     let message = run_ok(&["backup", incomplete.to_str().unwrap()], &fixture.config_path());
-    assert!(message.contains("the certificate of `[https]` and its key are not in it"), "{message}");
+    assert!(message.contains("skipped the `[https]` certificate and key"), "{message}");
     fs::write(&key, "a key").unwrap();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
     let archive_path = create_backup(&fixture, backup_dir.path());
@@ -166,7 +162,7 @@ fn the_certificate_and_key_are_restored_but_do_not_overwrite_existing_ones() {
     remove_files(&["steerdns.toml", "own.csv"]);
     fs::remove_dir_all(fixture.path("zones")).unwrap();
     let message = restore(&[]);
-    assert!(message.contains("key.pem` is not restored"), "{message}");
+    assert!(message.contains("key.pem`: use `--replace`"), "{message}");
     assert_eq!(fs::read(&key).unwrap(), b"a newer key");
     restore(&["--replace"]);
     assert_eq!(fs::read(&key).unwrap(), b"a key");
@@ -214,7 +210,7 @@ fn restore_overwrites_only_with_replace_and_preserves_the_old_files() {
     let archive_path = archive.to_str().unwrap();
     fixture.write_file("zones/later.example.com.zone", "bad");
     let message = run_rejected(&["restore", archive_path], &fixture.config_path(), &fixture.path(""));
-    assert!(message.contains(" exists already (and ") && message.contains("`--replace`"), "{message}");
+    assert!(message.contains(" already exists (and ") && message.contains("`--replace`"), "{message}");
     run_ok(&["restore", archive_path, "--replace"], &fixture.config_path());
     // Files that are not in the backup are moved aside, or they would be served too.
     assert!(!fixture.path("zones/later.example.com.zone").exists());
@@ -228,7 +224,7 @@ fn restore_overwrites_only_with_replace_and_preserves_the_old_files() {
     );
     run_ok(&["check"], &fixture.config_path());
     let message = run_ok(&["restore", "--check", archive_path], &fixture.config_path());
-    assert!(message.contains(" is sound: "), "{message}");
+    assert!(message.contains(" is valid: "), "{message}");
 }
 
 #[test]
@@ -296,12 +292,12 @@ fn an_unusable_configuration_is_neither_saved_nor_restored() {
     let new_config = backup_dir.path().join("new/steerdns.toml");
     let message = run_rejected(&["restore", absolute.to_str().unwrap()], &new_config, backup_dir.path());
     let expected =
-        format!("it was `{}`: does it name files from the root on?", fixture.config_path().display());
+        format!("backed up from `{}`; check it for absolute paths", fixture.config_path().display());
     assert!(message.contains(&expected), "{message}");
     let message = run_ok(&["restore", archive.to_str().unwrap()], &new_config);
     assert!(
         message.contains("countries.mmdb"),
-        "databases are no part of a backup, and whoever restores it reads so: {message}"
+        "the restore reports that the database is not in the backup: {message}"
     );
     fs::copy(fixture.path("countries.mmdb"), backup_dir.path().join("new/countries.mmdb")).unwrap();
     run_ok(&["check"], &new_config);
@@ -309,7 +305,7 @@ fn an_unusable_configuration_is_neither_saved_nor_restored() {
     fixture.write_file("zones/live.example.com.zone", "bad");
     let bad = backup_dir.path().join("bad.tar");
     let message = run_rejected(&["backup", bad.to_str().unwrap()], &fixture.config_path(), backup_dir.path());
-    assert!(message.contains("live.example.com.zone:1") && message.contains("are not saved"), "{message}");
+    assert!(message.contains("live.example.com.zone:1") && message.contains("cannot back up"), "{message}");
 }
 
 #[test]
@@ -396,39 +392,39 @@ fn a_malicious_or_corrupt_archive_changes_nothing() {
         })
     };
     let cases: Vec<(TamperFn, &str)> = vec![
-        (rename_feed("beside/../../out"), "which no backup does"),
-        (rename_feed("/etc/out"), "which no backup does"),
-        (rename_feed("machine//etc/out"), "which no backup does"),
-        (rename_feed("machine/etc/out"), "is of another directory"),
-        (rename_feed("beside/.git/config"), "which no backup does"),
-        (rename_feed("beside/.ssh/authorized_keys"), "is of another directory, or hidden"),
-        (rename_feed("state/.ssh/authorized_keys"), "is of another directory, or hidden"),
-        (rename_feed("state/authorized_keys"), "no server could start with it"),
-        (rename_feed("beside/zones/other"), "no server could start with it"),
-        (rename_feed("beside/steerdns.toml"), "come to the same place"),
+        (rename_feed("beside/../../out"), "invalid path"),
+        (rename_feed("/etc/out"), "invalid path"),
+        (rename_feed("machine//etc/out"), "invalid path"),
+        (rename_feed("machine/etc/out"), "outside the allowed directories"),
+        (rename_feed("beside/.git/config"), "invalid path"),
+        (rename_feed("beside/.ssh/authorized_keys"), "is hidden or outside"),
+        (rename_feed("state/.ssh/authorized_keys"), "is hidden or outside"),
+        (rename_feed("state/authorized_keys"), "configuration is invalid"),
+        (rename_feed("beside/zones/other"), "configuration is invalid"),
+        (rename_feed("beside/steerdns.toml"), "same destination"),
         (
             Box::new(|entries| {
                 rename_entry(entries, "beside/zones/live.example.com.toml", "beside/zones/notes")
             }),
-            "which its steerdns.toml does not lead to",
+            "unexpected file",
         ),
-        (set_feed_type(EntryType::Symlink), "is not what the manifest says"),
-        (set_feed_type(EntryType::Link), "is not what the manifest says"),
-        (set_feed_type(EntryType::Char), "is not what the manifest says"),
-        (set_feed_type(EntryType::GNUSparse), "is not what the manifest says"),
-        (set_feed_type(EntryType::GNULongName), "is not what the manifest says"),
-        (Box::new(|entries| entries[2].2[0] ^= 1), "is not what the manifest says"),
-        (Box::new(|entries| entries.swap(2, 3)), "is not what the manifest says"),
+        (set_feed_type(EntryType::Symlink), "does not match the manifest"),
+        (set_feed_type(EntryType::Link), "does not match the manifest"),
+        (set_feed_type(EntryType::Char), "does not match the manifest"),
+        (set_feed_type(EntryType::GNUSparse), "does not match the manifest"),
+        (set_feed_type(EntryType::GNULongName), "does not match the manifest"),
+        (Box::new(|entries| entries[2].2[0] ^= 1), "does not match the manifest"),
+        (Box::new(|entries| entries.swap(2, 3)), "does not match the manifest"),
         (Box::new(|entries| _ = entries.pop()), "is missing"),
-        (Box::new(|entries| entries.push(entries[2].clone())), "holds more than the manifest says"),
-        (Box::new(|entries| _ = entries.remove(0)), "it is no backup of steerdns"),
+        (Box::new(|entries| entries.push(entries[2].clone())), "not in the manifest"),
+        (Box::new(|entries| _ = entries.remove(0)), "not a steerdns backup"),
         (
             Box::new(|entries| rename_entry(entries, "\"steerdns_backup\": 1", "\"steerdns_backup\": 2")),
-            "of version 2, not 1",
+            "version 2 (expected 1)",
         ),
         (
             Box::new(|entries| rename_entry(entries, "\"octets\": ", "\"octets\": 9999999999999")),
-            "larger than any backup",
+            "backup size limit",
         ),
     ];
     for (tamper, reason) in cases {
@@ -451,5 +447,5 @@ fn a_malicious_or_corrupt_archive_changes_nothing() {
             assert!(plan.is_err() || part > 15, "{part}");
         }
     }
-    assert_eq!(read_tree(&target).len(), 1, "the link alone");
+    assert_eq!(read_tree(&target).len(), 1, "only the symlink exists");
 }

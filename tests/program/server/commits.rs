@@ -48,9 +48,9 @@ fn reports_the_working_tree_commit_and_whether_files_are_modified() {
     assert_eq!(query_commit(&server), one);
     fixture.write_file("zones/other.example.com.zone", ZONE_TEXT);
     reload_ok(&server);
-    assert_eq!(query_commit(&server), format!("{one} modified"), "a zone that is in no commit");
+    assert_eq!(query_commit(&server), format!("{one} modified"), "the new zone is not committed");
     let two = repository.commit_all("two");
-    assert_eq!(query_commit(&server), format!("{one} modified"), "nothing was read since");
+    assert_eq!(query_commit(&server), format!("{one} modified"), "there has been no reload since the commit");
     reload_ok(&server);
     assert_eq!(query_commit(&server), two);
     fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}more TXT \"\"\n"));
@@ -99,14 +99,15 @@ fn a_broken_repository_only_causes_a_warning() {
     let server = fixture.start_server();
     let output = server.run_cli(&["reload"]);
     let message = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && message.contains("is not known: not a git repository"), "{message}");
+    assert!(output.status.success() && message.contains("cannot determine the current commit"), "{message}");
+    assert!(message.contains("not a git repository"), "{message}");
     assert!(fetch_status(&server)["commit"].is_null());
 }
 
 #[test]
 fn git_filters_never_run_as_root_when_the_server_drops_privileges() {
     if !Uid::effective().is_root() {
-        report_skipped("only root becomes somebody else");
+        report_skipped("dropping privileges requires root");
         return;
     }
     let fixture = ServerFixture::new();

@@ -16,7 +16,8 @@ use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::ServerProcess;
 
 /// What the server is doing when it is killed.
-const ACTIVITIES: [&str; 6] = ["nothing", "a commit", "a bad commit", "a reload", "an override", "its end"];
+const ACTIVITIES: [&str; 6] =
+    ["nothing", "a commit", "a bad commit", "a reload", "an override", "a shutdown"];
 /// Longest delay before the kill. Every activity has finished by then.
 const MAX_KILL_DELAY_MS: usize = 250;
 
@@ -39,27 +40,27 @@ impl ExpectedState {
         let commit = query_commit(server);
         let index = self.commits.iter().position(|(id, _)| *id == commit);
         let index =
-            index.unwrap_or_else(|| panic!("after {after}: `{commit}` serves, which is no good commit"));
+            index.unwrap_or_else(|| panic!("after {after}: active commit `{commit}` is not a good commit"));
         assert!(
             index >= self.oldest_allowed,
-            "after {after}: commit {index} serves, {} did before",
+            "after {after}: commit {index} is active, but commit {} was active before",
             self.oldest_allowed
         );
         // The next commit may already be active.
         let marker = query_marker(server);
         assert!(
             self.commits[index..].iter().any(|(_, good_marker)| *good_marker == marker),
-            "after {after}: {marker} of {index}"
+            "after {after}: unexpected marker {marker} for commit {index}"
         );
         self.oldest_allowed = index;
 
         assert_eq!(resolve_play(server, SINGAPORE), ["192.0.2.11"], "after {after}");
         let down_secs = self.down_since.elapsed().as_secs();
         let (_, verdict, age_secs) =
-            fetch_verdicts(server).into_iter().find(|(node, ..)| node == "sin-2").expect("it is named");
+            fetch_verdicts(server).into_iter().find(|(node, ..)| node == "sin-2").expect("sin-2 is listed");
         assert!(
             verdict == "down" && age_secs + 2 >= down_secs,
-            "after {after}: {verdict} for {age_secs} of {down_secs} s"
+            "after {after}: {verdict} for {age_secs}s, expected down for {down_secs}s"
         );
 
         let override_number = fetch_status(server)["overrides"][0]["why"]
@@ -68,7 +69,7 @@ impl ExpectedState {
         let (confirmed, requested) = self.overrides;
         assert!(
             (confirmed..=requested).contains(&override_number),
-            "after {after}: override {override_number} of {confirmed}..={requested}"
+            "after {after}: override {override_number} is outside {confirmed}..={requested}"
         );
         self.overrides.0 = override_number;
     }
@@ -99,7 +100,7 @@ fn configuration_verdicts_and_overrides_survive_a_kill_at_any_moment() {
         overrides: (0, 0),
         down_since,
     };
-    let mut after = "an end in order".to_owned();
+    let mut after = "a clean shutdown".to_owned();
     for run in 0..runs {
         let mut server = fixture.start_server();
         expected.verify_and_update(&server, &after);
@@ -120,7 +121,7 @@ fn configuration_verdicts_and_overrides_survive_a_kill_at_any_moment() {
                 expected.overrides.1 = run + 1;
                 child = Some(spawn_command(&server, &["drain", "fra", "--why", &(run + 1).to_string()]));
             }
-            "its end" => server.send_signal("TERM"),
+            "a shutdown" => server.send_signal("TERM"),
             _ => {}
         }
         let delay_ms = rng.next_below(MAX_KILL_DELAY_MS);
@@ -130,7 +131,7 @@ fn configuration_verdicts_and_overrides_survive_a_kill_at_any_moment() {
         if child.is_some_and(|mut command| command.wait().unwrap().success()) && activity == "an override" {
             expected.overrides.0 = run + 1;
         }
-        after = format!("life {run} of seed {seed}, killed {delay_ms} ms after {activity}");
+        after = format!("run {run} with seed {seed}, killed {delay_ms} ms after {activity}");
     }
     let server = fixture.start_server();
     expected.verify_and_update(&server, &after);

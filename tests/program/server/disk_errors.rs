@@ -29,8 +29,8 @@ fn an_unsaved_override_is_marked_and_saved_once_the_disk_recovers() {
     block_writes(&fixture, "overrides.json");
     let output = server.run_cli(&["drain", "sin/sin-1", "--why", "smoke"]);
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && message.contains("a restart would forget it"), "{message}");
-    assert_eq!(resolve_play(&server, SINGAPORE), SIN_2_ONLY, "it holds all the same");
+    assert!(!output.status.success() && message.contains("a restart would lose it"), "{message}");
+    assert_eq!(resolve_play(&server, SINGAPORE), SIN_2_ONLY, "the unsaved override is in effect");
     let status_json = fetch_status(&server);
     assert_eq!(
         (&status_json["overrides"][0]["kept"], &status_json["overrides"][1]["kept"]),
@@ -38,16 +38,18 @@ fn an_unsaved_override_is_marked_and_saved_once_the_disk_recovers() {
     );
     assert_eq!(status_json["unwritten"][0]["file"], "overrides.json");
     let listing = list_overrides(&server);
-    let marked: Vec<bool> = listing.lines().map(|line| line.contains("a restart forgets it")).collect();
+    let marked: Vec<bool> = listing.lines().map(|line| line.contains("not yet saved")).collect();
     assert_eq!(marked, [false, true], "{listing}");
-    wait_until("an alert stands", || fetch_status(&server)["alerts"].to_string().contains("StateUnwritten"));
+    wait_until("an alert is raised", || {
+        fetch_status(&server)["alerts"].to_string().contains("StateUnwritten")
+    });
 
     unblock_writes(&fixture, "overrides.json");
-    wait_until("it is written", || fetch_status(&server)["unwritten"].as_array().unwrap().is_empty());
-    assert!(!list_overrides(&server).contains("a restart forgets it"));
+    wait_until("the file is saved", || fetch_status(&server)["unwritten"].as_array().unwrap().is_empty());
+    assert!(!list_overrides(&server).contains("not yet saved"));
     drop(server);
     let server = fixture.start_warm_server();
-    assert_eq!(resolve_play(&server, SINGAPORE), SIN_2_ONLY, "it outlives a crash");
+    assert_eq!(resolve_play(&server, SINGAPORE), SIN_2_ONLY, "the override survives a crash");
 }
 
 #[test]
@@ -56,9 +58,9 @@ fn the_last_good_configuration_is_saved_once_the_disk_recovers() {
     fs::create_dir(fixture.path("state")).unwrap();
     block_writes(&fixture, "last-good.tar");
     let server = fixture.start_warm_server();
-    wait_until("it is told", || fetch_status(&server)["unwritten"][0]["file"] == "last-good.tar");
+    wait_until("the error is reported", || fetch_status(&server)["unwritten"][0]["file"] == "last-good.tar");
     unblock_writes(&fixture, "last-good.tar");
-    wait_until("they are kept", || fixture.path("state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
 }
 
 /// The control socket cannot be created either, as in a read-only directory.
@@ -69,12 +71,12 @@ fn an_unwritable_state_directory_does_not_stop_the_server() {
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE).len(), 2);
     let warning =
-        server.log_messages().into_iter().find(|message| message.contains("nothing is kept for a restart"));
-    assert!(warning.is_some_and(|warning| warning.contains("by the admin listener alone")));
+        server.log_messages().into_iter().find(|message| message.contains("state will not be saved"));
+    assert!(warning.is_some_and(|warning| warning.contains("only on the admin listener")));
     assert_eq!(fetch_status(&server)["unwritten"][0]["file"], "control.sock");
     assert!(!server.run_cli(&["status"]).status.success());
     fs::remove_dir_all(fixture.path("state/control.sock")).unwrap();
-    wait_until("commands reach it again", || server.run_cli(&["status"]).status.success());
+    wait_until("the control socket is available", || server.run_cli(&["status"]).status.success());
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn a_zone_stays_signed_while_its_parent_has_a_ds_record_even_after_a_restart() {
         let reload = run_steerdns(&["reload"], &server.config);
         let message = [reload.stdout, reload.stderr].concat();
         let message = String::from_utf8_lossy(&message);
-        assert!(!reload.status.success() && message.contains("cannot go unsigned yet"), "{message}");
+        assert!(!reload.status.success() && message.contains("still has a DS record"), "{message}");
     };
     update_parent(1, "");
     let parent_server = ServerProcess::start(&parent_fixture.config_path());
@@ -44,7 +44,7 @@ fn a_zone_stays_signed_while_its_parent_has_a_ds_record_even_after_a_restart() {
     let ds = server.cli_stdout(&["key", "ds"]);
     update_parent(2, ds.lines().next().unwrap());
     parent_server.cli_stdout(&["reload"]);
-    wait_until("the good files are kept", || fixture.path("state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
     // The parent has only just published the record.
     write_dnssec_config("");
     assert_reload_rejected(&server);
@@ -56,8 +56,8 @@ fn a_zone_stays_signed_while_its_parent_has_a_ds_record_even_after_a_restart() {
     parent_server.cli_stdout(&["reload"]);
     let reload = || run_steerdns(&["reload"], &server.config);
     let message = String::from_utf8(reload().stderr).unwrap();
-    assert!(message.contains("until then caches may have its DS record"), "{message}");
-    wait_until("caches have forgotten it", || reload().status.success());
+    assert!(message.contains("may have the DS record cached"), "{message}");
+    wait_until("the DS record has expired from caches", || reload().status.success());
     assert!(!is_signed(&server));
     assert!(server.stop().success());
     assert!(!is_signed(&ServerProcess::start(&fixture.config_path())));
@@ -87,7 +87,7 @@ fn no_key_is_generated_while_the_parent_has_a_ds_record_for_another_key() {
     for _ in 0..2 {
         let reload = run_steerdns(&["reload"], &server.config);
         let message = String::from_utf8_lossy(&reload.stderr).into_owned();
-        assert!(message.contains("its parent has a DS record for another one: import that key"), "{message}");
+        assert!(message.contains("the parent zone has a DS record; import the matching key"), "{message}");
     }
     // The zone was not signed, so it may stay unsigned.
     write_dnssec_config(&fixture, "");
@@ -102,12 +102,12 @@ fn no_key_is_generated_while_the_parent_has_a_ds_record_for_another_key() {
         server.query(&query).answers().len()
     };
     assert_eq!(keys(), 0);
-    wait_until("an alert tells it", || server.admin_get("/status").contains("import that key"));
+    wait_until("an alert is raised", || server.admin_get("/status").contains("import the matching key"));
     let mut files = fs::read_dir(old_fixture.path("state/keys")).unwrap().map(|file| file.unwrap().path());
     let private =
         files.find(|file| file.extension().is_some_and(|extension| extension == "private")).unwrap();
     server.cli_stdout(&["key", "import", private.to_str().unwrap()]);
-    wait_until("it signs with that key", || keys() == 2);
+    wait_until("the zone is signed with the imported key", || keys() == 2);
     assert!(server.cli_stdout(&["key", "ds"]).contains(ds.split_once(" DS ").unwrap().1));
 }
 
@@ -156,9 +156,9 @@ fn a_zone_stays_signed_and_accepts_changes_while_its_keys_cannot_be_loaded() {
     let query = TestQuery::new("added.live.example.com.", "TXT");
     let answers = server.query(&TestQuery { edns: Some(4096), dnssec_ok: true, ..query }).answers();
     assert_eq!(answers.len(), 2, "{answers:?}");
-    wait_until("an alert tells it", || server.admin_get("/status").contains("can be read by others"));
+    wait_until("an alert is raised", || server.admin_get("/status").contains("accessible to other users"));
     keys().for_each(|key| fs::set_permissions(key, Permissions::from_mode(0o600)).unwrap());
-    wait_until("and ends", || server.run_cli(&["key", "ds"]).status.success());
+    wait_until("the keys load again", || server.run_cli(&["key", "ds"]).status.success());
 }
 
 /// This happens when the clock's battery fails. NTP may depend on the very names that this server signs.
@@ -173,7 +173,7 @@ fn a_clock_behind_the_state_directory_alerts_and_signatures_are_valid_at_both_ti
     clock.set_modified(now + 15 * day).unwrap();
 
     let server = fixture.start_warm_server();
-    wait_until("an alert tells it", || {
+    wait_until("an alert is raised", || {
         server.admin_get("/status").contains("clock is 15 days behind the newest file")
     });
     let query = TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(ORIGIN, "SOA") };
@@ -195,7 +195,7 @@ fn a_clock_behind_the_state_directory_alerts_and_signatures_are_valid_at_both_ti
     // The next run detects it too.
     assert!(server.stop().success());
     let server = fixture.start_warm_server();
-    wait_until("the alert goes on", || {
+    wait_until("the alert is raised again", || {
         server.admin_get("/status").contains("clock is 15 days behind the newest file")
     });
 }

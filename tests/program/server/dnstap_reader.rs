@@ -67,7 +67,7 @@ impl DnstapReader {
 
     /// Reads a control frame and returns its type and remaining bytes.
     fn read_control_frame(&mut self) -> (u32, Vec<u8>) {
-        assert_eq!(self.read_u32().unwrap(), 0, "an escape");
+        assert_eq!(self.read_u32().unwrap(), 0, "a control frame starts with an escape sequence");
         let len = self.read_u32().unwrap();
         let frame_type = self.read_u32().unwrap();
         let mut rest = vec![0; len as usize - 4];
@@ -107,7 +107,7 @@ fn parse_protobuf(mut bytes: &[u8]) -> ProtoFields {
             }
             other => panic!("wire type {other}"),
         };
-        assert!(fields.insert(key >> 3, value).is_none(), "field {} comes twice", key >> 3);
+        assert!(fields.insert(key >> 3, value).is_none(), "duplicate field {}", key >> 3);
     }
     fields
 }

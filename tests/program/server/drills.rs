@@ -63,7 +63,7 @@ fn simulated_cluster_failure_moves_clients_but_node_failure_does_not() {
     assert_eq!(
         (&thinned["cluster"], to_f64(&thinned["lost"])),
         (&"sin".into(), 1.0),
-        "both are in each answer"
+        "every answer contains both nodes"
     );
 
     let all = drill(&["--kill", "sin", "--kill", "fra"]);
@@ -80,10 +80,11 @@ fn simulation_reports_the_worst_single_failures_in_every_format() {
     let output = run_steerdns(&["drill"], &fixture.config_path());
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let text = stdout(&output);
-    for expected in ["the worst single node:", "the worst single cluster:", "play.live.example.com. A"] {
+    for expected in ["Worst single node failure", "Worst single cluster failure", "play.live.example.com. A"]
+    {
         assert!(text.contains(expected), "{expected} is not in {text}");
     }
-    assert!(!text.contains("region"), "there is none: {text}");
+    assert!(!text.contains("region"), "no region is configured: {text}");
     let markdown =
         stdout(&run_steerdns(&["drill", "--kill", "sin", "--format", "markdown"], &fixture.config_path()));
     assert!(markdown.contains("| sin | fra |"), "{markdown}");
@@ -101,9 +102,12 @@ fn failed_gates_exit_with_1_and_invalid_arguments_with_2() {
         (Some(0), String::new())
     );
     let (status, message) = run_drill(&["--kill", "sin", "--fail-if-moved", "0.1%"]);
-    assert!(status == Some(1) && message.contains("change the cluster, more than 0.1 %"), "{message}");
+    assert!(
+        status == Some(1) && message.contains("another cluster, exceeding the limit of 0.1%"),
+        "{message}"
+    );
     let (status, message) = run_drill(&["--kill", "sin", "--kill", "fra", "--fail-if-unanswered"]);
-    assert!(status == Some(1) && message.contains("are not answered"), "{message}");
+    assert!(status == Some(1) && message.contains("get no answer"), "{message}");
     // The busiest cluster runs at 70% and takes over the other's clients.
     let clusters =
         fixture.clusters_toml(&["sin-1", "sin-2"], "").replace("place = ", "capacity = 100\nplace = ");
@@ -115,14 +119,11 @@ fn failed_gates_exit_with_1_and_invalid_arguments_with_2() {
     let (status, message) = run_drill(&["--worst", "region"]);
     assert_eq!(
         (status, message.as_str()),
-        (Some(1), "steerdns: no cluster has a `region`: there is no worst one\n")
+        (Some(1), "steerdns: cannot simulate a region failure: no cluster has a `region`\n")
     );
     fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], ""));
     let (status, message) = run_drill(&["--kill", "sin", "--fail-if-over-capacity"]);
-    assert!(
-        status == Some(1) && message.contains("--fail-if-over-capacity has nothing to judge"),
-        "{message}"
-    );
+    assert!(status == Some(1) && message.contains("cannot evaluate --fail-if-over-capacity"), "{message}");
     for invalid_args in [
         &["--kill", "sni"][..],
         &["--kill", "a b"],
@@ -158,9 +159,9 @@ fn a_real_drill_measures_removal_time_and_leaves_no_lasting_state() {
     // The log attributes the failure to a drill, and it does not count as a flap.
     let log = server.log_entries();
     let transition = log.iter().find(|line| line["message"] == "suspect -> down").unwrap();
-    assert!(transition["cause"].as_str().unwrap().starts_with("drill: a drill by "), "{transition}");
-    server.wait_for_log(0, "drill started: all probes of sin/sin-1 fail for 8s");
-    server.wait_for_log(0, "drill of sin/sin-1 ended: its time is up");
+    assert!(transition["cause"].as_str().unwrap().starts_with("drill: simulated by "), "{transition}");
+    server.wait_for_log(0, "drill started: all probes of sin/sin-1 will fail for 8s");
+    server.wait_for_log(0, "drill on sin/sin-1 ended: duration elapsed");
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
     let target = &fetch_status(&server)["clusters"][1]["targets"][0];
     assert_eq!((&target["relapses"], &target["held_down_for_s"]), (&0.into(), &Value::Null));
@@ -214,7 +215,7 @@ fn a_drill_queries_from_the_planned_source_and_fails_if_no_answer_contained_the_
     assert_eq!((code, &report["questions"][0]["seen"]), (Some(0), &true.into()), "{report:#}");
     let (code, report) = drill("sin/sin-1");
     assert_eq!(code, Some(1), "{report:#}");
-    assert!(report["faults"][0].as_str().unwrap().starts_with("no client gets these nodes"), "{report:#}");
+    assert!(report["faults"][0].as_str().unwrap().contains("no clients are routed"), "{report:#}");
 }
 
 #[test]
@@ -248,10 +249,10 @@ fn a_drill_can_be_read_and_stopped_only_by_its_own_id() {
     let second = start_drill();
     for response in [get_drill(first), stop_drill(first)] {
         let Err(control::CallError::Rejected(message)) = response else { panic!("{response:?}") };
-        assert_eq!(message, "this drill is over");
+        assert_eq!(message, "no such drill; it may have already ended");
     }
     assert_eq!(get_drill(second).unwrap()["state"], "running");
-    assert_eq!(stop_drill(second).unwrap()["why"], "an operator ended it");
+    assert_eq!(stop_drill(second).unwrap()["why"], "stopped by an operator");
     drop(server);
 }
 
@@ -302,8 +303,8 @@ fn a_drill_stops_automatically_when_its_command_is_killed() {
     let mut child = spawn_real_drill(&server, "5m");
     child.kill().unwrap();
     child.wait().unwrap();
-    server.wait_for_log(0, "drill of sin/sin-1 ended: nobody watches it any more");
-    wait_until("it answers again", || resolve_play(&server, SINGAPORE) == ["192.0.2.11", "192.0.2.12"]);
+    server.wait_for_log(0, "drill on sin/sin-1 ended: the drill command stopped polling");
+    wait_until("sin-1 is served again", || resolve_play(&server, SINGAPORE) == ["192.0.2.11", "192.0.2.12"]);
 }
 
 #[test]
@@ -316,8 +317,8 @@ fn ctrl_c_stops_a_drill_immediately() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(stdout(&output).contains("FAILED: the drill was interrupted"), "{}", stdout(&output));
-    server.wait_for_log(0, "drill of sin/sin-1 ended: an operator ended it");
-    wait_until("it answers again", || resolve_play(&server, SINGAPORE) == ["192.0.2.11", "192.0.2.12"]);
+    server.wait_for_log(0, "drill on sin/sin-1 ended: stopped by an operator");
+    wait_until("sin-1 is served again", || resolve_play(&server, SINGAPORE) == ["192.0.2.11", "192.0.2.12"]);
 }
 
 #[test]
@@ -330,22 +331,22 @@ fn a_harmful_or_pointless_drill_is_rejected() {
     };
     let server = fixture.start_warm_server();
     let everything = ["--kill", "sin", "--kill", "fra"];
-    assert_rejected(&server, &everything, "clients of play.live.example.com. A would get no answer");
+    assert_rejected(&server, &everything, "play.live.example.com. A would get no usable answer");
     assert_rejected(&server, &["--kill", "sni"], "no node matches `sni`");
-    assert_rejected(&server, &["--kill", "sin", "--for", "11m"], "`11m` is no length of a drill");
+    assert_rejected(&server, &["--kill", "sin", "--for", "11m"], "invalid drill duration `11m`");
     let output = server.run_cli(&["drill", "--real", "--kill", "sin/sin-1"]);
     assert!(stderr(&output).contains("use --yes"), "{}", stderr(&output));
     let mut first = spawn_real_drill(&server, "30s");
-    assert_rejected(&server, &["--kill", "sin/sin-2"], "a drill by ");
+    assert_rejected(&server, &["--kill", "sin/sin-2"], "is already running");
     let _ = Command::new("kill").arg("-TERM").arg(first.id().to_string()).status();
     first.wait().unwrap();
     wait_for_verdict(&server, "sin-1", "up");
     fixture.backends[0].close();
     wait_for_verdict(&server, "sin-1", "down");
-    assert_rejected(&server, &["--kill", "sin/sin-1"], "none of these nodes is in an answer now");
+    assert_rejected(&server, &["--kill", "sin/sin-1"], "none of the selected nodes is in rotation");
     assert_eq!(server.stop().code(), Some(0));
     let output = run_steerdns(&["drill", "--real", "--yes", "--kill", "sin"], &fixture.config_path());
-    assert!(stderr(&output).contains("no server answers on"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("cannot connect to"), "{}", stderr(&output));
 }
 
 #[test]
@@ -363,6 +364,6 @@ fn a_forced_drill_that_kills_all_nodes_fails_and_reports_why() {
     assert_eq!((output.status.code(), &report["passed"]), (Some(1), &false.into()), "{report:#}");
     assert!(to_f64(&report["unanswered"]) > 0.0, "{report:#}");
     let faults = report["faults"].as_array().unwrap();
-    assert!(faults.iter().any(|fault| fault.as_str().unwrap().ends_with("had no answer")), "{faults:?}");
+    assert!(faults.iter().any(|fault| fault.as_str().unwrap().ends_with("got no answer")), "{faults:?}");
     assert!(Duration::from_secs_f64(to_f64(&report["recovery_s"])) < Duration::from_secs(10));
 }

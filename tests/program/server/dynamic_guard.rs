@@ -31,7 +31,7 @@ fn start_with_pending_typo(losses: &str) -> (ServerFixture, ServerProcess) {
         RawResponse::parse(&udp_exchange(&connect_udp(server.addresses[0]), &packet).unwrap()).message.rcode,
         0
     );
-    wait_until("the good files are copied", || fixture.path("state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
     fixture.write_file(ZONE_CONFIG_PATH, &DYNAMIC.replace("127.0.0.0/8", "128.0.0.0/8"));
     (fixture, server)
 }

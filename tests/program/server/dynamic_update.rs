@@ -60,7 +60,7 @@ fn query_serial(server: &ServerProcess) -> u32 {
 fn a_failed_dynamic_address_is_removed_from_responses_and_shown_in_status() {
     let fixture = dynamic_zone_fixture();
     let (server, healthy_ip) = (fixture.start_warm_server(), fixture.backends[0].address.ip().to_string());
-    wait_until("an empty zone is no outage", || {
+    wait_until("an empty zone raises no alert", || {
         fetch_status(&server)["wrong"].as_array().unwrap().is_empty()
     });
     assert_eq!(send_update(&server, "sin", &[&format!("add app 0 A {healthy_ip}")]), 0);
@@ -68,7 +68,7 @@ fn a_failed_dynamic_address_is_removed_from_responses_and_shown_in_status() {
     wait_for_verdict(&server, "127-255-0-9", "down");
     wait_for_verdict(&server, &healthy_ip.replace('.', "-"), "up");
     assert_eq!(query_rdata(&server, "app", "A", GERMANY), [&*healthy_ip]);
-    assert!(server.cli_stdout(&["status", "--format", "text"]).contains("ams has no IPv4 address up"));
+    assert!(server.cli_stdout(&["status", "--format", "text"]).contains("cluster ams is down over IPv4"));
     let explanation = server.cli_stdout(&["explain", "app.k8s.example.com", "--client", GERMANY]);
     assert!(
         explanation.contains("127.255.0.9") && explanation.contains("answer   sin-k8s (next)"),
@@ -90,7 +90,7 @@ fn a_failed_dynamic_address_is_removed_from_responses_and_shown_in_status() {
         "--why",
         "torn down",
     ]);
-    wait_until("the dead address is forgotten", || {
+    wait_until("the failed address is no longer reported", || {
         fetch_status(&server)["wrong"].as_array().unwrap().is_empty()
     });
     assert_eq!(server.metric("steerdns_dynamic_records{zone=\"k8s.example.com.\",by=\"sin\"}"), 1.0);
@@ -140,7 +140,9 @@ fn a_corrupt_journal_serves_its_valid_lines_and_reports_the_loss() {
         ],
         [0, 1]
     );
-    wait_until("status tells", || server.admin_get("/status").contains("records.jsonl was damaged"));
+    wait_until("status reports the loss", || {
+        server.admin_get("/status").contains("records.jsonl was corrupt")
+    });
     assert!(fixture.path("state/records.jsonl.unusable").is_file());
 }
 
@@ -151,20 +153,19 @@ fn operators_can_see_who_changed_what_and_why_an_update_was_refused() {
     assert_eq!(send_update(&server, "sin", &["add app 60 A 127.255.0.1", "add app 60 A 127.255.0.2"]), 0);
     assert_eq!(send_update(&server, "ams", &["add app 60 A 127.255.0.3"]), 0);
     assert_eq!(send_update(&server, "ams", &["add db 60 A 10.0.0.1"]), 5);
-    server.wait_for_log(0, "update: db.k8s.example.com. A: an address is outside `networks`");
+    server.wait_for_log(0, "update: db.k8s.example.com. A: address is outside the `networks`");
     let audit = server.cli_stdout(&["audit"]);
     assert!(
-        audit.contains("key sin. from 127.0.0.1") && audit.contains("app.k8s.example.com. has A 127.255.0.3"),
+        audit.contains("key sin. from 127.0.0.1")
+            && audit.contains("set app.k8s.example.com. A to 127.255.0.3"),
         "{audit}"
     );
     let ambiguous = server.run_cli(&["records", "app.k8s.example.com", "--remove"]);
-    assert!(
-        String::from_utf8_lossy(&ambiguous.stderr).contains("say whose records, with --by: `ams` or `sin`")
-    );
+    assert!(String::from_utf8_lossy(&ambiguous.stderr).contains("`--by` (`ams` or `sin`)"));
     assert!(
         server
             .cli_stdout(&["records", "app.k8s.example.com", "A", "127.255.0.2", "--remove"])
-            .starts_with("1 record of `sin` taken out")
+            .starts_with("deleted 1 record added by `sin`")
     );
     assert_eq!(server.cli_stdout(&["records", "--by", "sin"]).lines().count(), 1);
 
@@ -177,9 +178,10 @@ fn operators_can_see_who_changed_what_and_why_an_update_was_refused() {
         fs::copy(fixture.path(&name), old_dir.path().join(name)).unwrap();
     }
     fixture.write_file("zones/k8s.example.com.toml", &DYNAMIC.replace("sin = \"sin\"\n", ""));
-    let warning = "1 RRset that `sin` wrote into k8s.example.com. is answered no more: `[dynamic.from]` lacks the cluster";
+    let warning = "1 RRset written to k8s.example.com. by cluster `sin` is no longer served: \
+                   the cluster is not listed in `[dynamic.from]`";
     let diff = server.cli_stdout(&["diff", &old_dir.path().display().to_string()]);
-    assert!(diff.contains(warning) && diff.contains("no more key sin. writes for sin"), "{diff}");
+    assert!(diff.contains(warning) && diff.contains("removed key sin. writes for sin"), "{diff}");
     server.cli_stdout(&["reload"]);
     assert!(
         server.log_messages().iter().any(|message| message.contains(warning)),

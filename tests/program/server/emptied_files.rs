@@ -35,7 +35,7 @@ fn wait_for_alert(server: &ServerProcess, kind: &str) -> String {
 /// Runs the backtick-quoted `steerdns` command in `message` that contains `keyword`.
 fn run_suggested_command(server: &ServerProcess, message: &str, keyword: &str) -> Output {
     let command = message.split('`').find(|part| part.starts_with("steerdns ") && part.contains(keyword));
-    let command = command.unwrap_or_else(|| panic!("no command with {keyword} is in: {message}"));
+    let command = command.unwrap_or_else(|| panic!("no command with {keyword} found in: {message}"));
     let quoted: Vec<&str> = command.split('"').collect();
     let unquoted = quoted[0].split(' ').filter(|arg| !arg.is_empty()).skip(1);
     server.run_cli(&unquoted.chain(quoted.get(1).copied()).collect::<Vec<_>>())
@@ -60,7 +60,7 @@ fn an_emptied_file_is_rejected_and_its_services_are_still_served() {
         let rejected = server.run_cli(&["reload"]);
         assert_eq!(rejected.status.code(), Some(1), "{name}: {}", combined_output(&rejected));
         assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES, "{name}");
-        wait_until("the alert stands", || alerts_json(&server).contains("ReloadRefused"));
+        wait_until("an alert is raised", || alerts_json(&server).contains("ReloadRefused"));
         fixture.write_file(name, original);
         let applied = server.run_cli(&["reload"]);
         assert!(applied.status.success(), "{name}: {}", combined_output(&applied));
@@ -71,7 +71,7 @@ fn an_emptied_file_is_rejected_and_its_services_are_still_served() {
 fn an_emptied_file_is_rejected_at_startup_until_an_operator_accepts_it() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
-    wait_until("the copy is there", || fixture.path("state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
     server.stop();
     fixture.write_file("zones/live.example.com.toml", "");
     let server = fixture.start_server();
@@ -106,7 +106,7 @@ fn services_lost_by_truncation_are_reported_and_the_suggested_command_restores_t
     let fixture = ServerFixture::new();
     fixture.write_file("zones/live.example.com.toml", TWO_SERVICES);
     let server = fixture.start_warm_server();
-    wait_until("the copy is there", || fixture.path("state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
     let count_ingest_answers = || {
         server.query(&TestQuery::new("ingest.live.example.com.", "A").with_subnet(SINGAPORE)).answers().len()
     };
@@ -116,9 +116,9 @@ fn services_lost_by_truncation_are_reported_and_the_suggested_command_restores_t
     let truncated = &TWO_SERVICES[..TWO_SERVICES.find("[service.ingest]").unwrap()];
     fixture.write_file("zones/live.example.com.toml", truncated);
     let applied = server.run_cli(&["reload"]);
-    assert!(applied.status.success(), "a script of today goes on: {}", combined_output(&applied));
+    assert!(applied.status.success(), "the reload succeeds by default: {}", combined_output(&applied));
     assert!(
-        combined_output(&applied).contains("ingest.live.example.com. is answered no more"),
+        combined_output(&applied).contains("ingest.live.example.com. is no longer served"),
         "{}",
         combined_output(&applied)
     );
@@ -136,7 +136,7 @@ fn services_lost_by_truncation_are_reported_and_the_suggested_command_restores_t
     let summary = wait_for_alert(&server, "ReloadHeld");
     let accepted = run_suggested_command(&server, &summary, "accept-losses");
     assert!(accepted.status.success(), "{}", combined_output(&accepted));
-    wait_until("nothing is wrong", || {
+    wait_until("all alerts are resolving", || {
         fetch_status(&server)["alerts"].as_array().unwrap().iter().all(|alert| alert["stage"] == "ending")
     });
 }
@@ -151,7 +151,7 @@ fn with_hold_a_truncated_cluster_list_and_an_override_of_all_nodes_need_confirma
     let rejected = server.run_cli(&["reload"]);
     assert_eq!(rejected.status.code(), Some(1), "{}", combined_output(&rejected));
     assert!(
-        combined_output(&rejected).contains("1 of 2 clusters is gone (sin)"),
+        combined_output(&rejected).contains("1 of 2 clusters is no longer used (sin)"),
         "{}",
         combined_output(&rejected)
     );
@@ -177,7 +177,7 @@ fn a_commit_that_empties_a_file_is_rejected_and_one_that_removes_it_can_be_rolle
     fixture.write_file(services, "");
     repository.commit_all("emptied");
     let summary = wait_for_alert(&server, "CommitRefused");
-    assert!(summary.contains("zones/live.example.com.toml` is empty now"), "{summary}");
+    assert!(summary.contains("zones/live.example.com.toml` has become empty"), "{summary}");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
 
     fs::remove_file(fixture.path(services)).unwrap();
@@ -190,7 +190,5 @@ fn a_commit_that_empties_a_file_is_rejected_and_one_that_removes_it_can_be_rolle
         "{}",
         combined_output(&reverted)
     );
-    wait_until("all nodes are probed and answer again", || {
-        resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES
-    });
+    wait_until("all nodes are back in rotation", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES);
 }

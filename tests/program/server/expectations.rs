@@ -23,14 +23,14 @@ fn a_violated_expectation_rejects_a_reload_but_only_alerts_at_startup() {
         message.contains("live.example.com.expect.toml:4:8: error: `play.live.example.com.` A: "),
         "{message}"
     );
-    assert!(message.contains(" gets `fra`, not `sin`\n"), "{message}");
+    assert!(message.contains("expected `sin`, but ") && message.contains(" gets `fra`\n"), "{message}");
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
     drop(server);
 
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
-    assert!(server.log_messages().iter().any(|line| line.contains("not as it is expected to")));
-    wait_until("it is told", || server.admin_get("/status").contains("ExpectationBroken"));
+    assert!(server.log_messages().iter().any(|line| line.contains("fails its expectations")));
+    wait_until("an alert is raised", || server.admin_get("/status").contains("ExpectationBroken"));
     fixture.write_file("zones/live.example.com.expect.toml", &EXPECTATION.replace("sin", "fra"));
     assert!(server.run_cli(&["reload"]).status.success());
 }

@@ -21,15 +21,19 @@ fn manual_failback_waits_for_the_operator_even_after_a_crash() {
     fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
     wait_until("sin has failed", || resolve_play(&server, SINGAPORE) == ["203.0.113.11"]);
     fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
-    let message =
-        "sin is up again, but its clients stay elsewhere until an operator runs `steerdns clear sin`";
-    server.wait_for_log(0, message);
+    let (message, command) =
+        ("cluster sin has recovered and is awaiting manual failback", "`steerdns clear sin`");
+    let advice = server.wait_for_log(0, message);
+    assert!(advice.contains(command), "{advice}");
     wait_for_verdict(&server, "sin-1", "up");
     wait_for_verdict(&server, "sin-2", "up");
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
-    wait_until("status tells it", || server.cli_stdout(&["status", "--format", "text"]).contains(message));
+    wait_until("status shows the pending failback", || {
+        let status = server.cli_stdout(&["status", "--format", "text"]);
+        status.contains(message) && status.contains(command)
+    });
     let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
-    assert!(explanation.contains("held back until `steerdns clear sin`"), "{explanation}");
+    assert!(explanation.contains("awaiting manual failback (run `steerdns clear sin`)"), "{explanation}");
     assert_eq!(server.metric("steerdns_cluster_held_back{cluster=\"sin\"}"), 1.0);
 
     // The pending failback survives a kill.
@@ -37,7 +41,7 @@ fn manual_failback_waits_for_the_operator_even_after_a_crash() {
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
     assert!(fetch_status(&server)["clusters"][1]["held_back_s"].is_u64());
-    assert_eq!(server.cli_stdout(&["clear", "sin"]), "sin: its clients return\n");
+    assert_eq!(server.cli_stdout(&["clear", "sin"]), "sin: clients are failing back\n");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(fetch_status(&server)["clusters"][1]["held_back_s"], json!(null));
     // The completed failback is persisted too.

@@ -36,7 +36,7 @@ fn query_marker(server: &ServerProcess) -> String {
 }
 
 fn wait_for_marker(server: &ServerProcess, marker: &str) {
-    wait_until(&format!("`{marker}` answers"), || query_marker(server) == marker);
+    wait_until(&format!("`{marker}` is served"), || query_marker(server) == marker);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_checked_out_commit_is_applied_automatically() {
     repository.run_git(&["checkout", "--quiet", "main"]);
     wait_for_marker(&server, "two");
     wait_for_verdict(&server, "sin-3", "up");
-    assert_eq!(server.metric(REJECTED_RELOADS), 0.0, "no half of a commit was read");
+    assert_eq!(server.metric(REJECTED_RELOADS), 0.0, "no partial checkout was loaded");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn committing_the_active_configuration_updates_the_commit_without_a_reload() {
     wait_for_marker(&server, "two");
     assert_eq!(query_commit(&server), format!("{one} modified"));
     let two = repository.commit_all("two");
-    wait_until("the new commit is told", || query_commit(&server) == two);
+    wait_until("the new commit is reported", || query_commit(&server) == two);
     assert_eq!(server.metric(ACCEPTED_RELOADS), 1.0);
 }
 
@@ -85,7 +85,7 @@ fn a_committed_bad_edit_is_not_reported_as_active() {
     let one = repository.commit_all("one");
     let server = fixture.start_warm_server();
     fixture.write_file(ZONE_FILE, "bad");
-    wait_until("it is refused", || server.metric(REJECTED_RELOADS) == 1.0);
+    wait_until("the edit is rejected", || server.metric(REJECTED_RELOADS) == 1.0);
     repository.commit_all("bad");
     // Ten times the polling interval.
     let started = Instant::now();
@@ -127,7 +127,7 @@ fn a_file_replaced_by_rename_is_reloaded() {
     let other = ZONE_TEXT.replace("hostmaster.example.com.", "hostmaster");
     fixture.write_file("zones/other.example.com.zone", &other);
     let soa = TestQuery::new("other.example.com.", "SOA");
-    wait_until("a new zone answers", || server.query(&soa).status() == "NOERROR aa");
+    wait_until("the new zone is served", || server.query(&soa).status() == "NOERROR aa");
     assert_eq!(server.metric(ACCEPTED_RELOADS), 2.0);
 }
 
@@ -166,15 +166,15 @@ fn a_truncated_file_is_rejected_once_and_reloaded_when_complete() {
     let complete = zone_with_marker("whole");
     let log_start = server.log_line_count();
     fs::write(fixture.path(ZONE_FILE), &complete[..complete.len() - 4]).unwrap();
-    server.wait_for_log(log_start, "the reload is refused");
+    server.wait_for_log(log_start, "reload failed");
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
-    wait_until("it is told", || server.admin_get("/status").contains("ReloadRefused"));
+    wait_until("an alert is raised", || server.admin_get("/status").contains("ReloadRefused"));
     fs::write(fixture.path(ZONE_FILE), &complete).unwrap();
     wait_for_marker(&server, "whole");
     assert_eq!(
         (server.metric(REJECTED_RELOADS), server.metric(ACCEPTED_RELOADS)),
         (1.0, 1.0),
-        "nothing spins"
+        "the rejected file is not retried in a loop"
     );
 }
 
@@ -184,10 +184,10 @@ fn a_deleted_file_is_detected_and_reloaded_when_it_returns() {
     let server = fixture.start_warm_server();
     // The geofeed is a third-party file: its last good contents stay active, and other changes are accepted.
     // Those contents come from the last good configuration, which a busy machine may write late.
-    wait_until("the copy is there", || fixture.path("state/last-good.tar").exists());
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
     for (name, expected_log) in [
-        ("zones/clusters.toml", "the reload is refused"),
-        ("steerdns.toml", "the reload is refused"),
+        ("zones/clusters.toml", "reload failed"),
+        ("steerdns.toml", "reload failed"),
         ("own.csv", "reloaded"),
     ] {
         let (log_start, text) = (server.log_line_count(), fs::read_to_string(fixture.path(name)).unwrap());
@@ -210,7 +210,7 @@ fn a_new_database_triggers_a_reload_and_new_maps() {
     assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"]);
     fs::write(fixture.path("fresh.mmdb"), build_database("DE", "SG")).unwrap();
     fs::rename(fixture.path("fresh.mmdb"), fixture.path("own.mmdb")).unwrap();
-    wait_until("Germany is where Singapore was", || resolve_play(&server, SINGAPORE) == ["203.0.113.11"]);
+    wait_until("the new database is used", || resolve_play(&server, SINGAPORE) == ["203.0.113.11"]);
     assert_eq!((server.metric(REJECTED_RELOADS), server.metric(ACCEPTED_RELOADS)), (0.0, 1.0));
 }
 
@@ -228,12 +228,11 @@ fn a_reload_turns_watching_on_and_off() {
     }
     assert_eq!(query_marker(&server), "one");
     let count_before =
-        server.log_messages().iter().filter(|line| line.contains("changed: the files are reloaded")).count();
+        server.log_messages().iter().filter(|line| line.contains("changed; reloading")).count();
     fixture.write_file(ZONE_FILE, &zone_with_marker("two"));
     assert!(server.run_cli(&["reload"]).status.success());
     assert_eq!(query_marker(&server), "two");
-    let count_after =
-        server.log_messages().iter().filter(|line| line.contains("changed: the files are reloaded")).count();
+    let count_after = server.log_messages().iter().filter(|line| line.contains("changed; reloading")).count();
     assert_eq!((count_before, count_after), (2, 2));
 }
 

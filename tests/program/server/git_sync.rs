@@ -56,7 +56,7 @@ pub(crate) fn query_marker(server: &ServerProcess) -> String {
 /// Waits until commit `id` is active, and asserts that the zone serves its `marker`.
 fn wait_for_commit(server: &ServerProcess, id: &str, marker: &str) {
     wait_until_with_details(
-        &format!("{marker} serves"),
+        &format!("{marker} is served"),
         || query_commit(server) == id,
         || format!("{:#?}", server.log_messages()),
     );
@@ -104,8 +104,11 @@ fn a_pushed_commit_is_applied_and_a_bad_one_is_rejected_until_a_good_one_follows
     fixture.write_file(ZONE_FILE, &format!("{ZONE_TEXT}bad A 192.0.2.999\nbad MX x\nwhich TXT \"bad\"\n"));
     let bad = repository.commit_all("bad");
     let summary = wait_for_alert(&server, "CommitRefused", true);
-    let prefix =
-        format!("commit {} is refused, {} serves: zones/live.example.com.zone:10:", &bad[..12], &two[..12]);
+    let prefix = format!(
+        "commit {} was rejected; still running {}: zones/live.example.com.zone:10:",
+        &bad[..12],
+        &two[..12]
+    );
     assert!(summary.starts_with(&prefix) && summary.ends_with("(and 1 more)"), "{summary}");
     assert_eq!((query_commit(&server), query_marker(&server)), (two.clone(), "two".into()));
     assert!(!server.admin_get("/status").contains("ReloadRefused"));
@@ -113,7 +116,7 @@ fn a_pushed_commit_is_applied_and_a_bad_one_is_rejected_until_a_good_one_follows
     // A rejected commit is not loaded again.
     let rejected_count = server.metric("steerdns_reloads_total{outcome=\"refused\"}");
     let fetched = server.metric("steerdns_git_fetches_total{outcome=\"good\"}");
-    wait_until("it is fetched again", || {
+    wait_until("another fetch succeeds", || {
         server.metric("steerdns_git_fetches_total{outcome=\"good\"}") > fetched
     });
     assert_eq!((server.metric("steerdns_reloads_total{outcome=\"refused\"}"), rejected_count), (1.0, 1.0));
@@ -124,7 +127,7 @@ fn a_pushed_commit_is_applied_and_a_bad_one_is_rejected_until_a_good_one_follows
     assert_eq!(
         (query_commit(&server), query_marker(&server)),
         (two.clone(), "two".into()),
-        "the last good one"
+        "the last good commit is served"
     );
     assert!(combined_output(&run_steerdns(&["check"], &config)).contains("1 zone"));
     wait_for_alert(&server, "CommitRefused", true);
@@ -159,7 +162,7 @@ fn a_reload_fetches_immediately_and_fails_if_the_newest_commit_is_rejected() {
         (output.status.success(), combined_output(&output))
     };
     let (succeeded, message) = reload();
-    assert!(succeeded && message.contains(&format!("commit {} is in force", &two[..12])), "{message}");
+    assert!(succeeded && message.contains(&format!("commit {} is active", &two[..12])), "{message}");
     assert_eq!((query_commit(&server), query_marker(&server)), (two.clone(), "two".into()));
     let config = fixture.config_path();
     let upstream = fixture.path("upstream");
@@ -172,7 +175,7 @@ fn a_reload_fetches_immediately_and_fails_if_the_newest_commit_is_rejected() {
     fixture.write_file(ZONE_FILE, &format!("{ZONE_TEXT}bad A 192.0.2.999\n"));
     let bad = repository.commit_all("bad");
     let (succeeded, message) = reload();
-    assert!(!succeeded && message.contains(&format!("commit {} is refused", &bad[..12])), "{message}");
+    assert!(!succeeded && message.contains(&format!("commit {} was rejected", &bad[..12])), "{message}");
     assert_eq!(query_marker(&server), "two");
 }
 
@@ -193,7 +196,8 @@ fn a_restart_needs_no_network() {
     wait_for_commit(&server, &one, "one");
     let summary = wait_for_alert(&server, "RepositoryUnreached", true);
     assert!(
-        summary.starts_with(&format!("the repository cannot be fetched, {} serves: ", &one[..12])),
+        summary
+            .starts_with(&format!("cannot fetch the Git repository; still running commit {}: ", &one[..12])),
         "{summary}"
     );
     assert!(server.run_cli(&["reload"]).status.success());
@@ -208,10 +212,10 @@ fn first_startup_without_a_fetchable_commit_fails_with_a_clear_error() {
     let (fixture, repository) = git_fixture();
     let try_start = || run_steerdns(&["serve"], &fixture.config_path());
     let message = combined_output(&try_start());
-    let prefix = "steerdns: no commit of the repository is here yet, and it cannot be fetched: ";
+    let prefix = "steerdns: no commit is checked out yet; cannot fetch the git repository: ";
     assert!(message.contains(prefix) && message.contains("refs/heads/main"), "{message}");
     let check = combined_output(&run_steerdns(&["check"], &fixture.config_path()));
-    assert!(check.contains("no commit of the repository is here yet"), "{check}");
+    assert!(check.contains("has not been fetched yet"), "{check}");
     fixture.write_file(ZONE_FILE, "bad");
     repository.commit_all("bad");
     let message = combined_output(&try_start());
@@ -264,11 +268,11 @@ fn an_unresponsive_repository_blocks_nothing() {
     assert_eq!(count_git_processes(), 1);
     let (succeeded, message) = run_rollback(&server, &["--why", "x"]);
     assert!(
-        !succeeded && message.contains("no commit was in force before"),
-        "it does not wait for the network: {message}"
+        !succeeded && message.contains("no previous commit"),
+        "a rollback does not wait for the network: {message}"
     );
     assert_eq!(server.stop().code(), Some(0));
-    wait_until("git has ended, too", || count_git_processes() == 0);
+    wait_until("git has exited", || count_git_processes() == 0);
 }
 
 #[test]
@@ -283,7 +287,7 @@ fn a_kill_during_checkout_leaves_a_usable_commit() {
         let next = commit_marker(&fixture, &repository, marker);
         let progress_path = fixture.path(&progress_path.replace("ID", &next));
         let tree = fixture.path(&format!("state/git/trees/{next}"));
-        wait_until("git is at work", || progress_path.exists() || tree.exists());
+        wait_until("the checkout has started", || progress_path.exists() || tree.exists());
         server.send_signal("KILL");
         server.wait_for_exit();
         server = fixture.start_server();
@@ -336,28 +340,25 @@ fn requiring_signatures_rejects_unsigned_untrusted_and_replayed_commits() {
     repository.run_git(&["config", "commit.gpgsign", "false"]);
     let unsigned = commit_marker(&fixture, &repository, "unsigned");
     let wait_for_rejection = |id: &str, reason: &str| {
-        let expected = format!("commit {} is refused, {} serves: {reason}", &id[..12], &two[..12]);
+        let expected = format!("commit {} was rejected; still running {}: {reason}", &id[..12], &two[..12]);
         wait_until_with_details(
             &expected,
             || fetch_status(&server)["alerts"].to_string().contains(&expected),
             || format!("{:#?}", server.log_messages()),
         );
     };
-    wait_for_rejection(&unsigned, "it has no signature of a trusted signer");
+    wait_for_rejection(&unsigned, "no valid signature");
     enable_commit_signing(&repository, &untrusted_key);
-    wait_for_rejection(
-        &commit_marker(&fixture, &repository, "strange"),
-        "it has no signature of a trusted signer",
-    );
+    wait_for_rejection(&commit_marker(&fixture, &repository, "strange"), "no valid signature");
     // Without a key, an attacker with access to the repository can only go back to signed commits.
     repository.run_git(&["reset", "--quiet", "--hard", &one]);
-    wait_for_rejection(&one, &format!("it does not come after {}", &two[..12]));
+    wait_for_rejection(&one, &format!("not a descendant of the active commit {}", &two[..12]));
     assert_eq!((query_commit(&server), query_marker(&server)), (two.clone(), "two".into()));
     // An operator may roll back, but only to signed commits.
     assert!(run_rollback(&server, &[&one[..10], "--why", "two fails"]).0);
     assert_eq!(query_marker(&server), "one");
     let (succeeded, message) = run_rollback(&server, &[&unsigned[..10], "--why", "try it"]);
-    assert!(!succeeded && message.contains("it has no signature of a trusted signer"), "{message}");
+    assert!(!succeeded && message.contains("no valid signature"), "{message}");
     assert_eq!(query_marker(&server), "one");
 }
 
@@ -369,7 +370,7 @@ fn rollback_pins_a_commit_until_resume() {
     wait_for_commit(&server, &commits[0], "one");
     let (succeeded, message) = run_rollback(&server, &["--why", "it fails"]);
     assert!(
-        !succeeded && message.ends_with("no commit was in force before this one: say which\n"),
+        !succeeded && message.ends_with("no previous commit to roll back to: specify a commit ID\n"),
         "{message}"
     );
     for marker in ["two", "three"] {
@@ -380,7 +381,7 @@ fn rollback_pins_a_commit_until_resume() {
 
     let (succeeded, message) = run_rollback(&server, &["--who", "ana", "--why", "three fails"]);
     let pinned = format!(
-        "commit {} is in force and pinned; `steerdns rollback --resume` follows branch main again\n",
+        "commit {} is active and pinned; run `steerdns rollback --resume` to follow branch main again\n",
         &two[..12]
     );
     assert!(succeeded && message == pinned, "{message}");
@@ -388,24 +389,27 @@ fn rollback_pins_a_commit_until_resume() {
     let summary = wait_for_alert(&server, "CommitPinned", true);
     assert_eq!(
         summary,
-        format!("commit {} is pinned, branch main is not followed (by ana: three fails)", &two[..12])
+        format!(
+            "commit {} is pinned; new commits on branch main are not applied (pinned by ana: three fails)",
+            &two[..12]
+        )
     );
     let pin = fetch_status(&server)["repository"]["pinned"].clone();
     assert_eq!(
         (&pin["commit"], &pin["who"], &pin["why"]),
         (&two.as_str().into(), &"ana".into(), &"three fails".into())
     );
-    assert!(server.log_messages().contains(&format!("commit {} is pinned", &two[..12])));
+    assert!(server.log_messages().contains(&format!("commit {} pinned", &two[..12])));
 
     // New commits are fetched but not applied; neither a reload nor a restart changes that.
     let four = commit_marker(&fixture, &repository, "four");
-    wait_until("four is seen", || fetch_status(&server)["repository"]["newest"] == *four);
+    wait_until("four is fetched", || fetch_status(&server)["repository"]["newest"] == *four);
     assert!(server.run_cli(&["reload"]).status.success());
     assert_eq!(query_marker(&server), "two");
     let (id, config) = (server.pid(), server.config.clone());
     assert_eq!(server.stop().code(), Some(0), "{id}");
     let server = ServerProcess::start(&config);
-    wait_until("four is seen", || fetch_status(&server)["repository"]["newest"] == *four);
+    wait_until("four is fetched", || fetch_status(&server)["repository"]["newest"] == *four);
     assert_eq!((query_commit(&server), query_marker(&server)), (two.clone(), "two".into()));
 
     assert!(run_rollback(&server, &["--why", "two fails, too"]).0);
@@ -413,19 +417,20 @@ fn rollback_pins_a_commit_until_resume() {
     assert!(run_rollback(&server, &[&commits[2][..8], "--why", "three was right"]).0);
     assert_eq!(query_marker(&server), "three");
     assert!(run_rollback(&server, &[one, "--why", "it was not"]).0);
-    for (invalid, reason) in
-        [("--oops", "unexpected argument"), ("HEAD~1", "is no commit ID"), ("0000000", "matches no commit")]
-    {
+    for (invalid, reason) in [
+        ("--oops", "unexpected argument"),
+        ("HEAD~1", "invalid commit ID"),
+        ("0000000", "not found on branch"),
+    ] {
         let (succeeded, message) = run_rollback(&server, &[invalid, "--why", "x"]);
         assert!(!succeeded && message.contains(reason), "{message}");
     }
-    assert!(!run_rollback(&server, &[one]).0, "no reason is given");
+    assert!(!run_rollback(&server, &[one]).0, "a reason is required");
     assert_eq!(query_marker(&server), "one");
 
     let (succeeded, message) = run_rollback(&server, &["--resume"]);
     assert!(
-        succeeded
-            && message == format!("branch main is followed again: commit {} is in force\n", &four[..12]),
+        succeeded && message == format!("resumed following branch main; commit {} is active\n", &four[..12]),
         "{message}"
     );
     assert_eq!((query_commit(&server), query_marker(&server)), (four, "four".into()));
@@ -451,9 +456,9 @@ fn a_corrupt_state_file_does_not_undo_a_rollback() {
         fs::write(&state, damaged).unwrap();
         let server = fixture.start_warm_server();
         assert_eq!(query_marker(&server), "one");
-        assert!(wait_for_alert(&server, "StateLost", true).contains("commits.json was damaged"));
+        assert!(wait_for_alert(&server, "StateLost", true).contains("commits.json was corrupt"));
         let fetched = server.metric("steerdns_git_fetches_total{outcome=\"good\"}");
-        wait_until("it is fetched again", || {
+        wait_until("two more fetches succeed", || {
             server.metric("steerdns_git_fetches_total{outcome=\"good\"}") > fetched + 1.0
         });
         wait_for_commit(&server, &one, "one");
@@ -474,13 +479,10 @@ fn resume_works_while_the_repository_is_unreachable() {
     wait_for_commit(&server, &one, "one");
     assert!(run_rollback(&server, &[&one, "--why", "freeze"]).0);
     let two = commit_marker(&fixture, &repository, "two");
-    wait_until("two is seen", || fetch_status(&server)["repository"]["newest"] == *two);
+    wait_until("two is fetched", || fetch_status(&server)["repository"]["newest"] == *two);
     fs::rename(fixture.path("upstream"), fixture.path("away")).unwrap();
     let (succeeded, message) = run_rollback(&server, &["--resume"]);
-    assert!(
-        succeeded && message.contains("cannot be fetched now") && message.contains(&two[..12]),
-        "{message}"
-    );
+    assert!(succeeded && message.contains("cannot fetch") && message.contains(&two[..12]), "{message}");
     assert_eq!((query_commit(&server), query_marker(&server)), (two, "two".into()));
 }
 
@@ -493,7 +495,7 @@ fn rollback_to_an_invalid_commit_is_rejected() {
     let server = fixture.start_warm_server();
     let (succeeded, message) = run_rollback(&server, &[&bad, "--why", "x"]);
     assert!(
-        !succeeded && message.contains("is refused: zones/live.example.com.zone:1:1: error"),
+        !succeeded && message.contains("was rejected: zones/live.example.com.zone:1:1: error"),
         "{message}"
     );
     assert_eq!((query_commit(&server), query_marker(&server)), (one, "one".into()));
@@ -506,7 +508,8 @@ fn without_a_repository_there_is_nothing_to_roll_back() {
     let server = fixture.start_server();
     let (succeeded, message) = run_rollback(&server, &["--why", "x"]);
     assert!(
-        !succeeded && message == "steerdns: no `[git]` is in steerdns.toml: there is nothing to roll back\n",
+        !succeeded
+            && message == "steerdns: nothing to roll back: `[git]` is not configured in steerdns.toml\n",
         "{message}"
     );
 }
@@ -525,7 +528,7 @@ fn changing_the_git_settings_requires_a_restart() {
     );
     let reload = server.run_cli(&["reload"]);
     assert!(
-        !reload.status.success() && combined_output(&reload).contains("`[git]` is not in `"),
+        !reload.status.success() && combined_output(&reload).contains("has no `[git]` section"),
         "{}",
         combined_output(&reload)
     );
@@ -533,7 +536,7 @@ fn changing_the_git_settings_requires_a_restart() {
     write_git_config(&fixture, "upstream", "branch = \"other\"\n");
     let reload = server.run_cli(&["reload"]);
     assert!(
-        combined_output(&reload).contains("what changed of `[git]` takes a restart"),
+        combined_output(&reload).contains("restart required to apply changes to `[git]`"),
         "{}",
         combined_output(&reload)
     );
@@ -554,7 +557,7 @@ fn check_tree_validates_an_uncommitted_working_copy() {
     let (code, message) = check("upstream");
     assert!(code == Some(1) && message.contains("live.example.com.zone:1:1: error"), "{message}");
     fixture.write_file("steerdns.toml", SERVER_TOML);
-    assert!(check("upstream").1.contains("`[git]` is not in `"));
+    assert!(check("upstream").1.contains("has no `[git]` section"));
 }
 
 #[test]
@@ -563,7 +566,7 @@ fn files_created_by_git_belong_to_the_configured_user() {
     let (fixture, repository) = git_fixture();
     let is_root = fs::metadata(fixture.path("upstream")).unwrap().uid() == 0;
     if !is_root {
-        report_skipped("only root may become another user");
+        report_skipped("dropping privileges requires root");
         return;
     }
     fs::set_permissions(fixture.path(""), fs::Permissions::from_mode(0o755)).unwrap();
@@ -590,7 +593,7 @@ fn files_created_by_git_belong_to_the_configured_user() {
     for name in [format!("trees/{one}/zones"), format!("trees/{two}/zones"), "mirror.git/objects".into()] {
         assert_ne!(owner(&format!("state/git/{name}")), 0, "{name}");
     }
-    wait_until("the link is the user's, too", || owner("state/git/current") != 0);
+    wait_until("the user owns the symlink", || owner("state/git/current") != 0);
     assert_eq!(fs::metadata(fixture.path("state")).unwrap().mode() & 0o777, 0o700);
 }
 
@@ -644,7 +647,7 @@ fn good_and_bad_commits_lose_no_query_and_never_mix_configurations() {
                 fixture.write_file(ZONE_FILE, "bad");
                 repository.commit_all("bad");
                 server.run_cli(&["reload"]);
-                server.wait_for_log(log_start, "the reload is refused");
+                server.wait_for_log(log_start, "reload failed");
             }
             write_config_variant(&fixture, next);
             repository.commit_all("good");
@@ -661,7 +664,7 @@ fn good_and_bad_commits_lose_no_query_and_never_mix_configurations() {
 #[test]
 fn starting_as_root_does_not_chown_link_targets_in_the_state_directory() {
     if !Uid::effective().is_root() {
-        report_skipped("only root gives away");
+        report_skipped("changing file ownership requires root");
         return;
     }
     let (fixture, repository) = git_fixture();
@@ -704,7 +707,7 @@ fn startup_falls_back_to_the_last_good_commit_that_still_loads() {
         wait_for_commit(&server, &newest, marker);
     }
     let last_good = fixture.path("state/last-good.tar");
-    wait_until("its files are kept", || last_good.exists());
+    wait_until("the configuration is saved", || last_good.exists());
     assert_eq!(server.stop().code(), Some(0));
     fixture.write_file("steerdns.toml", &config_text);
     // The last good configuration has the missing setting, so the commit stays active.
@@ -715,7 +718,7 @@ fn startup_falls_back_to_the_last_good_commit_that_still_loads() {
     let server = fixture.start_server();
     assert_eq!((query_commit(&server), query_marker(&server)), (one.clone(), "one".into()));
     let summary = wait_for_alert(&server, "CommitRefused", true);
-    assert!(summary.contains(&format!("{} serves", &one[..12])), "{summary}");
+    assert!(summary.contains(&format!("still running {}", &one[..12])), "{summary}");
 }
 
 #[test]

@@ -62,12 +62,12 @@ fn an_outage_is_reported_after_the_server_is_killed() {
             || run_report(&fixture, &since),
         );
     };
-    wait_for_report("both receivers are told", |report| {
+    wait_for_report("both receivers are notified", |report| {
         collect_field(&report["notifications"], "outcome").iter().filter(|item| *item == "delivered").count()
             == 2
     });
-    wait_for_report("countries are known", |report| report["moves"][0]["countries"][0].is_array());
-    assert_eq!(run_json_report(&fixture, &since)["gaps"], json!([]), "the server runs");
+    wait_for_report("the countries are recorded", |report| report["moves"][0]["countries"][0].is_array());
+    assert_eq!(run_json_report(&fixture, &since)["gaps"], json!([]), "the server is still running");
     server.cli_stdout(&["drain", "fra", "--why", "<b>disk</b>", "--who", "ana", "--for", "1h"]);
     // Dropping the server sends SIGKILL.
     drop(server);
@@ -134,11 +134,11 @@ fn an_unwritable_history_blocks_nothing_and_is_written_later() {
     fixture.write_file("state/history", "in the way");
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
-    wait_until("it leaves the answers", || resolve_play(&server, SINGAPORE) == ["192.0.2.12"]);
+    wait_until("sin-1 is out of rotation", || resolve_play(&server, SINGAPORE) == ["192.0.2.12"]);
     server.cli_stdout(&["drain", "fra", "--why", "disk"]);
-    wait_until("it is told", || fetch_status(&server)["unwritten"][0]["file"] == "history");
+    wait_until("the error is reported", || fetch_status(&server)["unwritten"][0]["file"] == "history");
     fs::remove_file(fixture.path("state/history")).unwrap();
-    wait_until("the outage is written", || {
+    wait_until("the outage is recorded", || {
         collect_field(&run_json_report(&fixture, &[])["failures"], "node") == ["sin-1"]
     });
     assert_eq!(collect_field(&run_json_report(&fixture, &[])["changes"], "what"), ["override"]);
@@ -170,12 +170,12 @@ fn common_time_formats_are_accepted() {
     );
     assert_eq!(duration(&period(&["--since", "2h", "--until", "30m"])), Duration::from_secs(5400));
     for (args, code, expected) in [
-        (&["--since", "yesterday"][..], 2, "`yesterday` is no time: write e.g. `03:00`"),
-        (&["--since", "25:00"], 2, "is no time"),
-        (&["--since", "03:00+99"], 2, "is no time"),
-        (&["--since", "2999-01-01"], 2, "is yet to come"),
-        (&["--since", "1h", "--until", "2h"], 2, "not after --since"),
-        (&["--with", fixture.config_path().to_str().unwrap()], 1, "has no history: write one with"),
+        (&["--since", "yesterday"][..], 2, "invalid time `yesterday`: use a format such as `03:00`"),
+        (&["--since", "25:00"], 2, "invalid time"),
+        (&["--since", "03:00+99"], 2, "invalid time"),
+        (&["--since", "2999-01-01"], 2, "is in the future"),
+        (&["--since", "1h", "--until", "2h"], 2, "must be later than --since"),
+        (&["--with", fixture.config_path().to_str().unwrap()], 1, "no history found"),
     ] {
         let output = run_steerdns(&[&["report"], args].concat(), &fixture.config_path());
         assert!(
@@ -184,7 +184,7 @@ fn common_time_formats_are_accepted() {
             stderr(&output)
         );
     }
-    assert!(run_report(&fixture, &[]).contains("the server has no history of this time"));
+    assert!(run_report(&fixture, &[]).contains("no history for this period"));
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn the_documented_timer_drill_writes_a_report_and_fails_on_a_broken_receiver() {
         (ServerFixture::new(), MockWebhook::start(&[]), MockWebhook::start(&[MockReply::Status(404); 4]));
     configure_receivers(&fixture, &[("chat", "webhook", &chat), ("phone", "webhook", &phone)]);
     let server = fixture.start_warm_server();
-    let manual_page = include_str!("../../../docs/diff-and-drill.md").replace("\\\n", "");
+    let manual_page = include_str!("../../../docs/testing.md").replace("\\\n", "");
     let command =
         manual_page.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/steerdns ")).unwrap();
     let reports = fixture.path("reports");
@@ -203,7 +203,8 @@ fn the_documented_timer_drill_writes_a_report_and_fails_on_a_broken_receiver() {
     let args: Vec<&str> = command.split_whitespace().filter(|arg| !arg.starts_with("--config=")).collect();
     let output = server.run_cli(&args);
     assert!(
-        output.status.code() == Some(1) && stderr(&output).contains("phone: the test alert was not taken"),
+        output.status.code() == Some(1)
+            && stderr(&output).contains("phone: failed to deliver the test alert"),
         "{}",
         stderr(&output)
     );
@@ -212,14 +213,14 @@ fn the_documented_timer_drill_writes_a_report_and_fails_on_a_broken_receiver() {
     files.sort();
     let [html, markdown] = [0, 1].map(|index| fs::read_to_string(&files[index]).unwrap());
     for expected in [
-        "THE DRILL FAILED: phone: ",
-        "| chat | took the test alert |",
-        "| sin | sin-1 | edge: drill: a drill by timer",
-        "## The drill of sin/sin-1",
+        "DRILL FAILED: phone: ",
+        "| chat | delivered |",
+        "| sin | sin-1 | edge: drill: simulated by timer",
+        "## Live drill: sin/sin-1",
     ] {
         assert!(markdown.contains(expected), "`{expected}` is not in {markdown}");
     }
-    assert!(!markdown.contains("or more") && html.contains("<h2>Test alerts</h2>"), "{markdown}");
+    assert!(!markdown.contains("or longer") && html.contains("<h2>Test alerts</h2>"), "{markdown}");
 }
 
 #[test]
@@ -230,7 +231,7 @@ fn receivers_are_tested_only_on_request_and_even_if_the_drill_cannot_start() {
     let without_receivers = drill(&["--test-alerts"]);
     assert!(
         without_receivers.status.code() == Some(1)
-            && stderr(&without_receivers).contains("names no receiver"),
+            && stderr(&without_receivers).contains("no alert receivers"),
         "{}",
         stderr(&without_receivers)
     );
@@ -254,6 +255,6 @@ fn receivers_are_tested_only_on_request_and_even_if_the_drill_cannot_start() {
     // No server is running.
     assert_eq!(drill(&[&flags[..], &["--real", "--yes"]].concat()).status.code(), Some(1));
     assert_eq!(read_report()["alert_tests"], json!([{ "receiver": "chat", "taken": true, "why": null }]));
-    assert!(read_report()["faults"][0].as_str().unwrap().contains("no server answers"), "{}", read_report());
+    assert!(read_report()["faults"][0].as_str().unwrap().contains("cannot connect to"), "{}", read_report());
     assert_eq!(chat.wait_for_requests(4).len(), 4);
 }
