@@ -32,8 +32,8 @@ fn location_far_from_geoip_gets_a_note_unless_a_geofeed_confirms_it() {
     assert_eq!(load_diagnostics("\"Mumbai\"", INDIA, ""), "");
     assert_eq!(
         load_diagnostics(SINGAPORE, INDIA, ""),
-        "small/clusters.toml:2:9: note: cluster `own` stands far from IN, where GeoIP locates its addresses (correct the place; if it \
-         is right, locate the addresses by a geofeed: docs/geoip.md)\n"
+        "small/clusters.toml:2:9: note: cluster `own` is far from IN, where GeoIP locates its addresses (fix \
+         `place`, or if it is correct, locate the addresses with a geofeed; see docs/geoip.md)\n"
     );
     assert_eq!(load_diagnostics(SINGAPORE, INDIA, "117.192.0.0/24,SG,,,\n"), "");
 }
@@ -42,5 +42,7 @@ fn location_far_from_geoip_gets_a_note_unless_a_geofeed_confirms_it() {
 fn us_registered_addresses_may_be_anywhere_but_a_missing_minus_sign_gets_a_note() {
     assert_eq!(load_diagnostics(SINGAPORE, UNITED_STATES, ""), "");
     let boise = load_diagnostics("[43.62, 116.2]", UNITED_STATES, "");
-    assert!(boise.contains("(west is negative, east positive: `[43.62, -116.2]` is there)"), "{boise}");
+    let hint =
+        "(west longitudes are negative and east longitudes are positive; did you mean `[43.62, -116.2]`?)";
+    assert!(boise.contains(hint), "{boise}");
 }

@@ -250,10 +250,10 @@ fn validate_response(packet: &[u8], response: &[u8], transport: Transport) -> Re
         None => 512,
     };
     if transport == Transport::Udp && response.len() > max_len {
-        return Err(format!("{} octets, where {max_len} may be", response.len()));
+        return Err(format!("the response has {} bytes, but the limit is {max_len}", response.len()));
     }
     if response[..2] != packet[..2] || (response[2] ^ packet[2]) & 0x78 != 0 {
-        return Err("another ID or opcode".into());
+        return Err("the ID or opcode does not match the query".into());
     }
     if response[4..6] == [0, 1] {
         let mut end = 12;
@@ -261,7 +261,7 @@ fn validate_response(packet: &[u8], response: &[u8], transport: Transport) -> Re
             end += usize::from(response[end]) + 1;
         }
         if response[12..end + 5] != packet[12..end + 5] {
-            return Err("another question".into());
+            return Err("the question section does not match the query".into());
         }
     }
     Ok(())
@@ -300,7 +300,7 @@ fn run_mutations(seed: u64, count: usize, hickory_interval: usize) -> RunStats {
                 while let Some(len) = transfer.write_next_message(&mut message, NOW_SECS) {
                     last = Some(message[..len].to_vec());
                 }
-                last.unwrap_or_else(|| panic!("an empty transfer: {packet:02x?}"))
+                last.unwrap_or_else(|| panic!("empty zone transfer for {packet:02x?}"))
             }
             (ReplyAction::Drop | ReplyAction::RateLimited, _) => {
                 stats.dropped += 1;
@@ -343,7 +343,7 @@ fn response_to_any_mutated_query_is_parsable() {
     let sum = |field: fn(&RunStats) -> usize| halves.iter().map(field).sum::<usize>();
     let (answered, dropped) = (sum(|half| half.answered), sum(|half| half.dropped));
     println!(
-        "{answered} answered, {dropped} dropped, {} transfers, {} read by hickory-proto, rcodes {:?}",
+        "{answered} answered, {dropped} dropped, {} transfers, {} parsed by hickory-proto, rcodes {:?}",
         sum(|half| half.transfers),
         sum(|half| half.hickory_parsed),
         halves[0].rcodes
@@ -351,7 +351,7 @@ fn response_to_any_mutated_query_is_parsable() {
     // Most mutated queries must pass the initial checks, and every kind of response must occur.
     assert!(answered > count * 3 / 4);
     for rcode in [0, 1, 2, 3, 4, 5, 9, 16] {
-        assert!(rcode == 2 || halves[0].rcodes.contains_key(&rcode), "rcode {rcode} never came");
+        assert!(rcode == 2 || halves[0].rcodes.contains_key(&rcode), "no response had rcode {rcode}");
     }
     assert!(
         sum(|half| half.hickory_parsed) > count / hickory_interval / 2

@@ -39,7 +39,7 @@ fn parse_zone_verbatim(text: &str) -> (ZoneFile, Vec<Diagnostic>) {
     let mut include = |path: &str, parent_path: &str| {
         assert!(parent_path.ends_with(".zone") || parent_path.ends_with(".inc"));
         let found = INCLUDE_FILES.iter().find(|(name, _)| *name == path);
-        let (path, text) = found.ok_or("there is no such file")?;
+        let (path, text) = found.ok_or("file not found")?;
         Ok(Arc::new(SourceFile { path: (*path).into(), text: (*text).to_string() }))
     };
     let zone = zonefile::parse_zone_file(&source, &parse_name("@"), &mut include, &mut diagnostics);
@@ -83,7 +83,7 @@ fn format_diagnostic(diagnostic: &Diagnostic) -> String {
     if diagnostic.severity == Severity::Warning {
         line.push_str("warning ");
     }
-    line.push_str(&format_position(diagnostic.span.as_ref().expect("mistakes in text have a place")));
+    line.push_str(&format_position(diagnostic.span.as_ref().expect("a zone file diagnostic has a span")));
     line.push_str(": ");
     line.push_str(&diagnostic.message);
     if let Some(hint) = &diagnostic.hint {
@@ -98,445 +98,445 @@ fn format_diagnostic(diagnostic: &Diagnostic) -> String {
 
 /// Faulty lines to append to the zone header, each with its expected diagnostics.
 const LINE_CASES: &[(&str, &[&str])] = &[
-    ("a A 192.0.2.300", &["4:5: `192.0.2.300` is no IPv4 address | an A is written `address`"]),
-    ("a A 2001:db8::1", &["4:5: `2001:db8::1` is no IPv4 address | IPv6 addresses are AAAA records"]),
-    ("a AAAA 192.0.2.1", &["4:8: `192.0.2.1` is no IPv6 address | IPv4 addresses are A records"]),
-    ("a AAAA 2001:db8::g", &["4:8: `2001:db8::g` is no IPv6 address | an AAAA is written `address`"]),
-    ("a", &["4:1: the record ends before its type | a record is `owner [ttl] [class] type data`"]),
-    ("a 60 IN", &["4:6: the record ends before its type | a record is `owner [ttl] [class] type data`"]),
-    ("a A", &["4:3: the record ends where its address ought to stand | an A is written `address`"]),
-    ("a A 192.0.2.1 192.0.2.2", &["4:15: `192.0.2.2` is more than an A holds | an A is written `address`"]),
-    ("a AA 192.0.2.1", &["4:3: no record type is called `AA` | there is `A`"]),
+    ("a A 192.0.2.300", &["4:5: invalid IPv4 address `192.0.2.300` | the syntax for an A record is `address`"]),
+    ("a A 2001:db8::1", &["4:5: invalid IPv4 address `2001:db8::1` | use an AAAA record for an IPv6 address"]),
+    ("a AAAA 192.0.2.1", &["4:8: invalid IPv6 address `192.0.2.1` | use an A record for an IPv4 address"]),
+    ("a AAAA 2001:db8::g", &["4:8: invalid IPv6 address `2001:db8::g` | the syntax for an AAAA record is `address`"]),
+    ("a", &["4:1: incomplete record: missing record type | the syntax for a record is `owner [ttl] [class] type data`"]),
+    ("a 60 IN", &["4:6: incomplete record: missing record type | the syntax for a record is `owner [ttl] [class] type data`"]),
+    ("a A", &["4:3: incomplete record: missing address | the syntax for an A record is `address`"]),
+    ("a A 192.0.2.1 192.0.2.2", &["4:15: unexpected `192.0.2.2` at the end of an A record | the syntax for an A record is `address`"]),
+    ("a AA 192.0.2.1", &["4:3: unknown record type `AA` | did you mean `A`?"]),
     (
         "a FOO bar",
-        &["4:3: no record type is called `FOO` | a type without a name here is written `TYPE123` (RFC 3597)"],
+        &["4:3: unknown record type `FOO` | specify other record types by number, such as `TYPE123` (RFC 3597)"],
     ),
     (
         "a 1x A 192.0.2.1",
-        &["4:3: `1x` is no TTL | write seconds, or numbers with units of `w d h m s`: `1h30m`"],
+        &["4:3: invalid TTL `1x`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"],
     ),
     (
         "a 2147483648 A 192.0.2.1",
-        &["4:3: `2147483648` is too long for a TTL: 2147483647 is the most (RFC 2181 §8)"],
+        &["4:3: invalid TTL `2147483648`: the maximum is 2147483647 seconds (RFC 2181 §8)"],
     ),
-    ("a 60 60 A 192.0.2.1", &["4:6: the record has two TTLs"]),
-    ("a IN IN A 192.0.2.1", &["4:6: the record has two classes"]),
-    ("a CH TXT x", &["4:3: a record of class `CH` | steerdns serves the class IN alone"]),
-    ("a CLASS4 TXT x", &["4:3: a record of class `CLASS4` | steerdns serves the class IN alone"]),
-    ("a \"A\" 192.0.2.1", &["4:3: `\"A\"` stands where the type ought to | types are not quoted"]),
-    ("$ORIGIN \"a\"", &["4:9: `\"a\"` is no name: names are not quoted"]),
-    ("a..b A 192.0.2.1", &["4:1: `a..b` is no name: a name has an empty label"]),
+    ("a 60 60 A 192.0.2.1", &["4:6: record has more than one TTL"]),
+    ("a IN IN A 192.0.2.1", &["4:6: record has more than one class"]),
+    ("a CH TXT x", &["4:3: unsupported class `CH` | only class IN is supported"]),
+    ("a CLASS4 TXT x", &["4:3: unsupported class `CLASS4` | only class IN is supported"]),
+    ("a \"A\" 192.0.2.1", &["4:3: expected a record type, found `\"A\"` | record types must not be quoted"]),
+    ("$ORIGIN \"a\"", &["4:9: invalid name `\"a\"`: names must not be quoted"]),
+    ("a..b A 192.0.2.1", &["4:1: invalid name `a..b`: the name contains an empty label"]),
     (
         "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa A 192.0.2.1",
         &[
-            "4:1: `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa…` is no name: a label is longer than 63 octets",
+            "4:1: invalid name `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa…`: a label is longer than 63 bytes",
         ],
     ),
     (
         "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa.aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa.aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa.aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa A 192.0.2.1",
         &[
-            "4:1: `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa…` is no name: a name is longer than 255 octets",
+            "4:1: invalid name `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa…`: the name is longer than 255 bytes",
         ],
     ),
     (
         "a TXT xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
         &[
-            "4:7: a string has 256 octets, and 255 is the most | split it into several strings, each in quotes of its own",
+            "4:7: string is too long (256 bytes, maximum 255) | split the text into several quoted strings",
         ],
     ),
     (
         "a TXT \"x",
         &[
-            "4:7: a `\"` that nothing closes on its line | close the string, or write a quote within it as `\\\"`",
+            "4:7: unterminated quoted string | add a closing `\"` on the same line, or use `\\\"` for a literal quote",
         ],
     ),
-    ("a TXT (\n \"x\"\n", &["4:7: a `(` that nothing closes | put a `)` behind the last word of the record"]),
+    ("a TXT (\n \"x\"\n", &["4:7: unclosed `(` | add `)` at the end of the record"]),
     (
         "a TXT (( \"x\" ))",
-        &["4:8: a `(` within parentheses | close the first pair, or write the parenthesis as `\\(`"],
+        &["4:8: nested parentheses are not allowed | close the previous `(`, or escape this one as `\\(`"],
     ),
-    ("a TXT )", &["4:7: a `)` without a `(` before it | write it as `\\)` if it belongs to the word"]),
-    ("a TXT x\\300", &["4:8: a `\\` must be followed by a character or by three digits up to 255"]),
+    ("a TXT )", &["4:7: unmatched `)` | for a literal parenthesis, use `\\)`"]),
+    ("a TXT x\\300", &["4:8: invalid escape sequence: `\\` must be followed by a non-digit or by three digits (000 to 255)"]),
     (
         "a TXT x\\",
-        &["4:8: a `\\` at the end of a line | write it as `\\\\`; lines are joined by parentheses"],
+        &["4:8: unexpected `\\` at the end of the line | use parentheses to continue a record on the next line, or `\\\\` for a literal backslash"],
     ),
-    ("a TXT x\0y", &["4:8: an octet of value 0 | write it as `\\000`; or the file is no text"]),
-    ("a TXT", &["4:3: the record ends where its string ought to stand | a TXT is written `string …`"]),
+    ("a TXT x\0y", &["4:8: unexpected NUL byte | check that this is a text file, or escape the byte as `\\000`"]),
+    ("a TXT", &["4:3: incomplete record: missing string | the syntax for a TXT record is `string …`"]),
     (
         "a MX ten mail",
         &[
-            "4:6: `ten` is no preference: a number ought to stand there | an MX is written `preference exchange`",
+            "4:6: invalid preference `ten`: expected a non-negative integer | the syntax for an MX record is `preference exchange`",
         ],
     ),
     (
         "a MX 65536 mail",
-        &["4:6: `65536` is too large for the preference of an MX | an MX is written `preference exchange`"],
+        &["4:6: preference `65536` is too large for an MX record (maximum 65535) | the syntax for an MX record is `preference exchange`"],
     ),
     (
         "a MX 10",
-        &["4:6: the record ends where its exchange ought to stand | an MX is written `preference exchange`"],
+        &["4:6: incomplete record: missing exchange | the syntax for an MX record is `preference exchange`"],
     ),
     (
         "a MX 10 \"mail\"",
-        &["4:9: `\"mail\"` is no exchange: names are not quoted | an MX is written `preference exchange`"],
+        &["4:9: invalid exchange `\"mail\"`: names must not be quoted | the syntax for an MX record is `preference exchange`"],
     ),
-    ("a CNAME b..c", &["4:9: `b..c` is no target: a name has an empty label | a CNAME is written `target`"]),
+    ("a CNAME b..c", &["4:9: invalid target `b..c`: the name contains an empty label | the syntax for a CNAME record is `target`"]),
     (
         "www.example.org. A 192.0.2.1\n  A 192.0.2.2\na A 192.0.2.3",
         &[
-            "warning 4:1: `www.example.org.` lies outside the zone `example.com.`, and is left out | delete it: its own zone answers for it",
+            "warning 4:1: `www.example.org.` is outside zone `example.com.`; ignoring the record | remove the record; it belongs to another zone",
         ],
     ),
     (
         "www. A 192.0.2.1",
         &[
-            "warning 4:1: `www.` lies outside the zone `example.com.`, and is left out | write `www`: a dot ends a whole name",
+            "warning 4:1: `www.` is outside zone `example.com.`; ignoring the record | use `www`; a trailing dot makes a name fully qualified",
         ],
     ),
     (
         "www.example.com A 192.0.2.1\nb.example.com A 192.0.2.1\nexample.com TXT x",
         &[
-            "warning 4:1: `www.example.com` is `www.example.com.example.com.` here (2 more lines are like it) | write a dot at its end: `www.example.com.`",
+            "warning 4:1: relative name `www.example.com` expands to `www.example.com.example.com.` (and 2 more lines like this) | add a trailing dot: `www.example.com.`",
         ],
     ),
     (
         "a A 192.0.2.1\n$ORIGIN lab.example.com.\n  A 192.0.2.7\n  A 192.0.2.8",
         &[
-            "warning 6:3: this record belongs to `a.example.com.`, not to `lab.example.com.`: the line begins with a blank | write its owner; `@` is the name that `$ORIGIN` gives",
+            "warning 6:3: this record belongs to `a.example.com.`, not `lab.example.com.`, because the line starts with whitespace | add an explicit owner name, or `@` for the current `$ORIGIN`",
         ],
     ),
     (
         "a RP Admin@example.com .",
         &[
-            "warning 4:3: the mailbox of an RP is written with an `@` | write `admin.example.com.`: its first dot stands for the `@` (RFC 1035 §3.3.13)",
+            "warning 4:3: mailbox in RP record contains `@` | use `admin.example.com.`; the first dot replaces the `@` (RFC 1035 §3.3.13)",
         ],
     ),
     (
         "a DS 57934 8 2 1C256F913B230E300CD1BC4F4F339A174DAFE21A6D770A9574037E35DD5AF7",
         &[
-            "warning 4:3: the digest of this DS has 31 octets, and SHA-256 has 32 | copy it again: nothing can be verified by a part",
+            "warning 4:3: wrong digest length in DS record: expected 32 bytes for SHA-256, found 31 | copy the complete digest again; verification fails if the length is wrong",
         ],
     ),
     (
         "a SSHFP 4 1 abab",
         &[
-            "warning 4:3: the digest of this SSHFP has 2 octets, and SHA-1 has 20 | copy it again: nothing can be verified by a part",
+            "warning 4:3: wrong digest length in SSHFP record: expected 20 bytes for SHA-1, found 2 | copy the complete digest again; verification fails if the length is wrong",
         ],
     ),
     (
         "a HTTPS 1 . no-default-alpn port=8443",
         &[
-            "warning 4:3: `no-default-alpn` without `alpn` leaves this HTTPS no protocol | name one, as in `alpn=h2`: clients pass over the record (RFC 9460 §7.1.1)",
+            "warning 4:3: HTTPS record has `no-default-alpn` but no `alpn`, so it offers no protocols | add a protocol, such as `alpn=h2`, or clients will ignore the record (RFC 9460 §7.1.1)",
         ],
     ),
     (
         "é A 192.0.2.1",
         &[
-            "warning 4:1: an owner with letters beyond ASCII, taken as UTF-8 octets | write `xn--9ca`: browsers ask for that form (RFC 5891)",
+            "warning 4:1: owner name contains non-ASCII characters, which are served as raw UTF-8 bytes | use `xn--9ca`, the form that browsers query (RFC 5891)",
         ],
     ),
     (
         "a SOA ns1 host 1 2 3 4 5",
-        &["4:1: the SOA of `a.example.com.` in the zone `example.com.` | the SOA stands at the apex: `@`"],
+        &["4:1: SOA record for `a.example.com.` is not at the apex of zone `example.com.` | use `@` as the owner of the SOA record"],
     ),
-    ("@ SOA ns1 host 2 2 3 4 5", &["4:1: the zone has a second SOA | 2:1: the first"]),
+    ("@ SOA ns1 host 2 2 3 4 5", &["4:1: zone has more than one SOA record | 2:1: first defined here"]),
     (
         "@ SOA ns1 host 1 2 3 4 x",
         &[
-            "4:24: `x` is no minimum: that is seconds, or `1h30m` | an SOA is written `mname rname serial refresh retry expire minimum`",
+            "4:24: invalid minimum `x`: expected a duration, such as `3600` or `1h30m` | the syntax for an SOA record is `mname rname serial refresh retry expire minimum`",
         ],
     ),
-    ("$TTL", &["4:1: `$TTL` ends where a time in seconds, or `1h30m` ought to stand"]),
-    ("$TTL 1y", &["4:6: `1y` is no TTL | write seconds, or numbers with units of `w d h m s`: `1h30m`"]),
-    ("$TTL 1h 2h", &["4:9: `2h` is more than `$TTL` takes"]),
-    ("$ORIGIN", &["4:1: `$ORIGIN` ends where the name that completes relative names ought to stand"]),
-    ("$ORIGIN a..b.", &["4:9: `a..b.` is no name: a name has an empty label"]),
+    ("$TTL", &["4:1: `$TTL` requires a TTL, such as `3600` or `1h30m`"]),
+    ("$TTL 1y", &["4:6: invalid TTL `1y`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"]),
+    ("$TTL 1h 2h", &["4:9: unexpected argument `2h` for `$TTL`"]),
+    ("$ORIGIN", &["4:1: `$ORIGIN` requires a domain name"]),
+    ("$ORIGIN a..b.", &["4:9: invalid name `a..b.`: the name contains an empty label"]),
     (
         "$FOO x",
-        &["4:1: no directive is called `$FOO` | there are `$ORIGIN`, `$TTL`, `$INCLUDE` and `$GENERATE`"],
+        &["4:1: unknown directive `$FOO` | valid directives: `$ORIGIN`, `$TTL`, `$INCLUDE`, `$GENERATE`"],
     ),
-    ("$INCLUDE", &["4:1: `$INCLUDE` ends where a path ought to stand"]),
-    ("$INCLUDE missing.inc", &["4:10: `missing.inc` cannot be included: there is no such file"]),
+    ("$INCLUDE", &["4:1: `$INCLUDE` requires a file path"]),
+    ("$INCLUDE missing.inc", &["4:10: cannot include `missing.inc`: file not found"]),
     (
         "$INCLUDE wrong.inc",
         &[
-            "wrong.inc:2:3: no record type is called `host` | a type without a name here is written `TYPE123` (RFC 3597)",
-            "wrong.inc:3:8: `nowhere` is no IPv4 address | an A is written `address`",
+            "wrong.inc:2:3: unknown record type `host` | specify other record types by number, such as `TYPE123` (RFC 3597)",
+            "wrong.inc:3:8: invalid IPv4 address `nowhere` | the syntax for an A record is `address`",
         ],
     ),
-    ("$INCLUDE itself.inc", &["itself.inc:1:10: `itself.inc` includes itself, directly or through others"]),
-    ("$INCLUDE ping.inc", &["pong.inc:1:10: `ping.inc` includes itself, directly or through others"]),
-    ("$INCLUDE hosts.inc sub more", &["4:24: `more` is more than `$INCLUDE` takes"]),
+    ("$INCLUDE itself.inc", &["itself.inc:1:10: `itself.inc` includes itself, directly or indirectly"]),
+    ("$INCLUDE ping.inc", &["pong.inc:1:10: `ping.inc` includes itself, directly or indirectly"]),
+    ("$INCLUDE hosts.inc sub more", &["4:24: unexpected argument `more` for `$INCLUDE`"]),
     (
         "$GENERATE 1-3",
         &[
-            "4:11: `$GENERATE` ends too early | it is written `$GENERATE 1-100[/step] owner [ttl] [class] type data`",
+            "4:11: too few arguments for `$GENERATE` | the syntax is `$GENERATE 1-100[/step] owner [ttl] [class] type data`",
         ],
     ),
     (
         "$GENERATE 3-1 a$ A 192.0.2.$",
-        &["4:11: `3-1` is no range | it is written `$GENERATE 1-100[/step] owner [ttl] [class] type data`"],
+        &["4:11: invalid range `3-1` | the syntax is `$GENERATE 1-100[/step] owner [ttl] [class] type data`"],
     ),
     (
         "$GENERATE 1-3 a$ A 192.0.2.${0,x}",
-        &["4:20: `${0,x}` is not `${offset,width,base}` with a base of `d o x X n N`"],
+        &["4:20: invalid modifier `${0,x}`: expected `${offset,width,base}`, where the base is `d`, `o`, `x`, `X`, `n` or `N`"],
     ),
-    ("$GENERATE 1-3 a$ A 192.0.2.${0", &["4:20: a `${` that no `}` closes"]),
+    ("$GENERATE 1-3 a$ A 192.0.2.${0", &["4:20: unclosed `${`: expected `}`"]),
     (
         "$GENERATE 1-3 a$ MX 10 mail$ x y",
         &[
-            "4:30: `$GENERATE` takes the data as one word | put data of several words in quotes: `MX \"10 mx$\"`",
+            "4:30: too many arguments for `$GENERATE` | quote record data that contains spaces, for example `MX \"10 mx$\"`",
         ],
     ),
     (
         "$GENERATE 250-260 a$ A 192.0.2.$",
         &[
-            "4:1: `$GENERATE` makes `a256 A 192.0.2.256`: `192.0.2.256` is no IPv4 address | an A is written `address`",
+            "4:1: in `$GENERATE` output `a256 A 192.0.2.256`: invalid IPv4 address `192.0.2.256` | the syntax for an A record is `address`",
         ],
     ),
     (
         "$GENERATE 1-3 a$ A 192.0.2.${-2}",
-        &["4:1: the offset -2 takes 1 out of the range from 0 to 2147483647"],
+        &["4:1: index 1 with offset -2 is out of range (0 to 2147483647)"],
     ),
     (
         "a CNAME b\na A 192.0.2.1",
         &[
-            "5:1: `a.example.com.` has an A beside its CNAME | a CNAME stands for all data of its name (RFC 2181 §10.1): keep the one or the other | 4:1: the CNAME",
+            "5:1: A record for `a.example.com.` conflicts with its CNAME record | remove one of the records; a CNAME cannot coexist with other data (RFC 2181 §10.1) | 4:1: CNAME defined here",
         ],
     ),
     (
         "a A 192.0.2.1\na CNAME b\na TXT x",
         &[
-            "5:1: `a.example.com.` has a CNAME beside its A | a CNAME stands for all data of its name (RFC 2181 §10.1): keep the one or the other | 4:1: the other data",
+            "5:1: CNAME record for `a.example.com.` conflicts with its A record | remove one of the records; a CNAME cannot coexist with other data (RFC 2181 §10.1) | 4:1: conflicting record defined here",
         ],
     ),
     (
         "a CNAME b\na CNAME c",
-        &["5:1: `a.example.com.` has a second CNAME | an alias has one target | 4:1: the first"],
+        &["5:1: `a.example.com.` has more than one CNAME record | remove one of the records; an alias can have only one target | 4:1: first defined here"],
     ),
     (
         "a DNAME b\na DNAME c",
         &[
-            "5:1: `a.example.com.` has a second DNAME | a subtree has one target (RFC 6672 §2.4) | 4:1: the first",
+            "5:1: `a.example.com.` has more than one DNAME record | remove one of the records; a name can have only one DNAME (RFC 6672 §2.4) | 4:1: first defined here",
         ],
     ),
     (
         "a DNAME b\nx.a A 192.0.2.1",
         &[
-            "5:1: the A of `x.a.example.com.` lies below the DNAME of `a.example.com.` | all names below a DNAME belong to its target (RFC 6672 §2.4) | 4:1: the DNAME",
+            "5:1: A record for `x.a.example.com.` is below the DNAME at `a.example.com.` | a DNAME redirects all names below it, so they cannot have records (RFC 6672 §2.4) | 4:1: DNAME defined here",
         ],
     ),
     (
         "a DNAME b\na NS ns.example.net.",
         &[
-            "warning 5:1: `a.example.com.` has a DNAME and is delegated: the DNAME is never answered | one of them must go (RFC 6672 §2.3) | 4:1: the other",
+            "warning 5:1: DNAME record for `a.example.com.` is never served because the name is delegated | remove either the DNAME or the NS records (RFC 6672 §2.3) | 4:1: conflicting record defined here",
         ],
     ),
     (
         "a A 192.0.2.1\na A 192.0.2.1",
         &[
-            "warning 5:1: this A of `a.example.com.` stands here for the second time | delete it: it counts once | 4:1: first written here",
+            "warning 5:1: duplicate A record for `a.example.com.` | remove the duplicate; the record is served only once | 4:1: first defined here",
         ],
     ),
     (
         "a 60 A 192.0.2.1\na 30 A 192.0.2.2",
         &[
-            "warning 5:1: the A records of `a.example.com.` have TTLs of 60 and 30; the lowest, 30, is used for all | give all records of a set the same TTL | 4:1: the first of them",
+            "warning 5:1: A records for `a.example.com.` have different TTLs (60 and 30); using the lowest (30) for all | use the same TTL for all records in an RRset | 4:1: first record defined here",
         ],
     ),
     (
         "d NS ns.example.net.\nwww.d A 192.0.2.1",
         &[
-            "warning 5:1: the A of `www.d.example.com.` is never answered: `d.example.com.` is delegated | it belongs into the delegated zone; only NS, DS and glue stand here | 4:1: the delegation",
+            "warning 5:1: A record for `www.d.example.com.` is never served because `d.example.com.` is delegated | move the record to the child zone; only NS, DS and glue records belong in the parent | 4:1: delegation defined here",
         ],
     ),
     (
         "a RRSIG A 13 2 60 1 1 1 . AAAA",
         &[
-            "4:3: steerdns serves no `RRSIG` from a file | its answers change, so signatures over a file cannot hold: give the unsigned zone, and let steerdns sign it by `[dnssec]`",
+            "4:3: `RRSIG` records are not supported in zone files | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
         ],
     ),
     (
         "a NSEC b A",
         &[
-            "4:3: steerdns serves no `NSEC` from a file | its answers change, so signatures over a file cannot hold: give the unsigned zone, and let steerdns sign it by `[dnssec]`",
+            "4:3: `NSEC` records are not supported in zone files | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
         ],
     ),
     (
         "a NSEC3PARAM 1 0 0 -",
         &[
-            "4:3: steerdns serves no `NSEC3PARAM` from a file | its answers change, so signatures over a file cannot hold: give the unsigned zone, and let steerdns sign it by `[dnssec]`",
+            "4:3: `NSEC3PARAM` records are not supported in zone files | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
         ],
     ),
     (
         "a A 192.0.2.1\na RRSIG A 13 2 60 1 1 1 . AAAA\na NSEC b A\nb A x",
         &[
-            "5:3: steerdns serves no `RRSIG` from a file (1 more line is like it) | its answers change, so signatures over a file cannot hold: give the unsigned zone, and let steerdns sign it by `[dnssec]`",
-            "7:5: `x` is no IPv4 address | an A is written `address`",
+            "5:3: `RRSIG` records are not supported in zone files (and 1 more line like this) | use the unsigned zone file and configure `[dnssec]` so that steerdns signs it; pre-signed zones cannot work because answers change at runtime",
+            "7:5: invalid IPv4 address `x` | the syntax for an A record is `address`",
         ],
     ),
-    ("a AXFR \\# 0", &["4:3: `AXFR` stands in messages, never in a zone"]),
+    ("a AXFR \\# 0", &["4:3: record type `AXFR` is valid only in DNS messages, not in zone files"]),
     (
         "@ ALIAS elsewhere.example.",
         &[
-            "4:3: `ALIAS`: steerdns does not resolve names of other zones | name it by CNAME; where that cannot stand, as at the apex, make it a service with clusters of its own",
+            "4:3: `ALIAS` records are not supported because steerdns does not resolve names in other zones | use a CNAME record; where a CNAME is not allowed, such as at the apex, define a service with its own clusters",
         ],
     ),
-    ("a TYPE41 \\# 0", &["4:3: `TYPE41` stands in messages, never in a zone"]),
+    ("a TYPE41 \\# 0", &["4:3: record type `TYPE41` is valid only in DNS messages, not in zone files"]),
     (
         "a TYPE999 x",
         &[
-            "4:3: the text form of a TYPE999 is not known here | write its data as `\\# length hexadecimal` (RFC 3597)",
+            "4:3: cannot parse TYPE999 records in text format | use the generic format `\\# length hex-data` (RFC 3597)",
         ],
     ),
-    ("a TYPE999 \\# 3 0102", &["4:14: the length says 3, and 2 octets follow"]),
-    ("a TYPE999 \\# 1 0", &["4:16: an odd number of hexadecimal digits"]),
-    ("a TYPE999 \\# x 00", &["4:14: `x` is no length: that is a number from 0 to 65535"]),
-    ("a A \\# 3 010203", &["4:5: these octets are no data of an A | write it in its own form: `address`"]),
+    ("a TYPE999 \\# 3 0102", &["4:14: data length mismatch: declared 3, found 2"]),
+    ("a TYPE999 \\# 1 0", &["4:16: hexadecimal data has an odd number of digits"]),
+    ("a TYPE999 \\# x 00", &["4:14: invalid length `x`: expected an integer from 0 to 65535"]),
+    ("a A \\# 3 010203", &["4:5: hexadecimal data is not valid for an A record | use the record type's standard syntax: `address`"]),
     (
         "a MX \\# 4 000ac000",
-        &["4:6: these octets are no data of an MX | write it in its own form: `preference exchange`"],
+        &["4:6: hexadecimal data is not valid for an MX record | use the record type's standard syntax: `preference exchange`"],
     ),
-    ("a HINFO one", &["4:9: the record ends where its os ought to stand | an HINFO is written `cpu os`"]),
+    ("a HINFO one", &["4:9: incomplete record: missing os | the syntax for an HINFO record is `cpu os`"]),
     (
         "a SRV 1 2 65536 b",
         &[
-            "4:11: `65536` is too large for the port of an SRV | an SRV is written `priority weight port target`",
+            "4:11: port `65536` is too large for an SRV record (maximum 65535) | the syntax for an SRV record is `priority weight port target`",
         ],
     ),
     (
         "a NAPTR 1 1 \"\" \"\" \"\"",
         &[
-            "4:19: the record ends where its replacement ought to stand | a NAPTR is written `order preference flags services regexp replacement`",
+            "4:19: incomplete record: missing replacement | the syntax for a NAPTR record is `order preference flags services regexp replacement`",
         ],
     ),
     (
         "a CAA 256 issue x",
-        &["4:7: `256` is too large for the flags of a CAA | a CAA is written `flags tag value`"],
+        &["4:7: flags `256` is too large for a CAA record (maximum 255) | the syntax for a CAA record is `flags tag value`"],
     ),
     (
         "a CAA 0 is-sue x",
         &[
-            "4:9: `is-sue` does not fit a CAA: caa tag contains invalid character | a CAA is written `flags tag value`",
+            "4:9: invalid tag `is-sue` in a CAA record: only letters and digits are allowed | the syntax for a CAA record is `flags tag value`",
         ],
     ),
     (
         "a DS 1 FOO 2 abcd",
-        &["4:8: `FOO` is no algorithm of a DS | a DS is written `key-tag algorithm digest-type digest`"],
+        &["4:8: invalid algorithm `FOO` in a DS record | the syntax for a DS record is `key-tag algorithm digest-type digest`"],
     ),
     (
         "a DS 1 13 2 abc",
         &[
-            "4:13: an odd number of hexadecimal digits | a DS is written `key-tag algorithm digest-type digest`",
+            "4:13: hexadecimal data has an odd number of digits | the syntax for a DS record is `key-tag algorithm digest-type digest`",
         ],
     ),
     (
         "a DS 1 13 2 wxyz",
-        &["4:13: `wxyz` is not hexadecimal | a DS is written `key-tag algorithm digest-type digest`"],
+        &["4:13: invalid hexadecimal data `wxyz` | the syntax for a DS record is `key-tag algorithm digest-type digest`"],
     ),
     (
         "a DNSKEY 257 3 13 AwEAA",
-        &["4:19: the base64 is cut short | a DNSKEY is written `flags protocol algorithm key`"],
+        &["4:19: base64 data is truncated | the syntax for a DNSKEY record is `flags protocol algorithm key`"],
     ),
     (
         "a DNSKEY 257 3 13 Aw*A",
-        &["4:19: `Aw*A` is not base64 | a DNSKEY is written `flags protocol algorithm key`"],
+        &["4:19: invalid base64 data `Aw*A` | the syntax for a DNSKEY record is `flags protocol algorithm key`"],
     ),
     (
         "a TLSA 3 1 1",
         &[
-            "4:12: the record ends where its data ought to stand | a TLSA is written `usage selector matching-type data`",
+            "4:12: incomplete record: missing data | the syntax for a TLSA record is `usage selector matching-type data`",
         ],
     ),
     (
         "a SSHFP 4 2 12 3",
-        &["4:16: an odd number of hexadecimal digits | an SSHFP is written `algorithm type fingerprint`"],
+        &["4:16: hexadecimal data has an odd number of digits | the syntax for an SSHFP record is `algorithm type fingerprint`"],
     ),
     (
         "a HTTPS 1 . foo=bar",
         &[
-            "4:13: `foo=bar` begins with no SvcParamKey | the keys are `mandatory`, `alpn`, `no-default-alpn`, `port`, `ipv4hint`, `ech`, `ipv6hint`, `dohpath`, `ohttp`, and `key0` to `key65535`",
+            "4:13: invalid key in parameter `foo=bar` | valid keys: `mandatory`, `alpn`, `no-default-alpn`, `port`, `ipv4hint`, `ech`, `ipv6hint`, `dohpath`, `ohttp`, and `key0` to `key65535`",
         ],
     ),
     (
         "a HTTPS 1 . port=0x50",
-        &["4:13: `port=0x50` has no value of its key's form | `port` takes a number from 0 to 65535"],
+        &["4:13: invalid value in parameter `port=0x50` | `port` must be an integer from 0 to 65535"],
     ),
     (
         "a HTTPS 1 . alpn=h2 alpn=h3",
-        &["4:21: `alpn=h3` gives a key for the second time | a key stands once (RFC 9460 §2.1)"],
+        &["4:21: duplicate key in parameter `alpn=h3` | each key can appear only once (RFC 9460 §2.1)"],
     ),
     (
         "a HTTPS 1 . mandatory=alpn",
         &[
-            "4:13: `mandatory` lists `alpn`, which the record lacks | add that key, or take it out of the list (RFC 9460 §8)",
+            "4:13: `mandatory` lists `alpn`, which is missing from the record | add the key, or remove it from `mandatory` (RFC 9460 §8)",
         ],
     ),
     (
         "a HTTPS x .",
         &[
-            "4:9: `x` is no priority: that is a number from 0 to 65535 | an HTTPS is written `priority target key=value …`",
+            "4:9: invalid priority `x`: expected an integer from 0 to 65535 | the syntax for an HTTPS record is `priority target key=value …`",
         ],
     ),
     (
         "a LOC 91 N 1 E 0",
         &[
-            "4:7: `91` is no latitude in degrees: that is a number from 0 to 90 | a LOC is written `latitude longitude altitude`",
+            "4:7: invalid latitude degrees `91`: expected an integer from 0 to 90 | the syntax for a LOC record is `latitude longitude altitude`",
         ],
     ),
     (
         "a LOC 42 60 N 1 E 0",
         &[
-            "4:10: `60` is neither minutes below 60 nor `N` or `S` | a LOC is written `latitude longitude altitude`",
+            "4:10: expected minutes (0 to 59), `N` or `S`, found `60` | the syntax for a LOC record is `latitude longitude altitude`",
         ],
     ),
     (
         "a LOC 42 21 54 71 E 0",
-        &["4:16: `71` stands where `N` or `S` is due | a LOC is written `latitude longitude altitude`"],
+        &["4:16: expected `N` or `S`, found `71` | the syntax for a LOC record is `latitude longitude altitude`"],
     ),
     (
         "a LOC 42 N 71 W 1km",
         &[
-            "4:17: `1km` is no altitude: that is metres, such as `12.50m` | a LOC is written `latitude longitude altitude`",
+            "4:17: invalid altitude `1km`: expected meters, such as `12.50m` | the syntax for a LOC record is `latitude longitude altitude`",
         ],
     ),
     (
         "a LOC 42 N 71 W 0m 99999999m",
         &[
-            "4:20: `99999999m` is no size: that is 0m to 90000000m | a LOC is written `latitude longitude altitude`",
+            "4:20: invalid size `99999999m`: expected 0m to 90000000m | the syntax for a LOC record is `latitude longitude altitude`",
         ],
     ),
     (
         "a URI 1 1",
-        &["4:9: the record ends where its target ought to stand | a URI is written `priority weight target`"],
+        &["4:9: incomplete record: missing target | the syntax for a URI record is `priority weight target`"],
     ),
     (
         "a EUI48 00-00",
         &[
-            "4:9: `00-00` is no address: that is 6 groups of 2 hexadecimal digits with `-` between | an EUI48 is written `address`",
+            "4:9: invalid address `00-00`: expected 6 groups of 2 hexadecimal digits separated by `-` | the syntax for an EUI48 record is `address`",
         ],
     ),
     (
         "a APL 192.0.2.0/24",
-        &["4:7: `192.0.2.0/24` is no address prefix | it is written `1:192.0.2.0/24` or `!2:2001:db8::/32`"],
+        &["4:7: invalid address prefix `192.0.2.0/24` | use the form `1:192.0.2.0/24` or `!2:2001:db8::/32`"],
     ),
-    ("a CSYNC 1 1 FOO", &["4:13: no record type is called `FOO` | a CSYNC is written `serial flags type`"]),
+    ("a CSYNC 1 1 FOO", &["4:13: unknown record type `FOO` | the syntax for a CSYNC record is `serial flags type`"]),
     (
         "a CERT FOO 1 1 AAAA",
         &[
-            "4:8: `FOO` is no type: neither a number nor a known name | a CERT is written `type key-tag algorithm certificate`",
+            "4:8: invalid type `FOO`: expected a number or a known mnemonic | the syntax for a CERT record is `type key-tag algorithm certificate`",
         ],
     ),
     (
         " A 192.0.2.1\n$ORIGIN sub\n..x A 192.0.2.1\n A 192.0.2.1\nb A 192.0.2.1",
-        &["6:1: `..x` is no name: a name has an empty label"],
+        &["6:1: invalid name `..x`: the name contains an empty label"],
     ),
     (
         "a A (\n  x )\nb A y",
         &[
-            "5:3: `x` is no IPv4 address | an A is written `address`",
-            "6:5: `y` is no IPv4 address | an A is written `address`",
+            "5:3: invalid IPv4 address `x` | the syntax for an A record is `address`",
+            "6:5: invalid IPv4 address `y` | the syntax for an A record is `address`",
         ],
     ),
 ];
@@ -546,19 +546,19 @@ const FILE_CASES: &[(&str, &[&str])] = &[
     (
         "$TTL 1h\n@ SOA ns1 admin@example.com. 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "warning 2:3: the mailbox of an SOA is written with an `@` | write `admin.example.com.`: its first dot stands for the `@` (RFC 1035 §3.3.13)",
+            "warning 2:3: mailbox in SOA record contains `@` | use `admin.example.com.`; the first dot replaces the `@` (RFC 1035 §3.3.13)",
         ],
     ),
     (
         "$TTL 1h\n@ SOA ns1 first.last@example.com 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "warning 2:3: the mailbox of an SOA is written with an `@` | write `first\\.last.example.com.`: its first dot stands for the `@` (RFC 1035 §3.3.13)",
+            "warning 2:3: mailbox in SOA record contains `@` | use `first\\.last.example.com.`; the first dot replaces the `@` (RFC 1035 §3.3.13)",
         ],
     ),
     (
         "$TTL 1h\n$ORIGIN example.net.\n@ SOA a b 1 2 3 4 5\n@ NS a\na A 192.0.2.1\n",
         &[
-            "3:1: no record of this file lies within `example.com.`, the zone that its name says | call it `example.net.zone`",
+            "3:1: the file is named after zone `example.com.`, but all of its records are outside that zone | rename the file to `example.net.zone`",
         ],
     ),
     (
@@ -566,57 +566,57 @@ const FILE_CASES: &[(&str, &[&str])] = &[
          example.com.\t86400\tIN\tNS\tns1.example.net.\nwww.example.com.\t1\tIN\tA\t192.0.2.80 ; cf_tags=cf-proxied:true\n\
          a.example.com.\t1\tIN\tA\t192.0.2.81 ; cf_tags=cf-proxied:false\n",
         &[
-            "warning 5:1: a TTL of 1 second, by which Cloudflare means \"automatic\" (1 more line is like it) | write how long it may be kept: `300`",
-            "2:1: the SOA of `example.com.example.com.` in the zone `example.com.` | write a dot at its end: `example.com.`",
+            "warning 5:1: TTL is 1 second, which means \"automatic\" in Cloudflare exports (and 1 more line like this) | set an explicit TTL, such as `300`",
+            "2:1: SOA record for `example.com.example.com.` is not at the apex of zone `example.com.` | add a trailing dot: `example.com.`",
         ],
     ),
     (
         "",
         &[
-            "1:1: the zone `example.com.` has no SOA | write `@ SOA ns1 hostmaster 1 1h 15m 2w 5m` as its first record",
-            "1:1: the zone `example.com.` has no NS at its apex | write `@ NS` with the name of each of its nameservers",
+            "1:1: zone `example.com.` has no SOA record | add `@ SOA ns1 hostmaster 1 1h 15m 2w 5m` as the first record",
+            "1:1: zone `example.com.` has no NS records at its apex | add an `@ NS` record for each of the zone's nameservers",
         ],
     ),
     (
         "$TTL 1y\n@ SOA a b 1 2 3 4 5\n@ NS a.example.net.\na A 192.0.2.1\n",
-        &["1:6: `1y` is no TTL | write seconds, or numbers with units of `w d h m s`: `1h30m`"],
+        &["1:6: invalid TTL `1y`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"],
     ),
     (
         "@ SOA a b 1 2 3 4\n@ NS a.example.net.\na A 192.0.2.1\n",
         &[
-            "1:17: the record ends where its minimum ought to stand | an SOA is written `mname rname serial refresh retry expire minimum`",
+            "1:17: incomplete record: missing minimum | the syntax for an SOA record is `mname rname serial refresh retry expire minimum`",
         ],
     ),
     (
         "@ NS a.example.net.\na A 192.0.2.1\n",
-        &["1:3: the record has no TTL, and none is known for it | write `$TTL 1h` at the top of the file"],
+        &["1:3: record has no TTL, and no default TTL is set | add `$TTL 1h` at the top of the file"],
     ),
     (
         "@ NS a.example.net.",
-        &["1:3: the record has no TTL, and none is known for it | write `$TTL 1h` at the top of the file"],
+        &["1:3: record has no TTL, and no default TTL is set | add `$TTL 1h` at the top of the file"],
     ),
     (
         "$TTL 1h\n@ SOA a b 1 2 3 4 5\n",
         &[
-            "2:1: the zone `example.com.` has no NS at its apex | write `@ NS` with the name of each of its nameservers",
+            "2:1: zone `example.com.` has no NS records at its apex | add an `@ NS` record for each of the zone's nameservers",
         ],
     ),
     (
         "\u{feff}$TTL 1h\n@ SOA a b 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "1:1: the file begins with a byte order mark, which NSD, Knot and BIND refuse | save it as UTF-8 without BOM",
+            "1:1: file starts with a byte order mark (BOM), which NSD, Knot and BIND also reject | save the file as UTF-8 without a BOM",
         ],
     ),
     (
         "  A 192.0.2.1\n@ 60 SOA a b 1 2 3 4 5\n@ NS a.example.net.\n",
         &[
-            "1:3: no owner: the line begins with a blank, and no record stands before it | `@` is the zone itself",
+            "1:3: missing owner name: the line is indented, but there is no previous record | start the line with a name, or with `@` for the zone apex",
         ],
     ),
     (
         "@ 1 SOA a b 1 2 3 4\n",
         &[
-            "1:19: the record ends where its minimum ought to stand | an SOA is written `mname rname serial refresh retry expire minimum`",
+            "1:19: incomplete record: missing minimum | the syntax for an SOA record is `mname rname serial refresh retry expire minimum`",
         ],
     ),
 ];
@@ -626,37 +626,37 @@ const TARGET_CASES: &[(&str, &[&str])] = &[
     (
         "@ NS ns2\nns2 CNAME ns1.example.net.",
         &[
-            "warning 4:1: the nameserver `ns2.example.com.` is an alias (RFC 2181 §10.3) | name the host itself | 5:1: the alias",
+            "warning 4:1: nameserver `ns2.example.com.` is an alias, which is not allowed (RFC 2181 §10.3) | use the canonical hostname instead | 5:1: alias defined here",
         ],
     ),
     (
         "@ NS ns2",
         &[
-            "warning 4:1: the nameserver `ns2.example.com.` has no address | give it an A or AAAA, or write a dot at its end if it lies outside the zone",
+            "warning 4:1: nameserver `ns2.example.com.` has no address records | add an A or AAAA record, or a trailing dot if the name is outside this zone",
         ],
     ),
     (
         "@ MX 10 mail",
         &[
-            "warning 4:1: the mail exchanger `mail.example.com.` has no address | give it an A or AAAA, or write a dot at its end if it lies outside the zone",
+            "warning 4:1: mail exchanger `mail.example.com.` has no address records | add an A or AAAA record, or a trailing dot if the name is outside this zone",
         ],
     ),
     (
         "a MX 10 b\nb CNAME c.example.net.",
         &[
-            "warning 4:1: the mail exchanger `b.example.com.` is an alias (RFC 2181 §10.3) | name the host itself | 5:1: the alias",
+            "warning 4:1: mail exchanger `b.example.com.` is an alias, which is not allowed (RFC 2181 §10.3) | use the canonical hostname instead | 5:1: alias defined here",
         ],
     ),
     (
         "a MX 10 b\nb TXT x",
         &[
-            "warning 4:1: the mail exchanger `b.example.com.` has no address | give it an A or AAAA, or write a dot at its end if it lies outside the zone",
+            "warning 4:1: mail exchanger `b.example.com.` has no address records | add an A or AAAA record, or a trailing dot if the name is outside this zone",
         ],
     ),
     (
         "d NS ns.d",
         &[
-            "warning 4:1: the nameserver `ns.d.example.com.` lies below the delegation and has no glue | give it an A or AAAA here: without one nobody can ask it (RFC 1034 §4.2.1)",
+            "warning 4:1: nameserver `ns.d.example.com.` is inside the delegated zone but has no glue records | add an A or AAAA record to this zone so that resolvers can reach the nameserver (RFC 1034 §4.2.1)",
         ],
     ),
     ("d NS ns.d\nns.d A 192.0.2.1", &[]),
@@ -664,27 +664,27 @@ const TARGET_CASES: &[(&str, &[&str])] = &[
     (
         "a CNAME b",
         &[
-            "warning 4:1: `a.example.com.` is an alias of `b.example.com.`, which does not exist | write the target with a dot at its end if it lies outside the zone",
+            "warning 4:1: CNAME `a.example.com.` points to `b.example.com.`, which does not exist | if the target is outside this zone, add a trailing dot",
         ],
     ),
     (
         "a CNAME b\nb CNAME c\nc CNAME a",
-        &["warning 4:1: the alias `a.example.com.` leads back to itself | one alias of the ring must go"],
+        &["warning 4:1: CNAME loop detected at `a.example.com.` | remove one of the CNAME records in the loop"],
     ),
     (
         "a CNAME a",
-        &["warning 4:1: the alias `a.example.com.` leads back to itself | one alias of the ring must go"],
+        &["warning 4:1: CNAME loop detected at `a.example.com.` | remove one of the CNAME records in the loop"],
     ),
     (
         "a CNAME w.x\n*.x CNAME v.x",
-        &["warning 5:1: the alias `*.x.example.com.` leads back to itself | one alias of the ring must go"],
+        &["warning 5:1: CNAME loop detected at `*.x.example.com.` | remove one of the CNAME records in the loop"],
     ),
     ("a CNAME b\nx.b TXT ent", &[]),
     ("a CNAME x.t\nt DNAME example.net.", &[]),
     (
         "@ MX 5 x.t\nt DNAME example.net.",
         &[
-            "warning 4:1: the mail exchanger `x.t.example.com.` is an alias (RFC 2181 §10.3) | name the host itself | 5:1: the alias",
+            "warning 4:1: mail exchanger `x.t.example.com.` is an alias, which is not allowed (RFC 2181 §10.3) | use the canonical hostname instead | 5:1: alias defined here",
         ],
     ),
     ("a CNAME steered\n@ MX 1 steered\n@ NS steered", &[]),
@@ -726,7 +726,7 @@ fn dangling_targets_are_reported_unless_they_are_services() {
 fn every_record_type_is_parsed() {
     for text in [include_str!("../data/zones/types.zone"), include_str!("../data/zones/types_rare.zone")] {
         let (_, mut diagnostics) = parse_zone(text);
-        diagnostics.retain(|diagnostic| !diagnostic.message.contains("join them to `plainwords`"));
+        diagnostics.retain(|diagnostic| !diagnostic.message.contains("concatenate the strings as `plainwords`"));
         assert!(
             diagnostics.is_empty(),
             "{:?}",
@@ -783,7 +783,7 @@ fn each_record_has_a_source_span() {
 fn duplicate_record_counts_once() {
     let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}a MX 1 b\nA MX 1 B\na 60 IN MX 1 b\n"));
     assert_eq!((zone.records.len(), diagnostics.len()), (3, 2));
-    assert_eq!(zone.records[2].ttl_secs, 60, "the lowest TTL counts");
+    assert_eq!(zone.records[2].ttl_secs, 60, "the lowest TTL is used");
     assert!(diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Warning));
 }
 
@@ -791,8 +791,8 @@ fn duplicate_record_counts_once() {
 fn diagnostic_count_is_limited() {
     let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}b A 192.0.2.1\n", "a A x\n".repeat(1000)));
     assert_eq!(diagnostics.len(), 101);
-    assert_eq!(diagnostics[100].message, "these were 100 errors; there are 900 more");
-    assert_eq!(zone.records.len(), 3, "what stands behind them is read");
+    assert_eq!(diagnostics[100].message, "showing only the first 100 errors (900 more omitted)");
+    assert_eq!(zone.records.len(), 3, "records after the errors are still parsed");
     let (zone, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}", "a A 192.0.2.1\n".repeat(1000)));
     assert_eq!((zone.records.len(), diagnostics.len()), (3, 101));
 }
@@ -832,7 +832,7 @@ fn file_truncated_within_a_line_gets_a_warning() {
     assert_eq!(zone.records.len(), 3);
     let messages: Vec<String> = diagnostics.iter().map(format_diagnostic).collect();
     let expected =
-        "warning 4:1: the file ends within this line: is it whole? | end its last line with a newline";
+        "warning 4:1: no newline at end of file; the file may be truncated | if the file is complete, add a final newline";
     assert_eq!(messages, [expected]);
 }
 
@@ -846,7 +846,7 @@ fn rrset_too_large_for_a_message_is_reported_once() {
     let messages: Vec<String> = diagnostics.iter().map(format_diagnostic).collect();
     assert_eq!(messages.len(), 1, "{messages:?}");
     assert!(
-        messages[0].contains("the A records of `x.example.com.` are more than a message"),
+        messages[0].contains("A records for `x.example.com.` are too large"),
         "{messages:?}"
     );
 }
@@ -866,7 +866,7 @@ fn pathological_input_terminates_quickly() {
     let (zone, diagnostics) = parse_zone(&generated);
     assert!(zone.records.len() <= zonefile::GENERATED_RECORDS_MAX + 2);
     assert!(
-        diagnostics.iter().any(|diagnostic| diagnostic.message.contains("makes more than")),
+        diagnostics.iter().any(|diagnostic| diagnostic.message.contains("`$GENERATE` exceeds the limit")),
         "{:?}",
         diagnostics.iter().map(format_diagnostic).next()
     );
@@ -997,7 +997,10 @@ fn every_type_round_trips_through_its_generic_form() {
 fn round_trip_generic_form(text: &str) -> (Vec<Record>, Vec<Record>, Option<String>) {
     let (zone, _) = parse_zone(text);
     let (reparsed, diagnostics) = parse_zone(&zone.records.iter().map(format_generic).collect::<String>());
-    let error = diagnostics.iter().find(|diagnostic| diagnostic.message.contains("octets"));
+    let is_rdata_error = |diagnostic: &&Diagnostic| {
+        ["hexadecimal data", "data length", "bytes"].iter().any(|term| diagnostic.message.contains(term))
+    };
+    let error = diagnostics.iter().find(is_rdata_error);
     (zone.records, reparsed.records, error.map(format_diagnostic))
 }
 

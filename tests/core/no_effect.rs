@@ -33,12 +33,12 @@ fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
     let light = CLUSTERS.replace("weight = 50", "weight = 1");
     assert_eq!(
         load_diagnostics(&light, "answers = 1\n"),
-        "small/clusters.toml:13:24: warning: no viewer gets `fra-3`: its weight of 1 is too small for any of 64 shares (a weight of \
-         3 is the least that gets one)\n"
+        "small/clusters.toml:13:24: warning: node `fra-3` is never returned to clients because its weight of \
+         1 is too small to get any of the 64 slots (increase the weight to at least 3)\n"
     );
     let enough = CLUSTERS.replace("weight = 50", "weight = 3");
-    assert_eq!(load_diagnostics(&enough, "answers = 1\n"), "", "what is told would do");
-    assert_eq!(load_diagnostics(&light, "answers = 3\n"), "", "every viewer gets all three");
+    assert_eq!(load_diagnostics(&enough, "answers = 1\n"), "", "the suggested weight is enough");
+    assert_eq!(load_diagnostics(&light, "answers = 3\n"), "", "every answer has all three nodes");
 }
 
 #[test]
@@ -50,11 +50,11 @@ fn service_whose_clusters_are_all_overridden_down_is_reported() {
     let all = one.replace("[cluster.fra.node]", &with_override("fra"));
     let output = load_diagnostics(&all, "");
     let expected =
-        "the clients of `play.live.example.com.` get no address for A: overrides in the files keep all";
+        "`play.live.example.com.` returns no A records to its clients, because configured overrides";
     assert!(output.contains(expected) && output.lines().count() == 1, "{output}");
     let rule = "[[policy.p.rule]]\nfrom = { continent = [\"AS\"] }\nonly = [\"sin\"]\n";
     let output = load_diagnostics(&format!("{one}{rule}"), "policy = \"p\"\n");
-    assert!(output.contains("some clients of `play.live.example.com.` get no address"), "{output}");
+    assert!(output.contains("`play.live.example.com.` returns no A records to some clients"), "{output}");
 }
 
 #[test]
@@ -66,10 +66,10 @@ fn rule_that_matches_no_client_is_reported_with_its_position() {
     let output: Vec<&str> = output.lines().collect();
     assert_eq!(output.len(), 2, "{output:?}");
     assert!(
-        output[0].starts_with("small/clusters.toml:17:1: warning: this rule never matches"),
+        output[0].starts_with("small/clusters.toml:17:1: warning: this rule is unreachable"),
         "{output:?}"
     );
     assert!(output[1].starts_with(
-        "small/clusters.toml:20:1: warning: this rule matches no client: no source has AS numbers"
+        "small/clusters.toml:20:1: warning: this rule matches no clients because no GeoIP source has AS numbers"
     ));
 }

@@ -126,10 +126,11 @@ fn simulate_days(days: u64) -> Vec<[DetectionStats; 2]> {
 fn partially_failing_servers_are_removed_and_healthy_ones_stay() {
     let days = if std::env::var("STEERDNS_LONG").as_deref() == Ok("1") { 365 } else { 2 };
     let results = simulate_days(days);
-    println!("{days} days, an hour of each bad; the share of failures counts: before -> now");
+    println!("{days} days with one faulty hour each; consecutive failures only -> with the failure rate");
     for ((description, _), [before, now]) in FAULTS.iter().zip(&results) {
         println!(
-            "{description:>26}: hours missed {:>3} -> {:>3} of {}, out after {:>4} -> {:>3} s at most, in answers {:>3.0} % -> {:>3.1} % of them",
+            "{description:>26}: hours missed {:>3} -> {:>3} of {}, removed within {:>4} -> {:>3} s, \
+             in rotation while faulty {:>3.0}% -> {:>3.1}%",
             before.missed_hours,
             now.missed_hours,
             now.faulty_hours,
@@ -141,7 +142,7 @@ fn partially_failing_servers_are_removed_and_healthy_ones_stay() {
     }
     let false_positives =
         |method: usize| results.iter().map(|methods| methods[method].false_positives).sum::<u32>();
-    println!("{:>26}: {} -> {}", "false deaths", false_positives(0), false_positives(1));
+    println!("{:>26}: {} -> {}", "false positives", false_positives(0), false_positives(1));
     for ((description, _), [_, now]) in FAULTS.iter().zip(&results) {
         assert_eq!((now.missed_hours, u64::from(now.faulty_hours)), (0, days), "{description}: {now:?}");
         assert!(in_rotation_percent(now) < 10.0, "{description}: {now:?}");

@@ -54,8 +54,9 @@ fn partially_failing_node_is_replaced_by_the_rest_of_its_cluster() {
     let sim = server_with_partial_failures(&[("sin/sin-2", 1)]);
     assert_eq!(slot_counts(&sim), [(vec![64, 0], true), (vec![64], true)]);
     let conditions = active_conditions(&sim);
-    let summary = "sin-2 (192.0.2.12) in sin fails partly, and is out of the answers (check edge, http port 80): \
-                   5 of the last 20 regular probes failed, and others succeeded; last status: 503";
+    let summary = "node sin-2 (192.0.2.12) in cluster sin is failing intermittently and was removed from \
+                   rotation (health check \"edge\", http port 80): 5 of the last 20 regular probes failed \
+                   intermittently (last error: status: 503)";
     assert_eq!(kinds_and_summaries(&conditions), [(AlertKind::NodeDown, summary)]);
 }
 
@@ -67,7 +68,7 @@ fn partially_failing_nodes_stay_and_alert_if_too_few_would_remain() {
     let kinds: Vec<AlertKind> = conditions.iter().map(|condition| condition.identity.kind).collect();
     assert_eq!(kinds, [AlertKind::NodePartlyFailing; 2]);
     assert!(
-        conditions[0].summary.contains("is still answered, since too few others are up"),
+        conditions[0].summary.contains("remains in rotation because too few"),
         "{conditions:?}"
     );
 }
@@ -80,7 +81,7 @@ fn mostly_failing_cluster_fails_over_only_to_a_healthy_cluster() {
     sim.simulate_partial_failure(&fra, 3);
     assert_eq!(slot_counts(&sim), [(vec![64, 64], true), (vec![64], true)], "no cluster is better");
     sim.bring_down(&fra);
-    assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last ones stay");
+    assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last working nodes stay in rotation");
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn measured_loss_matches_actual_packet_loss() {
         let lossy = measure_path(&mut sim).unwrap();
         assert!((min_loss..max_loss).contains(&lossy.loss), "{one_way_loss} each way: {lossy:?}");
         assert!(lossy.rise_ms > 500.0 * min_loss, "{lossy:?}");
-        assert!(lossy.time_ms - lossy.usual_ms < 5.0, "the median does not see it: {lossy:?}");
+        assert!(lossy.time_ms - lossy.usual_ms < 5.0, "loss does not affect the median: {lossy:?}");
     }
 }
 
@@ -96,7 +96,7 @@ fn probes_just_before_a_node_is_marked_down_do_not_degrade_path_quality() {
                 for _ in 0..100 {
                     sim.run_for(Duration::from_millis(100));
                     let rise_ms = measure_path(&mut sim).map_or(0.0, |stats| stats.rise_ms);
-                    assert!(rise_ms < 10.0, "{failure_mode:?} of {servers}, turn {round}: {rise_ms}");
+                    assert!(rise_ms < 10.0, "{failure_mode:?}, {servers} servers, round {round}: {rise_ms}");
                 }
                 assert!(sim.is_down(0));
                 sim.revive(0);
@@ -306,7 +306,7 @@ impl PathSimulation {
             let located = snapshot
                 .plan
                 .map_client(&route, &snapshot.plan.identify_client(&route, Some(&subnet), address));
-            let choice = snapshot.choose_cluster(&route, &located).expect("everybody is answered");
+            let choice = snapshot.choose_cluster(&route, &located).expect("every client gets a cluster");
             snapshot.plan.inventory.cluster(choice.cluster).key.to_string()
         };
         CountryClusters(

@@ -85,7 +85,7 @@ fn explain_predicts_what_clients_get_after_their_cluster_fails() {
                 assert_eq!(
                     resolve_client(&predicted, route, client),
                     actual,
-                    "{key} dead for {seconds} s: {client}"
+                    "{key} down for {seconds} s: {client}"
                 );
                 *moved.entry(key.clone()).or_insert(0) +=
                     usize::from(resolve_client(&before, route, client).0 != actual.0);

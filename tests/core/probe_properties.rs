@@ -59,7 +59,7 @@ fn verify_detection_bound(
         sim.run_for(Duration::from_secs(40));
         for server in 0..6 {
             if !sim.is_down(server) {
-                return Err(format!("{server} is dead, and not seen at all"));
+                return Err(format!("the failure of server {server} was never detected"));
             }
             let allowance =
                 if sim.has_recovered_after_failure(server) { last_response_delay } else { Duration::ZERO };
@@ -67,7 +67,7 @@ fn verify_detection_bound(
                 sim.detection_time(server).filter(|undetected| *undetected > bound + allowance)
             {
                 return Err(format!(
-                    "{server} unseen for {undetected:?}, promised {bound:?} + {allowance:?}"
+                    "server {server}: detection took {undetected:?}, but the bound is {bound:?} + {allowance:?}"
                 ));
             }
             sim.revive(server);
@@ -75,7 +75,7 @@ fn verify_detection_bound(
     }
     match sim.max_overdue {
         Duration::ZERO => Ok(()),
-        overdue => Err(format!("a doubt outlived its date by {overdue:?}")),
+        overdue => Err(format!("a target stayed suspect for {overdue:?} past its deadline")),
     }
 }
 
@@ -135,7 +135,7 @@ fn nearby_timeouts_are_detected_within_three_seconds_and_refused_ports_within_tw
             (0..60).for_each(|server| sim.kill_at_random_time(server, failure_mode));
             sim.run_for(Duration::from_secs(10));
             for server in 0..60 {
-                let undetected = sim.detection_time(server).expect("seen") + MAX_PUBLICATION_DELAY;
+                let undetected = sim.detection_time(server).expect("the failure is detected") + MAX_PUBLICATION_DELAY;
                 assert!(undetected.as_secs_f64() <= limit, "{failure_mode:?} at {rtt_ms} ms: {undetected:?}");
             }
         }
@@ -158,9 +158,9 @@ fn occasional_packet_loss_causes_no_false_positives() {
 /// Packet loss recorded at a firewall (tests/peers/faults/record.rs): independent losses, and bursts of up to
 /// 400 ms on an overloaded narrow link.
 const LOSS_TRACES: [(&str, &[u8]); 4] = [
-    ("even, 1 %", include_bytes!("../data/loss/even-1.bits")),
-    ("even, 5 %", include_bytes!("../data/loss/even-5.bits")),
-    ("even, 10 %", include_bytes!("../data/loss/even-10.bits")),
+    ("uniform 1%", include_bytes!("../data/loss/even-1.bits")),
+    ("uniform 5%", include_bytes!("../data/loss/even-5.bits")),
+    ("uniform 10%", include_bytes!("../data/loss/even-10.bits")),
     ("bursts", include_bytes!("../data/loss/bursts.bits")),
 ];
 
@@ -176,7 +176,8 @@ fn recorded_packet_loss_causes_less_than_one_false_positive_per_address_hour() {
             sim.run_for(Duration::from_secs(360));
             let false_positives = sim.failures.len() - initial_failures;
             println!(
-                "{trace_name}, {check_kind}: {} doubts, {false_positives} false deaths in 2 address-hours",
+                "{trace_name}, {check_kind}: suspect {} times, {false_positives} false positives in 2 \
+                 address-hours",
                 sim.suspect_count
             );
             assert!(false_positives < 2, "{trace_name}, {check_kind}: {false_positives}");

@@ -99,7 +99,7 @@ fn restored_health_state_has_a_short_ttl_until_a_probe_confirms_it() {
     before.advance(Duration::from_secs(10));
     assert_eq!(query_play(&before), (vec!["192.0.2.11".into(), "192.0.2.12".into()], 20));
     let mut sim = before.restart_after(Duration::from_secs(30));
-    assert!(!sim.snapshot.is_warming_up, "it answers at once");
+    assert!(!sim.snapshot.is_warming_up, "restored state skips the warm-up");
     assert_eq!(query_play(&sim), (vec!["192.0.2.11".into(), "192.0.2.12".into()], 1));
     // One node failed during the restart: its first probe is late, while the other node responds.
     let [failed, healthy] = [0, 1].map(|index| sim.select_targets("sin", None)[index].clone());
@@ -187,7 +187,7 @@ fn delegated_target_causes_no_cannot_probe_alert() {
         .flat_map(|pools| &pools.targets)
         .filter(|state| state.is_probed_by_peers)
         .count();
-    assert!(delegated > 0, "two of three probe each target");
+    assert!(delegated > 0, "only two of three nameservers probe each target");
     run_own_probes(&mut sim, 100);
     assert!(!has_cannot_probe_alert(&sim));
     // The peers that should probe those targets have no results either.

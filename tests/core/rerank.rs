@@ -107,7 +107,7 @@ fn count_by_cluster(sim: &SimServer, first_byte: u8) -> BTreeMap<String, u32> {
         let subnet = ClientSubnet::new(address, 24).unwrap();
         let client = sim.snapshot.plan.identify_client(&route, Some(&subnet), address);
         let located = sim.snapshot.plan.map_client(&route, &client);
-        assert_eq!(located.scope_len, 16, "scopes never move");
+        assert_eq!(located.scope_len, 16, "reranking never changes the ECS scope");
         let choice = sim.snapshot.choose_cluster(&route, &located).unwrap();
         let key = sim.snapshot.plan.inventory.cluster(choice.cluster).key.to_string();
         *counts.entry(key).or_default() += 1;
@@ -218,8 +218,9 @@ fn explain_shows_the_penalty_of_a_cluster() {
     let jkt = explanation.list.iter().find(|entry| entry.cluster == "jkt").unwrap();
     assert_eq!(jkt.penalty_ms, 50.0);
     let text = explanation.to_string();
-    assert!(text.contains("50 ms penalty: its path is worse than usual"), "{text}");
-    let terms = "way 80 ms - usual 15 + loss 0 (0.0 %, usual 0.0, common 0.0) - common 5 = rise 60; 1 * (rise - 10) = 50 ms";
+    assert!(text.contains("50 ms penalty because the network path is degraded"), "{text}");
+    let terms = "path latency 80 ms - baseline 15 + loss 0 (0.0%, baseline 0.0%, common 0.0%) - common 5 = \
+                 increase 60; 1 * (increase - 10) = 50 ms";
     assert!(text.contains(terms), "{text}");
     assert!(
         explanation.to_short_lines().contains(&format!("jkt {terms}")),
@@ -227,12 +228,12 @@ fn explain_shows_the_penalty_of_a_cluster() {
         explanation.to_short_lines()
     );
     // The terms are also shown for a cluster without a penalty.
-    assert!(text.contains("common 5 = rise 0; 1 * (rise - 10) = 0 ms"), "{text}");
+    assert!(text.contains("common 5 = increase 0; 1 * (increase - 10) = 0 ms"), "{text}");
     // The path has recovered, but not for long enough.
     let recovered = [0.0; 4].map(|rise_ms| [Some(path_measurement(rise_ms)), None]);
     let context = ExplainContext { paths: &recovered, ..ExplainContext::default() };
     let text = explain_route(&sim.snapshot, &route, Some(&subnet), peer, sim.now, &context).to_string();
-    assert!(text.contains("50 ms penalty: its path was recently worse than usual"), "{text}");
+    assert!(text.contains("50 ms penalty because the network path was recently degraded"), "{text}");
 }
 
 #[test]
@@ -280,7 +281,7 @@ fn clients_of_a_failed_region_are_split_so_that_no_neighbor_is_overloaded() {
         sim.bring_down(&target);
     }
     let immediate = count_by_cluster(&sim, 64);
-    assert_eq!(immediate, all_clients_at("sin"), "a verdict does not wait for the balance");
+    assert_eq!(immediate, all_clients_at("sin"), "failover does not wait for load balancing");
     rerank_with_loads(&mut sim, &mut reranker, [0.6; 4], 2);
     let divided = count_by_cluster(&sim, 64);
     assert!(divided.len() > 1 && !divided.contains_key("jkt"), "{divided:?}");
@@ -290,8 +291,8 @@ fn clients_of_a_failed_region_are_split_so_that_no_neighbor_is_overloaded() {
         shares[index].assigned / shares[index].capacity
     };
     let used = ["sin", "bkk", "fra"].map(utilization);
-    assert!(used.iter().all(|used| *used <= 0.96), "one is overrun while another has room: {used:?}");
-    assert!(used[0] > 0.7 && used[1] > 0.7, "the nearest two take most of it: {used:?}");
+    assert!(used.iter().all(|used| *used <= 0.96), "a cluster is overloaded while another has spare capacity: {used:?}");
+    assert!(used[0] > 0.7 && used[1] > 0.7, "the two nearest clusters get most of the load: {used:?}");
 }
 
 #[test]
@@ -317,7 +318,7 @@ fn cluster_that_reports_overload_sheds_clients_and_takes_them_back() {
     let shed = count_by_cluster(&sim, 16);
     assert!(
         shed["sin"] < 4096 && shed["sin"] >= 1024,
-        "some are gone, a quarter stays whatever it says: {shed:?}"
+        "some clients are shed, but at least a quarter always stay: {shed:?}"
     );
     for _ in 0..900 {
         let measurements = measure(&sim, 0.2);
@@ -339,9 +340,9 @@ fn reload_moves_no_clients() {
     let before = count_by_cluster(&sim, 64);
     let reloaded = self::start_sim("", "");
     sim.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&reloaded.snapshot.plan)));
-    assert_eq!(count_by_cluster(&sim, 64), before, "with the reload itself");
+    assert_eq!(count_by_cluster(&sim, 64), before, "immediately after the reload");
     rerank_for(&mut sim, &mut reranker, &no_data, 3);
-    assert_eq!(count_by_cluster(&sim, 64), before, "and behind it");
+    assert_eq!(count_by_cluster(&sim, 64), before, "after further reranking");
 }
 
 /// Starts a simulation of the README's zones, with IPv4 and IPv6 addresses and the built-in country table.
@@ -553,14 +554,14 @@ fn clients_leaving_a_degraded_path_overload_no_cluster() {
         assert!(share.assigned <= 0.8 * share.capacity + 1.0, "{key}: {share:?}");
         assert!(
             (share.home_demand - before.home_demand).abs() < 0.1,
-            "strangers are nobody's own: {key} {share:?}"
+            "rerouted clients do not count as home demand: {key} {share:?}"
         );
     }
     assert_eq!(sim.snapshot.rank_adjustments.shortage, 0.0);
     assert_eq!(
         (count_by_cluster(&sim, 16), count_by_cluster(&sim, 128)),
         (all_clients_at("sin"), all_clients_at("bkk")),
-        "nobody moves who need not"
+        "other clients are not moved"
     );
     // After the path has been healthy for five minutes, all clients return.
     rerank_for(&mut sim, &mut reranker, &degraded_jakarta_path(0.0), 420);
@@ -579,7 +580,7 @@ fn without_load_reports_clients_get_the_nearest_cluster_that_is_up() {
             }
             rerank_for(&mut sim, &mut reranker, &degraded_jakarta_path(rise_ms), 120);
             observed.push([16, 64, 128, 192].map(|first_byte| count_by_cluster(&sim, first_byte)));
-            assert_eq!(sim.snapshot.rank_adjustments.shortage, 0.0, "a shortage that nobody reported");
+            assert_eq!(sim.snapshot.rank_adjustments.shortage, 0.0, "there is no shortage without load reports");
         }
         observed
     });
@@ -654,13 +655,13 @@ fn config_edit_moves_no_clients_and_preserves_balancer_state() {
         sim.bring_up(&target);
     }
     let immediate = [16, 64, 128, 192].map(|first_byte| count_by_cluster(&sim, first_byte));
-    assert_eq!(immediate, before, "with the reload itself");
+    assert_eq!(immediate, before, "immediately after the reload");
     let measurements = measure(&sim, "sin");
     rerank_once(&mut sim, &mut reranker, &measurements);
     assert_eq!(
         [16, 64, 128, 192].map(|first_byte| count_by_cluster(&sim, first_byte)),
         before,
-        "and behind it"
+        "after further reranking"
     );
     let now = cluster_balance(&sim, "sin");
     assert!(
@@ -681,7 +682,7 @@ fn cluster_penalty_survives_a_reload() {
     let penalty = |sim: &SimServer| sim.snapshot.rank_adjustments.penalties[0][1];
     assert_eq!((count_by_cluster(&sim, 64), penalty(&sim)), (all_clients_at("sin"), 50.0));
     rerank_for(&mut sim, &mut reranker, &degraded_jakarta_path(0.0), 1);
-    assert_eq!(penalty(&sim), 50.0, "it is held as long as it would have been");
+    assert_eq!(penalty(&sim), 50.0, "the reload does not shorten the penalty");
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn every_scenario_passes() {
             }
         }
     }
-    println!("{query_count} questions asked");
+    println!("{query_count} queries sent");
     assert!(report.is_empty(), "\n{report}");
 }
 

@@ -258,7 +258,7 @@ fn fleet_orders_overrides_by_start_time_regardless_of_arrival_order() {
             received.reverse();
         }
         received.into_iter().for_each(|change| fixture.apply_change(200, change));
-        assert_eq!(fixture.active_at(200), Some(Up), "it began last");
+        assert_eq!(fixture.active_at(200), Some(Up), "the override that started last wins");
         let cleared = START_UNIX_SECS + 60 * 100;
         let clear = |scope| OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), scope);
         fixture.apply_change(201, clear(ClearScope::Fleet(Some(cleared * 1000))));

@@ -100,10 +100,10 @@ fn secondary_with_an_old_serial_is_reported_minutes_after_a_change() {
     let mut primary = PrimaryFixture::new("");
     assert_eq!(primary.run_for(3600, reply_with_serial(7)), None);
     primary.reload_zone(8, "b");
-    assert_eq!(primary.run_for(120, reply_with_serial(7)), None, "it may take so long");
+    assert_eq!(primary.run_for(120, reply_with_serial(7)), None, "still within the grace period");
     assert_eq!(
         primary.run_for(120, reply_with_serial(7)).unwrap(),
-        "192.0.2.53:53 has live.example.com. 7, and not 8"
+        "192.0.2.53:53 has serial 7 for live.example.com., but the current serial is 8"
     );
     assert_eq!(primary.run_for(3600, reply_with_serial(8)), None);
 }
@@ -119,7 +119,7 @@ fn secondary_that_missed_a_change_gets_a_notify_when_it_is_back() {
         let now = primary.sim.now;
         primary.secondaries.needs_notify(&origin, PrimaryFixture::secondary_addr(), false, now)
     };
-    assert!(!needs(&mut primary), "nobody would hear it");
+    assert!(!needs(&mut primary), "the secondary is unreachable");
     primary.run_for(1, reply_with_serial(7));
     assert_eq!([needs(&mut primary), needs(&mut primary)], [true, false]);
     primary.run_for(1, reply_with_serial(8));
@@ -134,7 +134,8 @@ fn secondary_that_ignores_a_decreased_serial_is_reported() {
     let problem = primary.run_for(360, reply_with_serial(7)).unwrap();
     assert_eq!(
         problem,
-        "192.0.2.53:53 has live.example.com. 7, and takes no change until the serial, now 5, is higher"
+        "192.0.2.53:53 has serial 7 for live.example.com., ahead of the current serial 5, and will ignore \
+         changes until the serial exceeds 7"
     );
 }
 
@@ -147,7 +148,7 @@ fn secondary_with_stale_records_under_the_same_serial_is_reported_until_it_trans
         primary
             .run_for(300, reply_with_serial(7))
             .unwrap()
-            .contains("has earlier records of live.example.com. 7")
+            .contains("stale records for live.example.com. under the current serial 7")
     );
     primary.record_transfer();
     primary.run_for(1, reply_with_serial(7));
@@ -158,15 +159,15 @@ fn secondary_with_stale_records_under_the_same_serial_is_reported_until_it_trans
 fn unreachable_secondary_is_reported_once_it_misses_a_change() {
     let mut primary = PrimaryFixture::new("");
     primary.run_for(300, reply_with_serial(7));
-    assert_eq!(primary.run_for(3600, |_| SoaQueryResult::NoResponse), None, "it has everything");
+    assert_eq!(primary.run_for(3600, |_| SoaQueryResult::NoResponse), None, "the secondary is up to date");
     primary.reload_zone(8, "b");
-    assert!(primary.run_for(300, |_| SoaQueryResult::NoResponse).unwrap().contains("7, and not 8"));
+    assert!(primary.run_for(300, |_| SoaQueryResult::NoResponse).unwrap().contains("7 for live.example.com., but the current serial is 8"));
     let mut primary = PrimaryFixture::new("");
     assert!(
         primary
             .run_for(300, |_| SoaQueryResult::NoResponse)
             .unwrap()
-            .contains("does not answer, and has not fetched")
+            .contains("not responding and has not transferred")
     );
     assert!(
         PrimaryFixture::new("")
@@ -180,11 +181,11 @@ fn unreachable_secondary_is_reported_once_it_misses_a_change() {
 fn secondary_that_refuses_soa_queries_is_evaluated_by_its_transfers() {
     let refuses = |_: &mut SimServer| SoaQueryResult::Undisclosed;
     let mut primary = PrimaryFixture::new("");
-    assert_eq!(primary.run_for(3600, refuses), None, "it may have another primary");
+    assert_eq!(primary.run_for(3600, refuses), None, "the secondary may use another primary");
     primary.record_transfer();
     assert_eq!(primary.run_for(3600, refuses), None);
     primary.reload_zone(8, "b");
-    assert!(primary.run_for(300, refuses).unwrap().contains("7, and not 8"));
+    assert!(primary.run_for(300, refuses).unwrap().contains("7 for live.example.com., but the current serial is 8"));
     primary.record_transfer();
     primary.run_for(1, refuses);
     assert_eq!(primary.run_for(3600, refuses), None);
@@ -220,7 +221,7 @@ fn constantly_changing_serial_causes_no_alert() {
         SoaQueryResult::Serial(serials[serials.len().saturating_sub(10)])
     };
     assert_eq!(primary.run_for(450, lagging), None);
-    assert!(primary.run_for(300, reply_with_serial(1_800_000_001)).is_some(), "now it has stopped");
+    assert!(primary.run_for(300, reply_with_serial(1_800_000_001)).is_some(), "the secondary stopped updating");
 }
 
 /// Each server in a fleet assigns its own serials to a zone that follows health.
@@ -230,20 +231,20 @@ fn secondary_of_another_fleet_member_causes_no_alert() {
         PrimaryFixture { has_fleet_peers: true, ..PrimaryFixture::new("export = \"health\"\n") };
     assert_eq!(primary.run_for(3600, reply_with_serial(1_700_000_000)), None);
     primary.record_transfer();
-    assert!(primary.run_for(300, reply_with_serial(1_700_000_000)).is_some(), "it follows this one");
+    assert!(primary.run_for(300, reply_with_serial(1_700_000_000)).is_some(), "this server is its primary");
 }
 
 #[test]
 fn startup_and_removed_secondary_cause_no_alert() {
     let mut primary = PrimaryFixture::new("");
-    assert_eq!(primary.run_for(120, reply_with_serial(6)), None, "it gets its NOTIFY just now");
+    assert_eq!(primary.run_for(120, reply_with_serial(6)), None, "the first NOTIFY was just sent");
     assert!(primary.run_for(120, reply_with_serial(6)).is_some());
     let mut without = config_files(7, "a", "");
     without.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[transfer]\nallow = [\"192.0.2.0/24\"]\n");
     primary.sim.reload(&without).unwrap();
     assert_eq!(primary.run_for(600, reply_with_serial(6)), None);
     primary.reload_zone(7, "a");
-    assert_eq!(primary.run_for(120, reply_with_serial(6)), None, "it is new");
+    assert_eq!(primary.run_for(120, reply_with_serial(6)), None, "the secondary was just added");
 }
 
 #[test]
@@ -269,10 +270,10 @@ fn old_tls_alert_survives_a_restart_and_ends_on_an_upgrade_or_after_idle_days() 
     primary.sim.now += 7 * DAY;
     fetch(&primary, true);
     let conditions = alerts(&primary);
-    let summary = "the secondary 192.0.2.53 transfers live.example.com. over TLS, but not by TLS 1.3 with the ALPN `dot`";
+    let summary = "secondary 192.0.2.53 transfers live.example.com. over TLS without the required TLS 1.3 or ALPN `dot`";
     assert_eq!((conditions.len(), &*conditions[0].summary, conditions[0].since), (1, summary, unix_time));
     primary.sim.now += 9 * DAY;
-    assert_eq!(alerts(&primary), [], "it may be gone");
+    assert_eq!(alerts(&primary), [], "an idle secondary may have been removed");
 
     // After a restart, only the persisted alert remains.
     let restarted = PrimaryFixture::new("");

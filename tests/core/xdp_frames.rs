@@ -51,7 +51,7 @@ fn truncated_or_corrupted_frame_is_dropped() {
         let frame = query.to_bytes();
         assert!(UdpFrame::parse(&frame).is_some());
         for len in 0..frame.len() {
-            assert_eq!(UdpFrame::parse(&frame[..len]), None, "{len} octets");
+            assert_eq!(UdpFrame::parse(&frame[..len]), None, "{len} bytes");
         }
         // No checksum covers the first eight bytes of an IPv6 header.
         for bit in 8 * (query.ip_offset() + if query.dst.is_ipv4() { 0 } else { 8 })..8 * frame.len() {

@@ -46,15 +46,15 @@ fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
     assert_cases(
         Note,
         &[
-            ("_sip._tcp SRV 1 1 5060 sip.example.net", "(write a dot at its end: `sip.example.net.`)"),
-            ("_sip._tcp SRV 1 1 5060 sip.example.com", "(write a dot at its end: `sip.example.com.`)"),
-            ("_sip._tcp SRV 1 1 5060 sip.example.de", "if it lies outside the zone: `sip.example.de.`"),
-            ("_sip._tcp SRV 1 1 5060 sip", "`sip.example.com.`, which does not exist"),
+            ("_sip._tcp SRV 1 1 5060 sip.example.net", "(add a trailing dot: `sip.example.net.`)"),
+            ("_sip._tcp SRV 1 1 5060 sip.example.com", "(add a trailing dot: `sip.example.com.`)"),
+            ("_sip._tcp SRV 1 1 5060 sip.example.de", "outside this zone, add a trailing dot: `sip.example.de.`"),
+            ("_sip._tcp SRV 1 1 5060 sip", "`sip.example.com.` does not exist"),
             ("$ORIGIN lab\nx SRV 1 1 1 SIP.Example.NET", "`sip.example.net.`)"),
             ("@ HTTPS 1 cdn.example.net alpn=h2", "`cdn.example.net.`)"),
             ("old DNAME example.org", "`example.org.`)"),
             ("@ NAPTR 1 1 \"s\" \"SIP+D2T\" \"\" _sip._tcp.example.net", "`_sip._tcp.example.net.`)"),
-            ("@ RP admin.example.net .", "the mailbox of an RP"),
+            ("@ RP admin.example.net .", "RP mailbox"),
             ("@ IPSECKEY 1 3 0 gw.example.net", "`gw.example.net.`)"),
             ("* A 192.0.2.1\nwww CNAME cdn.example.net", "`cdn.example.net.`)"),
             ("* A 192.0.2.1\n@ MX 10 mail.example.com", "`mail.example.com.`)"),
@@ -63,7 +63,7 @@ fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
     assert_cases_in_zone(
         IPV4_REVERSE_ZONE,
         Note,
-        &[("10 PTR host.example.de", "dot at its end: `host.example.de.`"), ("10 PTR host", "with a dot")],
+        &[("10 PTR host.example.de", "trailing dot: `host.example.de.`"), ("10 PTR host", "with a trailing dot")],
     );
     assert_cases_in_zone(
         IPV6_REVERSE_ZONE,
@@ -73,7 +73,7 @@ fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
     let soa = ZONE_HEADER.replace("SOA ns1.example.net.", "SOA ns1.example.net");
     ConfigDir::new("")
         .write_file("zones/example.com.zone", soa)
-        .assert_diagnostic(Note, "the mname of an SOA");
+        .assert_diagnostic(Note, "SOA mname");
 }
 
 #[test]
@@ -83,18 +83,18 @@ fn origin_without_a_final_dot_gets_a_note() {
         &[
             (
                 "$ORIGIN lab.example.com",
-                "is `lab.example.com.example.com.` here (write a dot at its end: `lab.example.com.`)",
+                "expands to `lab.example.com.example.com.` (add a trailing dot: `lab.example.com.`)",
             ),
-            ("$origin Example.COM", "write a dot"),
-            ("$ORIGIN example.org", "write a dot"),
-            ("$ORIGIN lab.example.de", "write a dot"),
+            ("$origin Example.COM", "add a trailing dot"),
+            ("$ORIGIN example.org", "add a trailing dot"),
+            ("$ORIGIN lab.example.de", "add a trailing dot"),
         ],
     );
     let included = ConfigDir::new("");
     included.write_file("zones/lab.inc", "www A 192.0.2.1\n");
     included
         .write_file("zones/example.com.zone", format!("{ZONE_HEADER}$INCLUDE lab.inc lab.example.com\n"))
-        .assert_diagnostic(Note, "write a dot");
+        .assert_diagnostic(Note, "add a trailing dot");
 }
 
 #[test]
@@ -103,15 +103,15 @@ fn ptr_with_a_literal_address_as_its_owner_gets_a_note() {
         IPV4_REVERSE_ZONE,
         Note,
         &[
-            ("192.0.2.10 PTR a.example.", "write `10.2.0.192.in-addr.arpa.`"),
-            ("10.2.0.192 PTR a.example.", "write `10.2.0.192.in-addr.arpa.`"),
+            ("192.0.2.10 PTR a.example.", "did you mean `10.2.0.192.in-addr.arpa.`?"),
+            ("10.2.0.192 PTR a.example.", "did you mean `10.2.0.192.in-addr.arpa.`?"),
         ],
     );
     assert_cases_in_zone(
         IPV6_REVERSE_ZONE,
         Note,
         &[
-            ("2001:db8::1 PTR a.example.", &format!("write `1{}.{IPV6_REVERSE_ZONE}.`", ".0".repeat(23))),
+            ("2001:db8::1 PTR a.example.", &format!("did you mean `1{}.{IPV6_REVERSE_ZONE}.`?", ".0".repeat(23))),
             ("1.0.0 PTR a.example.", "has 11 labels"),
         ],
     );
@@ -122,12 +122,12 @@ fn at_sign_within_a_name_is_literal() {
     assert_cases(
         Note,
         &[
-            ("_sip._tls.@ SRV 1 1 1 sip.example.net.", "(write `_sip._tls`)"),
-            ("@.example.com. TXT \"a\"", "`@` alone"),
-            ("x SRV 1 1 1 sip.@", "(write `sip`)"),
+            ("_sip._tls.@ SRV 1 1 1 sip.example.net.", "(did you mean `_sip._tls`?)"),
+            ("@.example.com. TXT \"a\"", "use `@` on its own"),
+            ("x SRV 1 1 1 sip.@", "(did you mean `sip`?)"),
         ],
     );
-    assert_cases(Warning, &[("www CNAME web.@", "(write `web`)")]);
+    assert_cases(Warning, &[("www CNAME web.@", "(did you mean `web`?)")]);
 }
 
 #[test]
@@ -135,18 +135,18 @@ fn address_or_url_as_a_target_name_is_reported() {
     assert_cases(
         Warning,
         &[
-            ("www CNAME 192.0.2.80", "(write an A record: `www.example.com. A 192.0.2.80`)"),
-            ("www CNAME 2001:db8::1", "write an AAAA record"),
-            ("@ MX 10 192.0.2.25", "`192.0.2.25` is an address, and an MX leads to a name"),
-            ("www CNAME https://cdn.example.net/", "no scheme, port or path"),
+            ("www CNAME 192.0.2.80", "(use an A record instead: `www.example.com. A 192.0.2.80`)"),
+            ("www CNAME 2001:db8::1", "use an AAAA record"),
+            ("@ MX 10 192.0.2.25", "MX record must point to a name, but `192.0.2.25` is an IP address"),
+            ("www CNAME https://cdn.example.net/", "without a scheme, port or path"),
         ],
     );
     assert_cases(
         Note,
         &[
-            ("www CNAME 192.0.2.80.", "write an A record"),
-            ("sub NS 192.0.2.53.", "is an address"),
-            ("x SRV 1 1 1 192.0.2.1", "is an address"),
+            ("www CNAME 192.0.2.80.", "use an A record"),
+            ("sub NS 192.0.2.53.", "is an IP address"),
+            ("x SRV 1 1 1 192.0.2.1", "is an IP address"),
         ],
     );
 }
@@ -156,14 +156,14 @@ fn unquoted_text_ends_at_a_semicolon_and_loses_its_spaces() {
     assert_cases(
         Note,
         &[
-            ("k TXT v=DKIM1; k=rsa; p=QUJD", "the text ends behind `v=DKIM1`"),
-            ("_dmarc TXT v=DMARC1 ; p=none", "put the whole text in quotes"),
-            ("k TXT ( k=rsa;\n p=QUJD )", "the text ends behind `k=rsa`"),
-            ("@ CAA 0 issue ca.example; account=1", "the text ends behind `ca.example`"),
-            ("@ TXT v=spf1 mx -all", "join them to `v=spf1mx`"),
-            ("@ SPF v=spf1 -all", "join them to `v=spf1-all`"),
-            ("@ TXT \"v=spf1 mx\" \"include:a.example -all\"", "join them to `mxinclude:a.example`"),
-            ("@ TXT 'v=spf1 -all'", "the quotes around this text are a part of it"),
+            ("k TXT v=DKIM1; k=rsa; p=QUJD", "truncated after `v=DKIM1`"),
+            ("_dmarc TXT v=DMARC1 ; p=none", "enclose the entire value in double quotes"),
+            ("k TXT ( k=rsa;\n p=QUJD )", "truncated after `k=rsa`"),
+            ("@ CAA 0 issue ca.example; account=1", "truncated after `ca.example`"),
+            ("@ TXT v=spf1 mx -all", "concatenate the strings as `v=spf1mx`"),
+            ("@ SPF v=spf1 -all", "concatenate the strings as `v=spf1-all`"),
+            ("@ TXT \"v=spf1 mx\" \"include:a.example -all\"", "concatenate the strings as `mxinclude:a.example`"),
+            ("@ TXT 'v=spf1 -all'", "the quotes around this text are served as part of the value"),
         ],
     );
     assert_eq!(parse_records("k TXT v=DKIM1; k=rsa"), ["k.example.com. 3600 TXT \"v=DKIM1\""]);
@@ -174,38 +174,38 @@ fn typographic_and_invisible_characters_are_reported() {
     assert_cases(
         Error,
         &[
-            ("a A\u{a0}192.0.2.1", "a non-breaking space (U+00A0) stands here (type a plain blank"),
+            ("a A\u{a0}192.0.2.1", "non-breaking space (U+00A0) (replace the character with a regular space"),
             ("a\u{3000}A 192.0.2.1", "(U+3000)"),
             ("a A 192.0.2.1\u{200b}", "an invisible character (U+200B)"),
             ("$TTL\u{202f}60", "(U+202F)"),
             ("\u{feff}$TTL 60", "byte order mark"),
             ("\u{a0}", "(U+00A0)"),
-            ("a A 192.0.2.1 ；web", "(write `;`)"),
+            ("a A 192.0.2.1 ；web", "(replace the character with `;`)"),
             ("\u{1a}", "(U+001A)"),
         ],
     );
     assert_cases(
         Note,
         &[
-            ("@ TXT “v=spf1 -all”", "the typographic quote `“` (U+201C) stands here (write straight quotes"),
+            ("@ TXT “v=spf1 -all”", "the typographic quote `“` (U+201C) (use straight quotes"),
             ("@ TXT „a“", "(U+201E)"),
             ("@ CAA 0 issue «ca.example»", "(U+00AB)"),
             ("@ TXT \"v=spf1\u{a0}-all\"", "(U+00A0)"),
-            ("@ TXT \"v=spf1 –all\"", "(write `-`)"),
+            ("@ TXT \"v=spf1 –all\"", "(replace the character with `-`)"),
             ("www CNAME cdn\u{ad}.example.net.", "(U+00AD)"),
         ],
     );
     assert_cases(Warning, &[("www\u{200b} A 192.0.2.1", "(U+200B)")]);
     let latin = ConfigDir::new("");
     latin.write_file("zones/example.com.zone", [ZONE_HEADER.as_bytes(), b"a A\xa0192.0.2.1\n"].concat());
-    assert!(latin.load_diagnostics().1.contains("error: a non-breaking space"));
+    assert!(latin.load_diagnostics().1.contains("error: found a non-breaking space"));
     ConfigDir::new("watch\u{a0}= true\n")
-        .assert_diagnostic(Error, "the line has a non-breaking space (U+00A0)");
+        .assert_diagnostic(Error, "the line contains a non-breaking space (U+00A0)");
 }
 
 #[test]
 fn hash_does_not_start_a_comment() {
-    let expected = "begins no comment in a master file (a comment begins with `;`)";
+    let expected = "does not start a comment in a zone file (use `;` to start a comment)";
     let lines = [
         "# web servers",
         "#",
@@ -220,9 +220,9 @@ fn hash_does_not_start_a_comment() {
     assert_cases(
         Note,
         &[
-            ("#old A 192.0.2.1", "served under `#old`"),
-            ("//old A 192.0.2.1", "served under"),
-            ("a TXT \"b\" # c", "a part of the record"),
+            ("#old A 192.0.2.1", "served with the owner name `#old`"),
+            ("//old A 192.0.2.1", "served with the owner name"),
+            ("a TXT \"b\" # c", "is part of the record"),
         ],
     );
 }
@@ -235,7 +235,7 @@ fn zone_saved_by_windows_dns_loads() {
         Note,
         &[(
             stamped,
-            "a time stamp of Windows, which is ignored: no record ages here (2 more lines are like it)",
+            "ignoring Windows DNS timestamp; record aging is not supported (and 2 more lines like this)",
         )],
     );
     assert_eq!(
@@ -249,7 +249,7 @@ fn zone_saved_by_windows_dns_loads() {
     assert_cases(
         Warning,
         &[
-            ("@ 0 WINS L1 F5 C900 ( 192.0.2.1 )", "ask NetBIOS"),
+            ("@ 0 WINS L1 F5 C900 ( 192.0.2.1 )", "NetBIOS name lookups"),
             ("@ IN winsr L2 C900 (example.com. )", "`WINSR`"),
         ],
     );
@@ -260,11 +260,12 @@ fn root_origin_in_an_exported_zone_is_diagnosed() {
     let config = ConfigDir::new("");
     let rest = "example.com. 60 NS ns1.example.net.\n";
     config.write_file("zones/example.com.zone", format!("$ORIGIN .\n@ 60 SOA a. b. 1 2 3 4 5\n{rest}"));
-    config.assert_diagnostic(Error, "2:1: error: `@` is the root here, because of `$ORIGIN .`, so the zone has no SOA (write `example.com.`)");
+    config.assert_diagnostic(Error, "2:1: error: `@` refers to the DNS root because of `$ORIGIN .`, so the zone has no SOA record (use \
+         `example.com.` instead)");
     config
         .write_file("zones/example.com.zone", format!("example.org. 60 SOA a. b. 1 2 3 4 5\n{rest}"))
-        .assert_diagnostic(Error, "write `@`");
-    assert_cases(Warning, &[("$ORIGIN .\nwww A 192.0.2.1", "`www` is `www.` here, because of `$ORIGIN .`")]);
+        .assert_diagnostic(Error, "use `@` for the zone apex");
+    assert_cases(Warning, &[("$ORIGIN .\nwww A 192.0.2.1", "`www` expands to `www.` because of `$ORIGIN .`")]);
 }
 
 #[test]
@@ -275,7 +276,7 @@ fn many_notes_do_not_hide_an_error() {
         format!("{ZONE_HEADER}$GENERATE 1-200 $ PTR h$.example.com\n"),
     );
     let output = config.load_diagnostics().1;
-    assert!(output.lines().count() == 10 && output.contains("(190 more lines are like it)"), "{output}");
+    assert!(output.lines().count() == 10 && output.contains("(and 190 more lines like this)"), "{output}");
     let unquoted: String = (0..100).map(|number| format!("t{number} TXT a b\n")).collect();
     (0..11).for_each(|number| {
         _ = config.write_file(&format!("zones/a{number}.example.zone"), format!("{ZONE_HEADER}{unquoted}"))

@@ -115,7 +115,7 @@ fn start_fleet(dir: &Path) -> [ServerProcess; 2] {
     let invitation = expect_stdout(&run_steerdns(&["fleet", "add", "ns2"], &configs[0]));
     expect_stdout(&run_steerdns(&["fleet", "join", invitation.trim()], &configs[1]));
     let servers = configs.map(|config| ServerProcess::start(&config));
-    wait_until("both hear each other", || {
+    wait_until("both nameservers can reach each other", || {
         servers.iter().all(|server| {
             let fleet = fetch_status(server)["fleet"]["servers"].as_array().cloned().unwrap_or_default();
             fleet.len() == 2 && fleet.iter().all(|server| server["heard"] == true)
@@ -232,7 +232,7 @@ fn certbot_and_lego_renew_through_random_nameservers_of_a_fleet() {
     let failed: Vec<_> = outputs.iter().filter(|output| !output.status.success()).collect();
     assert!(failed.is_empty(), "{} of {} failed: {failed:#?}", failed.len(), outputs.len());
     assert_eq!(outputs.len(), 20);
-    assert_eq!(challenges(), initial, "proofs are left");
+    assert_eq!(challenges(), initial, "ACME challenges were not cleaned up");
     // pebble queries the challenge of each name and each wildcard three times.
     let queries = anycast.txt_queries.each_ref().map(|count| count.load(Ordering::Relaxed));
     assert!(queries.iter().sum::<usize>() >= 3 * 2 * 20 && !queries.contains(&0), "{queries:?}");

@@ -86,11 +86,11 @@ fn nsupdate_adds_and_deletes_texts_over_udp_and_tcp() {
     let has_line =
         |needles: [&str; 2]| audit.lines().any(|line| needles.iter().all(|needle| line.contains(needle)));
     assert!(
-        has_line(["key certbot.example.com. from 127.0.0.1", &format!("{CHALLENGE_NAME}. has `one`")]),
+        has_line(["key certbot.example.com. from 127.0.0.1", &format!("added ACME challenge `one` at {CHALLENGE_NAME}.")]),
         "{audit}"
     );
     assert!(
-        has_line(["key other.example.com. from 127.0.0.1", "this key may not change this name"]),
+        has_line(["key other.example.com. from 127.0.0.1", "not authorized to update this name"]),
         "{audit}"
     );
 }

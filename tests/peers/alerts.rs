@@ -85,7 +85,8 @@ impl AlertmanagerProcess {
     /// Waits until exactly `count` alerts are firing, and returns them.
     fn wait_for_alerts(&self, count: usize) -> Vec<Value> {
         let describe = || format!("{:#?}", self.firing_alerts());
-        wait_until_with_details("it knows so many", || self.firing_alerts().len() == count, describe);
+        let description = format!("Alertmanager's number of firing alerts is {count}");
+        wait_until_with_details(&description, || self.firing_alerts().len() == count, describe);
         self.firing_alerts()
     }
 }
@@ -102,7 +103,7 @@ fn alertmanager_receives_firing_and_resolved_alerts_even_after_a_restart() {
     fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{TIMING}{receiver}"));
     let output = run_steerdns(&["alert", "test"], &fixture.config_path());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    assert!(alertmanager.firing_alerts().is_empty(), "the test was resolved");
+    assert!(alertmanager.firing_alerts().is_empty(), "the test alert was resolved");
     let served = fixture.start_warm_server();
     fixture.backends[0].close();
     let firing = alertmanager.wait_for_alerts(1).remove(0);
@@ -114,7 +115,7 @@ fn alertmanager_receives_firing_and_resolved_alerts_even_after_a_restart() {
     assert_eq!(
         firing["annotations"]["summary"],
         format!(
-            "sin-1 (192.0.2.11) in sin is down (check edge, tcp {}): connect: refused",
+            "node sin-1 (192.0.2.11) in cluster sin is down (health check \"edge\", tcp {}): connect: refused",
             fixture.backends[0].address
         )
     );
@@ -126,11 +127,11 @@ fn alertmanager_receives_firing_and_resolved_alerts_even_after_a_restart() {
     let log_offset = served.log_line_count();
     alertmanager.kill_process();
     fixture.backends[0].close();
-    served.wait_for_log(log_offset, "notifications to oncall fail");
+    served.wait_for_log(log_offset, "failed to deliver a notification to receiver oncall");
     alertmanager.spawn_process();
     let firing = alertmanager.wait_for_alerts(2);
     let clusters_down = firing.iter().filter(|alert| alert["labels"]["alertname"] == "ClusterDown").count();
-    assert_eq!(clusters_down, 1, "a node that was told, and its cluster: {firing:#?}");
+    assert_eq!(clusters_down, 1, "expected the earlier node alert and one cluster alert: {firing:#?}");
 }
 
 /// A mail server that requires STARTTLS and a password, and prints the messages that it accepts. Its second
@@ -215,15 +216,14 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
     for (message, recipient) in messages.iter().zip(["a@example.com", "b@example.com"]) {
         assert!(message.starts_with(&format!("from steerdns@example.com to {recipient} tls\n")), "{message}");
         assert!(message.contains("To: a@example.com, b@example.com\n"), "{message}");
-        assert!(
-            message.contains("Subject: [steerdns test] warning: sin-1 (192.0.2.11) in sin is down"),
-            "{message}"
-        );
-        assert!(message.contains("alert NodeDown, 1 of this group still firing"), "{message}");
+        // The subject is long enough to be folded (RFC 5322 §2.2.3).
+        let subject = "Subject: [steerdns test] warning: node sin-1 (192.0.2.11) in cluster sin is down";
+        assert!(message.replace("\n ", " ").contains(subject), "{message}");
+        assert!(message.contains("Alert: NodeDown\nFiring in this group: 1\n"), "{message}");
     }
     fixture.backends[0].open();
     for message in [next_mail(), next_mail()] {
-        assert!(message.contains("resolved: sin-1"), "{message}");
+        assert!(message.contains("resolved: node sin-1"), "{message}");
     }
     served.stop();
     let run_alert_test = |config: &str| {
@@ -232,7 +232,7 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
     let expected = ["a", "b"]
-        .map(|recipient| format!("mail ({recipient}@example.com): took the test alert and its resolution\n"));
+        .map(|recipient| format!("mail ({recipient}@example.com): delivered the test alert and the resolved notification\n"));
     assert_eq!(run_alert_test(&config), (true, expected.concat()));
     let implicit = config.replace(&format!(":{port}\"\n"), &format!(":{implicit_port}\"\ntls = \"tls\"\n"));
     assert_eq!(run_alert_test(&implicit), (true, expected.concat()));

@@ -68,7 +68,7 @@ class Cluster:
     def wait_until(self, description: str, condition: Callable[[], bool]) -> None:
         deadline = time.monotonic() + TIMEOUT_S
         while not condition():
-            assert time.monotonic() < deadline, f"not in time: {description}\n{(self.home / 'log').read_text()[-4000:]}"
+            assert time.monotonic() < deadline, f"timed out waiting until {description}\n{(self.home / 'log').read_text()[-4000:]}"
             time.sleep(0.5)
 
     def has_no_desired_pods(self) -> bool:
@@ -89,7 +89,7 @@ def main() -> None:
             apply = commands.splitlines()[-1]
             if commands == host_commands:
                 cluster.sh(apply)
-                cluster.wait_until("the controller wants no pod without the label", cluster.has_no_desired_pods)
+                cluster.wait_until("no pods are scheduled while no node has the label", cluster.has_no_desired_pods)
             cluster.sh(commands)
             cluster.wait_until(f"{nodes} have pods", lambda cluster=cluster, nodes=nodes: cluster.nodes_with_pods() == nodes)
             # A dry run does not create the namespace that the other objects need, so it runs after the real apply.

@@ -40,7 +40,7 @@ fn assert_installs(args: &[&str]) {
     run_cargo(dir.path(), &[&install_args, args].concat());
     let programs: Vec<_> =
         fs::read_dir(root.join("bin")).unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(programs, [root.join("bin/steerdns")], "one program");
+    assert_eq!(programs, [root.join("bin/steerdns")], "exactly one program is installed");
     assert_demo_answers(&programs[0], dir.path());
 }
 

@@ -119,17 +119,17 @@ impl CdnFixture {
     /// Waits until `viewer` is no longer sent to `name`, and asserts that this takes less than one TTL.
     fn wait_for_failover(&self, viewer: &str, name: &str) {
         let (stall_detector, start) = (StallDetector::start(), Instant::now());
-        wait_until(&format!("{viewer} leaves {name}"), || self.cname_target(viewer) != name);
+        wait_until(&format!("{viewer} fails over from {name}"), || self.cname_target(viewer) != name);
         assert!(
             start.elapsed() < TTL + stall_detector.stall_time(start, Instant::now()),
-            "{viewer} left {name} after {:?}",
+            "{viewer} failed over from {name} only after {:?}",
             start.elapsed()
         );
     }
 
     /// Waits until `viewer` is sent to `name` again.
     fn wait_for_failback(&self, viewer: &str, name: &str) {
-        wait_until(&format!("{viewer} is at {name} again"), || self.cname_target(viewer) == name);
+        wait_until(&format!("{viewer} fails back to {name}"), || self.cname_target(viewer) == name);
     }
 
     /// Returns how many times a node or CDN has been marked down.
@@ -152,12 +152,12 @@ fn viewers_fail_over_from_a_cdn_that_is_down_slow_or_unresolvable() {
     fixture.cdn_a.set_delay(Duration::ZERO);
     fixture.wait_for_failback(&viewer, CDN_A);
     fixture.nameserver.reload_zone(&cdn_zone_file(2, None));
-    wait_until("the name is gone", || {
+    wait_until("the CDN name no longer resolves", || {
         fixture.resolver.query(&TestQuery::new(CDN_A, "A")).status() == "NXDOMAIN"
     });
     fixture.wait_for_failover(&viewer, CDN_A);
     let nodes = fixture.server.cli_stdout(&["nodes", "cdn-a"]);
-    assert!(nodes.contains("resolve: `a.cdn.example.net.`: Non-Existent Domain"), "{nodes}");
+    assert!(nodes.contains("resolve: lookup of `a.cdn.example.net.` failed (Non-Existent Domain)"), "{nodes}");
 }
 
 #[test]
@@ -167,11 +167,11 @@ fn a_cdn_stays_up_while_its_addresses_change_or_its_nameserver_is_unresponsive()
     let new_address = Ipv4Addr::new(127, 0, 11, 2);
     let mut new_edge = MockEdge::start((new_address, fixture.cdn_a.addr.port()).into());
     fixture.nameserver.reload_zone(&cdn_zone_file(2, Some(new_address)));
-    wait_until("probes follow the name", || new_edge.request_count() > 0);
+    wait_until("probes reach the new address", || new_edge.request_count() > 0);
     fixture.cdn_a.close();
     let assert_stays_up = |count: usize| {
         let before = new_edge.request_count();
-        wait_until("probes go on", || new_edge.request_count() >= before + count);
+        wait_until("probes continue", || new_edge.request_count() >= before + count);
         assert_eq!((fixture.cname_target(&viewer), fixture.down_transitions()), (CDN_A.into(), failures));
     };
     assert_stays_up(10);

@@ -73,7 +73,7 @@ const STATUS_READERS: usize = 2;
 #[test]
 fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
     if env::var("STEERDNS_REQUIRE_PEERS").is_err() {
-        report_skipped("a part of `./check peers`");
+        report_skipped("runs only in `./check peers`");
         return;
     }
     let seconds = if env::var("STEERDNS_LONG").as_deref() == Ok("1") { 600 } else { 130 };
@@ -157,7 +157,7 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
     for error in [AnswerError::Empty, AnswerError::DownNode, AnswerError::WrongCluster] {
         assert_eq!(viewers.seconds_with_error(error), 0, "{error:?}: {viewers}");
     }
-    assert!(evaluation.findings.is_empty(), "see above");
+    assert!(evaluation.findings.is_empty(), "see the findings printed above");
 
     let report = |format: &str| {
         run_steerdns(&["report", "--since", &format_rfc3339(start_unix_time), "--format", format], &config)
@@ -189,7 +189,7 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
             .truncate(json_report[section].as_array().unwrap().len() / 2);
         assert!(
             !chaos_log.find_discrepancies(&truncated).is_empty(),
-            "half of the {section} are missed by nobody"
+            "removing half of the {section} went undetected"
         );
     }
 }
@@ -197,7 +197,7 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
 #[test]
 fn servers_never_report_healthy_during_uplink_loss_or_a_mass_outage() {
     if env::var("STEERDNS_REQUIRE_PEERS").is_err() {
-        report_skipped("a part of `./check peers`");
+        report_skipped("runs only in `./check peers`");
         return;
     }
     run_in_namespaces(|mode| {
@@ -211,7 +211,7 @@ fn servers_never_report_healthy_during_uplink_loss_or_a_mass_outage() {
             evaluation
         });
         println!("{evaluation}");
-        assert!(evaluation.findings.is_empty(), "see above");
+        assert!(evaluation.findings.is_empty(), "see the findings printed above");
     });
 }
 

@@ -190,7 +190,7 @@ fn a_challenge_expires_by_the_clock_of_each_server_and_is_collected_later() {
     let transfer = DeltaTransfer::new([&delta], 0, 1000);
     let (page, body) = transfer.pages(PAGE_BYTES).next().unwrap();
     let TransferProgress::Complete(received) = SyncSession::new(PAGE_BYTES).receive_pushed(page, body) else {
-        panic!("one page")
+        panic!("the transfer should fit in one page")
     };
     other.journal.apply(&received.decode(9000).unwrap()[0]);
     assert_eq!(other.journal.rrsets().next().unwrap().lease.as_ref().unwrap().until_ms, 9600);

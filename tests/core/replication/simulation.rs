@@ -384,7 +384,7 @@ impl FleetSimulation {
                 let context = context.decode().ok_or("invalid context")?;
                 let delta = journal.delta_for_peer(&context, digest);
                 if delta.added.iter().any(|(dot, _)| context.dot_in(*dot)) {
-                    return Err(format!("ns{from} gets a record that it has"));
+                    return Err(format!("ns{from} was sent a record that it already has"));
                 }
                 let (reply, body) =
                     peer.session.start_pull_reply(DeltaTransfer::new([&delta], journal.digest(), clock_ms));
@@ -503,7 +503,7 @@ impl FleetSimulation {
         let process = self.process_mut(index);
         process.is_waiting = process.catch_up.is_waiting(&progress, uptime);
         match ahead.filter(|_| process.is_starting && !process.is_waiting) {
-            Some(peer) => Err(format!("ns{index} denies names that ns{peer} is still sending")),
+            Some(peer) => Err(format!("ns{index} returns negative answers while it is still catching up with ns{peer}")),
             None => {
                 process.is_starting &= process.is_waiting;
                 Ok(())
@@ -513,7 +513,7 @@ impl FleetSimulation {
 
     fn check_dots_unique(&mut self, delta: &JournalDelta) -> InvariantResult {
         let reused = delta.added.iter().find(|(dot, _)| !self.issued_dots.insert(*dot));
-        reused.map_or(Ok(()), |(dot, _)| Err(format!("dot {dot:?} is issued twice")))
+        reused.map_or(Ok(()), |(dot, _)| Err(format!("dot {dot:?} was issued twice")))
     }
 
     fn process_mut(&mut self, index: usize) -> &mut ServerProcess {

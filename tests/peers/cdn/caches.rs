@@ -246,9 +246,9 @@ fn resolvers_never_serve_a_cached_answer_outside_its_scope() {
     fixture.cdn_a.close();
     simulation.run_queries(6, &fixture);
     for CachingResolver { name, sends_subnets, queries, from_cache, targets, .. } in &simulation.resolvers {
-        println!("{name}: {queries} answers, {from_cache} with an age; led to {targets:?}");
-        assert!(*from_cache > 0, "{name} has no cache");
-        assert!(!sends_subnets || targets.len() == 4, "{name} leads all to {targets:?}");
+        println!("{name}: {queries} answers, {from_cache} from the cache; CNAME targets {targets:?}");
+        assert!(*from_cache > 0, "{name} never answered from its cache");
+        assert!(!sends_subnets || targets.len() == 4, "{name} returned only the targets {targets:?}");
     }
 }
 

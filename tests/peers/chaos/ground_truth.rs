@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::backends::{CLUSTERS, NODES, NodeState};
-use super::oracle::{ActualProblem, split_keywords};
+use super::oracle::ActualProblem;
 use super::schedule::{ChaosEvent, FLAPPING_CLUSTER};
 
 /// The defaults of `hold_down` and `hold_down_max`.
@@ -50,12 +50,11 @@ pub(crate) fn derive_problems(events: &[(Duration, ChaosEvent)], end: Duration) 
         if let (Some((third, _)), Some((_, last))) =
             (cluster_down.get(FLAP_THRESHOLD - 1), cluster_down.last())
         {
-            let keywords = format!("c{cluster}- keeps failing");
-            let flapping =
-                ActualProblem::new("a flapping cluster, from its third fall", *third, *last, &[&keywords]);
+            let flapping = ActualProblem::new("flapping cluster, from its third failure", *third, *last, &[]);
             // Renaming a cluster resets its flap history.
             problems.push(ActualProblem {
                 linger: FLAP_WINDOW,
+                keywords: vec![cluster_phrases("cluster", cluster, "is flapping")],
                 is_required: cluster == FLAPPING_CLUSTER,
                 ..flapping
             });
@@ -68,7 +67,7 @@ pub(crate) fn derive_problems(events: &[(Duration, ChaosEvent)], end: Duration) 
             _ => None,
         })
         .into_iter()
-        .map(|(from, until)| ActualProblem::new("an emptied file", from, until, &["more.example.com"])),
+        .map(|(from, until)| ActualProblem::new("empty configuration file", from, until, &["more.example.com"])),
     );
     problems
 }
@@ -80,8 +79,6 @@ fn node_down_problem(
     (from, until): TimeInterval,
     earlier_failures: usize,
 ) -> ActualProblem {
-    let keywords = format!("c{cluster}- n{node}-");
-    let cluster_keywords = [format!("c{cluster}- has no"), format!("c{cluster}- is down: 0 of")];
     let linger = match earlier_failures {
         0 => Duration::ZERO,
         1 => HOLD_DOWN,
@@ -90,27 +87,46 @@ fn node_down_problem(
     };
     ActualProblem {
         linger,
-        parent_keywords: split_keywords(&[&cluster_keywords[0], &cluster_keywords[1]]),
-        ..ActualProblem::new("a dead node", from, until, &[&keywords, "nodes are down", "nodes down"])
+        keywords: node_keywords(cluster, node),
+        parent_keywords: vec![
+            cluster_phrases("cluster", cluster, "is down over"),
+            cluster_phrases("Cluster", cluster, "is down: 0/"),
+        ],
+        ..ActualProblem::new("node down", from, until, &[])
     }
+}
+
+/// Returns the keywords of a report that names the node, and of a headline that only counts nodes.
+fn node_keywords(cluster: usize, node: usize) -> Vec<Vec<String>> {
+    vec![vec![format!("c{cluster}-"), format!("n{node}-")], vec!["nodes are down".into()]]
+}
+
+/// Returns the phrases of a report that `cluster` is in `state`. The name alone is not enough, because
+/// summaries also name the clusters that traffic failed over to. `noun` is capitalized in headlines.
+fn cluster_phrases(noun: &str, cluster: usize, state: &str) -> Vec<String> {
+    vec![format!("{noun} c{cluster}-"), state.into()]
 }
 
 /// Describes a node with one of two workers broken. It may be reported immediately, and must be reported
 /// after a few probes.
 fn partial_failure_problems(cluster: usize, node: usize, (from, until): TimeInterval) -> [ActualProblem; 2] {
-    let keywords = format!("c{cluster}- n{node}-");
     let starting_at = |from, is_required| ActualProblem {
         // Lasts until 60 consecutive probes succeed; each further failure delays that.
         linger: HOLD_DOWN_MAX,
         is_required,
-        ..ActualProblem::new("a half-broken node", from, until, &[&keywords, "nodes are down", "nodes down"])
+        keywords: node_keywords(cluster, node),
+        ..ActualProblem::new("partially failing node", from, until, &[])
     };
     [starting_at(from, false), starting_at((from + FIVE_FAILURES_AFTER).min(until), true)]
 }
 
 fn cluster_down_problem(cluster: usize, (from, until): TimeInterval) -> ActualProblem {
-    let keywords = [format!("c{cluster}- has no"), format!("c{cluster}- is down")];
-    ActualProblem::new("a dead cluster", from, until, &[&keywords[0], &keywords[1], "clusters are down"])
+    let keywords = vec![
+        cluster_phrases("cluster", cluster, "is down"),
+        cluster_phrases("Cluster", cluster, "is down"),
+        vec!["clusters are down".into()],
+    ];
+    ActualProblem { keywords, ..ActualProblem::new("cluster down", from, until, &[]) }
 }
 
 /// Returns the intervals in which a node was completely unusable.
@@ -180,8 +196,8 @@ mod tests {
             let own = problems.iter().filter(|problem| problem.kind.starts_with(kind));
             own.map(|problem| (problem.from.as_secs(), problem.until.as_secs())).collect::<Vec<_>>()
         };
-        assert_eq!(intervals_for("a dead cluster"), [(12, 15), (26, 29), (40, 43), (54, 57)]);
-        assert_eq!(intervals_for("a flapping cluster"), [(40, 57)]);
-        assert_eq!(intervals_for("a dead node").len(), 4 * NODES);
+        assert_eq!(intervals_for("cluster down"), [(12, 15), (26, 29), (40, 43), (54, 57)]);
+        assert_eq!(intervals_for("flapping cluster"), [(40, 57)]);
+        assert_eq!(intervals_for("node down").len(), 4 * NODES);
     }
 }
