@@ -96,7 +96,7 @@ fn full_responses(served: &ServerProcess) -> f64 {
 /// Waits until the server has processed all pending queries.
 fn wait_until_idle(served: &ServerProcess) {
     let last = Cell::new(-1.0);
-    wait_until("nothing is on its way", || {
+    wait_until("no queries are pending", || {
         thread::sleep(Duration::from_millis(100));
         processed_queries(served) == last.replace(processed_queries(served))
     });
@@ -141,15 +141,15 @@ fn legitimate_client_loses_no_queries_while_a_flood_is_rate_limited() {
     wait_until_idle(&served);
     let full = full_responses(&served) - before - (queries - lost) as f64;
     eprintln!(
-        "saturation {saturation:.0}/s; the flood {:.0}/s, {full:.0} answers ({:.0}/s and network); \
-         the honest client {queries} queries, {lost} lost, the slowest after {slowest:.1?}",
+        "saturation: {saturation:.0}/s; flood: {:.0}/s, {full:.0} answers ({:.0}/s per network); \
+         legitimate client: {queries} queries, {lost} lost, slowest {slowest:.1?}",
         sent / seconds,
         full / seconds / NETWORKS as f64
     );
     assert!(queries > 200 && lost == 0, "{lost} of {queries} lost");
     assert!(
         sent / active_seconds > saturation / 4.0,
-        "the flood was none: {:.0} of {saturation:.0}/s",
+        "the flood was too slow: {:.0} of {saturation:.0}/s",
         sent / active_seconds
     );
     // The server counts whole seconds, so the flood may cover one more than its duration.

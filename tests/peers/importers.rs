@@ -101,7 +101,7 @@ fn import_and_start(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
     let mut texts = MemoryFiles::default();
     imported.files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let mut server = SimServer::start(&texts).unwrap();
-    assert_eq!(server.geography.databases.len(), 1, "both look addresses up in the same database");
+    assert_eq!(server.geography.databases.len(), 1, "both servers use the same GeoIP database");
     server.bring_all_up();
     server
 }
@@ -181,15 +181,15 @@ fn assert_same_answers(
             if theirs.is_empty() && may_be_empty.contains(name) {
                 continue;
             }
-            assert!(!theirs.is_empty(), "{name} {location}: nothing comes from {addr}");
+            assert!(!theirs.is_empty(), "{name} {location}: no addresses from {addr}");
             distinct.insert(theirs.clone());
             if ours != theirs {
-                differences.push(format!("{name} {location}: {theirs:?}, and here {ours:?}"));
+                differences.push(format!("{name} {location}: expected {theirs:?}, got {ours:?}"));
             }
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-    assert!(distinct.len() > 4, "clients are told apart: {distinct:?}");
+    assert!(distinct.len() > 4, "answers vary by client: {distinct:?}");
 }
 
 /// Starts gdnsd with the sample configuration `source`, and imports the same configuration.
@@ -464,7 +464,7 @@ fn bind_import_matches_the_public_view_with_a_raw_file_and_a_journal() {
     output("/usr/bin/nsupdate", &["updates"]);
     assert!(
         !fs::read_to_string(directory.path().join("public.zone")).unwrap().contains("new"),
-        "the journal alone has it"
+        "the update is only in the journal"
     );
     let names = ["", "www.", "new.", "gone.", "_rtmp._tcp."]
         .map(|name| [format!("{name}example.com."), format!("{name}example.org.")]);

@@ -1,4 +1,4 @@
-//! Tests the snippets in docs/learn.md with real programs: `steerdns learn` reads the logs of nginx and
+//! Tests the snippets in docs/latency-and-load.md with real programs: `steerdns learn` reads the logs of nginx and
 //! HAProxy, and a browser runs the player snippet.
 
 use std::ffi::OsStr;
@@ -30,9 +30,9 @@ fn start_and_wait(
     process
 }
 
-/// Returns the line of docs/learn.md that starts with `prefix`.
+/// Returns the line of docs/latency-and-load.md that starts with `prefix`.
 fn documented_line(prefix: &str) -> &'static str {
-    include_str!("../../docs/learn.md").lines().find(|line| line.starts_with(prefix)).unwrap()
+    include_str!("../../docs/latency-and-load.md").lines().find(|line| line.starts_with(prefix)).unwrap()
 }
 
 /// Waits until rtt.log has `lines` lines, and asserts that `learn` parses an address, a cluster and a time
@@ -44,10 +44,8 @@ fn assert_log_is_parsed(fixture: &ServerFixture, lines: usize) {
         String::from_utf8(run_steerdns(&["learn", log.to_str().unwrap()], &fixture.config_path()).stderr)
             .unwrap();
     // Loopback has no location, so only parsing can be tested.
-    assert!(
-        !stderr.contains("of them left out") && stderr.contains("1 network left out, since no GeoIP"),
-        "{stderr}"
-    );
+    let skipped_lines = stderr.lines().any(|line| line.contains("skipped ") && line.contains(" line"));
+    assert!(!skipped_lines && stderr.contains("1 network with an unknown location"), "{stderr}");
 }
 
 #[test]

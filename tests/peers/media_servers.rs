@@ -28,7 +28,7 @@ async fn probe_until(prober: &TestProber, is_expected: impl Fn(&str) -> bool) ->
         if is_expected(&result) {
             return result;
         }
-        assert!(start.elapsed() < STARTUP_TIMEOUT, "still: {result}");
+        assert!(start.elapsed() < STARTUP_TIMEOUT, "timed out; last result: {result}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -145,8 +145,8 @@ async fn flv_probe_fails_when_node_media_server_returns_200_without_a_stream() {
     probe_until(&many_tags, is_success).await;
     publisher.send_signal("STOP");
     let result = probe_until(&many_tags, |result| !is_success(result)).await;
-    assert!(result.contains(" of 150 tags of audio or video within 6000 ms"), "{result}");
-    println!("node-media-server with a stream that stands still: {result}");
+    assert!(result.contains(" of 150 audio or video tags within 6000 ms"), "{result}");
+    println!("node-media-server with a stalled stream: {result}");
     publisher.send_signal("CONT");
     probe_until(&many_tags, is_success).await;
 
@@ -188,14 +188,14 @@ async fn grpc_probe_works_with_the_reference_server() {
     probe_until(&prober("", healthy), is_success).await;
     let cases = [
         ("up", "succeeded"),
-        ("down", "application: `down` is NOT_SERVING"),
-        ("other", "application: NOT_FOUND: `other` is not known to its health service"),
+        ("down", "application: service `down` reported NOT_SERVING"),
+        ("other", "application: service `other` is not registered with the health service (NOT_FOUND)"),
     ];
     for (service, expected) in cases {
         assert_eq!(prober(service, healthy).probe_result().await, expected);
     }
     let result = probe_until(&prober("", bare), |result| !result.starts_with("connect: ")).await;
-    assert_eq!(result, "application: UNIMPLEMENTED: there is no health service (grpc.health.v1)");
+    assert_eq!(result, "application: the server does not implement grpc.health.v1 (UNIMPLEMENTED)");
 }
 
 /// A WHIP server with aiortc's ICE. It answers offers, reports its session count at `/count`, and ends
@@ -250,13 +250,13 @@ async fn whip_probe_completes_ice_with_aiortc_and_leaves_no_session() {
     // the session.
     let at_loopback = TestProber::new(whip(true), addr).with_timeout(Duration::from_secs(10));
     let result = at_loopback.probe_result().await;
-    assert!(result.starts_with("ice: no UDP candidate at 127.0.0.1; the answer has: "), "{result}");
+    assert!(result.starts_with("ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: "), "{result}");
     probe_until(&sessions(0.0), is_success).await;
     // If the node's published address is such an address but the node is probed on loopback, ICE reaches it
     // at the published address.
-    let candidate = result.rsplit_once(": ").unwrap().1.split(", ").next().unwrap().to_owned();
+    let candidate = result.rsplit_once(": ").unwrap().1.split([',', ')']).next().unwrap().to_owned();
     let Ok(candidate) = candidate.parse::<SocketAddr>() else {
-        println!("this machine has no address beside loopback, so ICE is not tried");
+        println!("skipping ICE because this machine has only loopback addresses");
         return;
     };
     let at_candidate = TestProber::new(whip(true), addr)

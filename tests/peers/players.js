@@ -54,9 +54,9 @@ async function main() {
         await Promise.all([used[failureMode](), originCluster[failureMode]()]);
         const switchedAt = await waitUntil(`${name} plays from the other cluster`, () => requestsSince(other, failedAt)[0]);
         const played = await playbackTime(page);
-        await waitUntil(`${name} plays on`, async () => (await playbackTime(page)) > played + 10);
+        await waitUntil(`${name} keeps playing`, async () => (await playbackTime(page)) > played + 10);
         const [stallMs, pauseMs] = await page.evaluate(() => [window.still, window.late]);
-        console.log(`${name}, whose cluster ${failureMode}: first segment from elsewhere after ${((switchedAt - failedAt) / 1000).toFixed(1)} s; longest stop of the picture ${stallMs.toFixed(0)} ms`);
+        console.log(`${name}, cluster ${failureMode}: first segment from the other cluster after ${((switchedAt - failedAt) / 1000).toFixed(1)} s; longest stall ${stallMs.toFixed(0)} ms`);
         assert.ok(stallMs < 1000 + pauseMs, `${name} stalled for ${stallMs} ms`);
         assert.deepEqual(errors, []);
         await page.close();

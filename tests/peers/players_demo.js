@@ -10,7 +10,7 @@ const [program, executablePath] = process.argv.slice(2);
 async function main() {
   const demo = spawn(program, ["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"], { stdio: ["pipe", "pipe", "inherit"] });
   const address = await new Promise((resolve) =>
-    createInterface({ input: demo.stdout }).on("line", (line) => line.match(/while it plays: (http:\S+)/) && resolve(RegExp.$1)));
+    createInterface({ input: demo.stdout }).on("line", (line) => line.match(/^Video player.*: (http:\S+)/) && resolve(RegExp.$1)));
   const browser = await chromium.launch({ executablePath, args: ["--no-sandbox"] });
   try {
     const page = await browser.newPage();
@@ -20,11 +20,11 @@ async function main() {
     const playbackTime = () => page.evaluate(() => document.querySelector("video").currentTime);
     const waitForPlayback = async () => page.waitForFunction((from) => document.querySelector("video").currentTime > from + 2, await playbackTime());
     // In Chromium 156, about one in thirty new MediaSources never opens.
-    const loadPlayer = () => page.goto(address).then(() => waitForText("From sin", 10000));
+    const loadPlayer = () => page.goto(address).then(() => waitForText("Playing from sin", 10000));
     await loadPlayer().catch(loadPlayer).catch(loadPlayer);
     await waitForPlayback();
     demo.stdin.write("kill sin\n");
-    await waitForText("From sgn");
+    await waitForText("Playing from sgn");
     await waitForPlayback();
     assert.deepEqual(errors, []);
   } finally {

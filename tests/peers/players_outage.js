@@ -67,7 +67,7 @@ async function main() {
     await Promise.all(Object.values(clusters).map((one) => one.dies()));
     await Promise.all(pages.map(async (page, token) => {
       let [last, moved] = [0, Date.now()];
-      await waitUntil(`${players[token]} stands still`, async () => {
+      await waitUntil(`${players[token]} stalls`, async () => {
         const now = await playbackTime(page);
         if (now !== last) [last, moved] = [now, Date.now()];
         return Date.now() - moved > 3000;

@@ -55,12 +55,12 @@ async fn dns_probe_classifies_all_nsd_responses() {
         let cases = [
             (dns_check("www.example.com"), "succeeded"),
             (DnsCheck { min_answers: 2, ..dns_check("www.example.com") }, "succeeded"),
-            (DnsCheck { min_answers: 3, ..dns_check("www.example.com") }, "answer: 2 of 3 records"),
+            (DnsCheck { min_answers: 3, ..dns_check("www.example.com") }, "answer: too few records (expected at least 3, got 2)"),
             (dns_check("alias.example.com"), "succeeded"),
-            (dns_check("nope.example.com"), "answer: NXDOMAIN, not NOERROR"),
+            (dns_check("nope.example.com"), "answer: expected NOERROR, got NXDOMAIN"),
             (DnsCheck { rcode: 3, min_answers: 0, ..dns_check("nope.example.com") }, "succeeded"),
-            (DnsCheck { rtype: 28, ..dns_check("www.example.com") }, "answer: 0 of 1 records"),
-            (dns_check("www.example.org"), "answer: REFUSED, not NOERROR"),
+            (DnsCheck { rtype: 28, ..dns_check("www.example.com") }, "answer: too few records (expected at least 1, got 0)"),
+            (dns_check("www.example.org"), "answer: expected NOERROR, got REFUSED"),
         ];
         for (check, expected) in cases {
             assert_eq!(
@@ -101,13 +101,13 @@ async fn probes_classify_all_nginx_responses() {
         (CheckKind::Tcp, nginx.http, "succeeded"),
         (CheckKind::Http(body("alive")), nginx.http, "succeeded"),
         (CheckKind::Http(body("dead")), nginx.http, "body: does not contain `dead`"),
-        (CheckKind::Http(get("/broken", (200, 299))), nginx.http, "status: 503 for `/broken`, not 200-299"),
+        (CheckKind::Http(get("/broken", (200, 299))), nginx.http, "status: 503 for `/broken` (expected 200-299)"),
         (CheckKind::Http(get("/broken", (503, 503))), nginx.http, "succeeded"),
         (CheckKind::Https(body("alive"), tls(true)), nginx.https, "succeeded"),
         (CheckKind::Https(default_http_check(), tls(false)), nginx.https, "succeeded"),
-        (CheckKind::Http(default_http_check()), nginx.https, "status: 400 for `/`, not 200-299"),
+        (CheckKind::Http(default_http_check()), nginx.https, "status: 400 for `/` (expected 200-299)"),
         (app("live"), nginx.rtmp, "succeeded"),
-        (app("nope"), nginx.rtmp, "application: closed after `connect`: is there such an application?"),
+        (app("nope"), nginx.rtmp, "application: connection closed after `connect`; check that the application exists"),
     ];
     for (kind, addr, expected) in cases {
         assert_eq!(probe_once(kind, addr, LONG_TIMEOUT).await, expected);
@@ -149,7 +149,7 @@ pub(crate) async fn start_tls_proxy(upstream: SocketAddr) -> (SocketAddr, Arc<[u
 async fn rtmp_probe_fails_when_nginx_plays_an_unpublished_stream() {
     let Some(nginx) = nginx::start_nginx().await else { return };
     let result = probe_once(CheckKind::Rtmp(rtmp_play_check("show")), nginx.rtmp, SHORT_TIMEOUT).await;
-    assert_eq!(result, "media: no answer within 400 ms");
+    assert_eq!(result, "media: no response within 400 ms");
 }
 
 #[tokio::test]
@@ -176,7 +176,7 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     let start = Instant::now();
     let plain = || probe_once(CheckKind::Rtmp(rtmp_play_check("show")), nginx.rtmp, LONG_TIMEOUT);
     while plain().await != "succeeded" {
-        assert!(!publisher.has_exited() && start.elapsed() < 2 * LONG_TIMEOUT, "it is not played");
+        assert!(!publisher.has_exited() && start.elapsed() < 2 * LONG_TIMEOUT, "the published stream cannot be played");
     }
     assert_eq!(
         probe_once(CheckKind::Rtmps(rtmp_play_check("show"), tls.clone()), tls_addr, LONG_TIMEOUT).await,
@@ -184,7 +184,7 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     );
     let other =
         probe_once(CheckKind::Rtmps(rtmp_play_check("other"), tls.clone()), tls_addr, SHORT_TIMEOUT).await;
-    assert_eq!(other, "media: no answer within 400 ms");
+    assert_eq!(other, "media: no response within 400 ms");
     let untrusted = CheckTlsConfig { roots: None, ..tls };
     let result =
         probe_once(CheckKind::Rtmps(rtmp_play_check("show"), untrusted), tls_addr, LONG_TIMEOUT).await;
@@ -194,7 +194,7 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     let stopped_at = Instant::now();
     while probe_once(CheckKind::Rtmp(rtmp_play_check("show")), nginx.rtmp, SHORT_TIMEOUT).await == "succeeded"
     {
-        assert!(stopped_at.elapsed() < LONG_TIMEOUT, "it is played, and nobody publishes");
+        assert!(stopped_at.elapsed() < LONG_TIMEOUT, "the stream still plays without a publisher");
     }
 }
 
@@ -235,7 +235,7 @@ async fn srt_probe_connects_to_srt_live_transmit_and_shuts_down_cleanly() {
     while probe_once(srt_check(Some("live/a"), SrtRejectPolicy::Fail), addr, SHORT_TIMEOUT).await
         != "succeeded"
     {
-        assert!(start.elapsed().as_secs() < 4, "it was not told that we go");
+        assert!(start.elapsed().as_secs() < 4, "the previous probe did not shut down its connection");
     }
 }
 
@@ -247,7 +247,7 @@ async fn srt_rejection_for_a_missing_passphrase_can_count_as_success() {
         "succeeded"
     );
     let result = probe_once(srt_check(Some("live/a"), SrtRejectPolicy::Fail), addr, LONG_TIMEOUT).await;
-    assert_eq!(result, "stream: rejected: 1011 (a passphrase on one side alone)");
+    assert_eq!(result, "stream: rejected with code 1011 (passphrase set on only one side)");
 }
 
 #[tokio::test]
@@ -334,7 +334,7 @@ async fn exec_probe_parses_output_of_the_check_tcp_plugin() {
     let (result, _) =
         probe_with_details(check(&["-s", "x", "-e", "y", "-t", "30"]), open_silent_port(), SHORT_TIMEOUT)
             .await;
-    assert_eq!(result, "command: no answer within 400 ms");
+    assert_eq!(result, "command: no response within 400 ms");
 }
 
 /// Opens a port that accepts connections but never responds, and returns its address.

@@ -115,7 +115,7 @@ fn dashboard_expressions() -> Vec<(String, String)> {
                 [("$job", "steerdns"), ("$server", ".*"), ("$__rate_interval", "1m"), ("$__range", "1h")];
             let expanded =
                 variables.iter().fold(expression.to_owned(), |text, (name, value)| text.replace(name, value));
-            assert!(!expanded.contains('$'), "{title}: a variable that nobody sets: {expanded}");
+            assert!(!expanded.contains('$'), "{title}: undefined variable in {expanded}");
             (title.clone(), expanded)
         })
     };
@@ -130,7 +130,7 @@ fn promtool_accepts_the_metrics_and_the_rule_tests_pass() {
     assert_success(&run_promtool(&["test", "rules", "tests/data/prometheus/rules.test.yml"], ""));
     let (_fixture, server) = start_busy_server();
     send_varied_queries(&server);
-    wait_until("load is told", || server.admin_get("/metrics").contains("steerdns_load_assigned{"));
+    wait_until("load metrics are exported", || server.admin_get("/metrics").contains("steerdns_load_assigned{"));
     assert_success(&run_promtool(&["check", "metrics"], &server.admin_get("/metrics")));
 }
 
@@ -158,7 +158,7 @@ fn prometheus_has_data_for_every_grafana_panel_and_evaluates_every_rule() {
         describe,
     );
     let state = |name: &str| rules().iter().find(|rule| rule["name"] == name).unwrap()["state"].clone();
-    assert_eq!(state("SteerdnsReloadRefused"), "pending", "it was, a moment ago");
+    assert_eq!(state("SteerdnsReloadRefused"), "pending", "a reload was just rejected");
     for alert in ["SteerdnsUnreachable", "SteerdnsUnwatched", "SteerdnsUnasked", "SteerdnsPromiseBroken"] {
         assert_eq!(state(alert), "inactive", "{alert}");
     }

@@ -69,7 +69,7 @@ async fn probe_until(prober: &TestProber, is_expected: impl Fn(&str, &[ProbeDeta
         if is_expected(&result, &details) {
             return result;
         }
-        assert!(start.elapsed() < TEST_TIMEOUT / 2, "still: {result} {details:?}");
+        assert!(start.elapsed() < TEST_TIMEOUT / 2, "timed out; last result: {result} {details:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -107,7 +107,7 @@ fn wait_for_probe_video(file: &Path, format: &str) {
             .unwrap()
     };
     let is_black = || matches!(decoded(), run if run.stdout == [0; 2 * 64 * 64] && run.stderr.is_empty());
-    wait_until_with_details("the picture is there", is_black, || {
+    wait_until_with_details("the probe's video decodes", is_black, || {
         String::from_utf8_lossy(&decoded().stderr).into()
     });
 }
@@ -151,14 +151,14 @@ async fn srt_live_transmit_decrypts_the_probe_video_or_rejects_the_passphrase() 
     if !are_installed(&[SRT_LIVE_TRANSMIT, FFMPEG]) {
         return;
     }
-    let wrong = "stream: rejected: 1010 (wrong passphrase)";
+    let wrong = "stream: rejected with code 1010 (wrong passphrase)";
     let cases = [
         ("", None, "succeeded"),
         ("&passphrase=0123456789", Some("0123456789"), "succeeded"),
         ("&passphrase=0123456789&pbkeylen=32", Some("0123456789"), "succeeded"),
         ("&passphrase=0123456789", Some("9876543210"), wrong),
         ("&passphrase=0123456789&enforcedencryption=false", Some("9876543210"), wrong),
-        ("", Some("0123456789"), "stream: rejected: 1011 (a passphrase on one side alone)"),
+        ("", Some("0123456789"), "stream: rejected with code 1011 (passphrase set on only one side)"),
     ];
     for (options, passphrase, expected) in cases {
         let (dir, addr) = (tempfile::tempdir().unwrap(), free_port());
@@ -188,7 +188,7 @@ async fn srt_live_transmit_decrypts_the_probe_video_or_rejects_the_passphrase() 
 #[tokio::test]
 async fn publish_fails_when_node_media_server_starts_and_then_rejects_the_stream() {
     let Some(modules) = find_node_module("node-media-server") else { return };
-    let rejected = "publish: closed after `NetStream.Publish.Start`: is the key right?";
+    let rejected = "publish: connection closed after `NetStream.Publish.Start`; check the stream key";
     for (auth, expected) in [("publish: false", "succeeded"), ("publish: true, secret: 'a'", rejected)] {
         let [addr, http] = [(); 2].map(|()| free_port());
         let mut args = media::node_media_server_command(addr, http);
@@ -236,7 +236,7 @@ async fn mediamtx_accepts_the_documented_publish_checks_and_reports_its_load() {
             log()
         );
         wait_until_with_details(
-            "it took the stream",
+            "MediaMTX accepts the stream",
             || log().matches("is publishing to path 'live/probe-").count() == count,
             log,
         );

@@ -216,28 +216,28 @@ class GitHostTests:
         self.api.comments += [comment(number, f"{COMMENT_MARKER}\nmine", "ana", 1) for number in range(200)]
         run = self.review(PullRequest(SMALL_MOVE))
         self.assertTrue(run.passed, run.log)
-        self.assertRegex(self.comment_body(), rf"commit {self.head} passes\.\n\n1 expectation holds\.\n\n### .* change the cluster")
-        self.assertRegex(self.comment_body(), r"\| sin \| fra \| .* SG 100 %")
-        self.assertNotIn("later-", self.comment_body(), "what `main` got meanwhile is not part of the change")
+        self.assertRegex(self.comment_body(), rf"commit {self.head} passed\.\n\n1 expectation holds\.\n\n### \S+% .* move to another cluster")
+        self.assertRegex(self.comment_body(), r"\| sin \| fra \| .* SG 100%")
+        self.assertNotIn("later-", self.comment_body(), "later commits on `main` are not part of the change")
         self.assertEqual(run.report, self.comment_body())
         run = self.review(PullRequest(LARGE_MOVE))
         self.assertFalse(run.passed, run.log)
-        self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} FAILS.*more than 5\.0 %.*\| fra \| sin \|")
+        self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} failed.*limit of 5\.0%.*\| fra \| sin \|")
         self.assertEqual([posted["body"] for posted in self.api.comments[:-1]], [f"{COMMENT_MARKER}\nmine"] * 200)
 
     def test_a_label_accepts_a_large_move_but_no_broken_expectation(self) -> None:
         run = self.review(PullRequest(LARGE_MOVE, labels=["dns", LABEL]))
-        self.assertTrue(run.passed and "a label accepts it" in self.comment_body(), run.log)
+        self.assertTrue(run.passed and "accepted by label" in self.comment_body(), run.log)
         run = self.review(PullRequest(rule(["DE"], "sin"), labels=[LABEL]))
         self.assertFalse(run.passed, run.log)
-        self.assertRegex(self.comment_body(), r"(?s)FAILS.*gets `sin`.*\| fra \| sin \|")
+        self.assertRegex(self.comment_body(), r"(?s)commit \w+ failed.*gets `sin`.*\| fra \| sin \|")
 
     def test_a_shallow_clone_fetches_its_history_or_explains_the_fix(self) -> None:
         run = self.review(PullRequest(SMALL_MOVE, depth=1))
         self.assertTrue(run.passed and "| sin | fra |" in self.comment_body(), run.log)
         run = self.review(PullRequest(SMALL_MOVE, depth=1, can_fetch=False))
         self.assertFalse(run.passed, run.log)
-        self.assertRegex(self.comment_body(), r"(?s)Who moves is not known.*shallow clone.*fetch-depth: 0.*GIT_DEPTH: 0")
+        self.assertRegex(self.comment_body(), r"(?s)Cannot determine the routing impact.*shallow clone.*fetch-depth: 0.*GIT_DEPTH: 0")
 
     def test_a_fork_gets_the_verdict_and_the_report_without_a_token_or_a_fetch(self) -> None:
         run = self.review(PullRequest(LARGE_MOVE, is_fork=True, can_fetch=False))
@@ -278,7 +278,7 @@ class GitHub(GitHostTests, unittest.TestCase):
         directory = self.checkout(self.merge, checkout["with"].get("fetch-depth", 1), request)
         for step in steps:
             env = {name: expand(text) for name, text in step["env"].items()}
-            self.assertNotIn("${{", step["run"], "the shell would run what an expression gives")
+            self.assertNotIn("${{", step["run"], "an expression in a script allows shell injection")
             self.assertFalse(" report " in step["run"] and TOKEN in env.values())
             if expand(step["if"]) == "true" if "if" in step else run.passed:
                 run.passed &= self.shell(step["run"], directory, runner | env, run) or step.get("continue-on-error", False)
@@ -318,13 +318,13 @@ class GitHub(GitHostTests, unittest.TestCase):
         strings = " ".join([f'"{"x" * 250}"'] * 12)
         run = self.review(PullRequest({ZONE: "".join(f"t{number} TXT {strings}\n" for number in range(40))}))
         self.assertGreater(len(run.log), BODY_MAX)
-        self.assertRegex(self.comment_body(), r"Shortened.*\n\n### nobody changes the cluster; 40 record sets change")
+        self.assertRegex(self.comment_body(), r"Truncated.*\n\n### no clients move to another cluster; 40 RRsets changed")
 
     def test_the_repair_of_a_broken_base_needs_the_label(self) -> None:
         self.commit({SERVICES: '[service.ingest]\npolicy = "later"\ncheck = "edge"\n'})
         repair = {CLUSTERS: "[policy.later]\n"}
         self.assertFalse(self.review(PullRequest(repair)).passed)
-        self.assertRegex(self.comment_body(), r"(?s)Who moves is not known.*does not load")
+        self.assertRegex(self.comment_body(), r"(?s)Cannot determine the routing impact.*cannot load the configuration")
         self.assertTrue(self.review(PullRequest(repair, labels=[LABEL])).passed)
 
 
@@ -378,7 +378,7 @@ class GitLab(GitHostTests, unittest.TestCase):
         self.is_merged = True
         run = self.review(PullRequest(SMALL_MOVE))
         self.assertTrue(run.passed, run.log)
-        self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} passes.*\| sin \| fra \|")
+        self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} passed.*\| sin \| fra \|")
         self.assertNotIn("later-", self.comment_body())
 
 

@@ -236,12 +236,12 @@ fn secondaries_transfer_the_zone_follow_notify_by_ixfr_and_give_the_same_answers
             });
             assert_same_answers(&server, &peer);
         }
-        assert_eq!(count("AXFR"), axfr_count, "{program:?} takes steps alone\n{}", peer.read_log());
+        assert_eq!(count("AXFR"), axfr_count, "{program:?} uses only IXFR\n{}", peer.read_log());
         assert!(count("IXFR") >= ixfr_count + 3.0, "{program:?}");
-        server.wait_for_log(0, &format!("{} knows of {ORIGIN} {last}", peer.address));
-        server.wait_for_log(0, &format!("127.0.0.1 has {ORIGIN} {last} by IXFR"));
+        server.wait_for_log(0, &format!("{} acknowledged NOTIFY for {ORIGIN} serial {last}", peer.address));
+        server.wait_for_log(0, &format!("transferred zone {ORIGIN} (serial {last}) to 127.0.0.1 via IXFR"));
         eprintln!(
-            "{program:?} with {}: agreed {} times",
+            "{program:?} with {}: {} matching answers",
             SECRETS[key_index].0,
             4 * NAMES.len() * TYPES.len()
         );
@@ -262,7 +262,7 @@ fn health_export_removes_a_failed_node_from_secondaries() {
         };
         let before = soa_serial(&query_secondary(&peer, &soa_query())).unwrap();
         let unix_time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as u32;
-        assert!(before.abs_diff(unix_time) < 60, "{before} is a time of now, {unix_time}");
+        assert!(before.abs_diff(unix_time) < 60, "serial {before} is not close to the current time {unix_time}");
         let all = addresses();
         assert!(all.contains(&[203, 0, 113, 11][..]) || all.contains(&[192, 0, 2, 11][..]), "{all:?}");
         // Fail a node of the cluster that serves unknown clients.
@@ -274,14 +274,14 @@ fn health_export_removes_a_failed_node_from_secondaries() {
             format!("{program:?}: {all:?}, then {:?}\n{ours}{}", addresses(), peer.read_log())
         };
         let dropped = || addresses() != all && !addresses().is_empty();
-        wait_until_with_details("the secondary has dropped it", dropped, describe);
+        wait_until_with_details("the secondary drops the node", dropped, describe);
         // NSD's old and new processes both respond for a short time.
         let current_serial = || soa_serial(&query_secondary(&peer, &soa_query())).unwrap();
-        wait_until_with_details("its serial says so", || current_serial() > before, describe);
+        wait_until_with_details("the secondary's serial increases", || current_serial() > before, describe);
         let after = current_serial().max(before + 1);
         fixture.backends[backend].open();
         wait_until_with_details(
-            "the secondary has it again",
+            "the secondary serves the node again",
             || addresses() == all && current_serial() > after,
             describe,
         );
@@ -303,12 +303,12 @@ fn health_export_sends_acme_challenges_to_secondaries() {
     };
     assert_eq!(texts(), [b"\0"]);
     assert!(server.run_cli(&["challenge", "play.live.example.com", "proof"]).status.success());
-    wait_until("the secondary has it", || texts() == [b"\x05proof"]);
+    wait_until("the secondary serves the challenge", || texts() == [b"\x05proof"]);
     assert!(server.run_cli(&["challenge", "--remove", "play.live.example.com"]).status.success());
-    wait_until("the secondary has it no more", || texts() == [b"\0"]);
+    wait_until("the secondary drops the challenge", || texts() == [b"\0"]);
 }
 
-/// Uses the configuration in docs/secondaries.md.
+/// Uses the configuration in docs/zones.md.
 #[test]
 fn bind_transfers_over_tls_as_rfc_9103_requires() {
     if !PeerKind::Bind.is_installed() {
@@ -335,7 +335,7 @@ fn bind_transfers_over_tls_as_rfc_9103_requires() {
     };
     let peer = PeerServer::start_secondary(PeerKind::Bind, free_port().port(), &primary);
     assert_same_answers(&server, &peer);
-    server.wait_for_log(0, &format!("127.0.0.1 has {ORIGIN} 1 by AXFR"));
+    server.wait_for_log(0, &format!("transferred zone {ORIGIN} (serial 1) to 127.0.0.1 via AXFR"));
     assert!(server.metric("steerdns_tls_accepted_total") >= 1.0);
 }
 
@@ -365,19 +365,19 @@ fn restart_does_not_restore_a_failed_node_on_secondaries() {
     let (node, backend) = if all.contains(&[203, 0, 113, 11][..]) { ("fra-1", 2) } else { ("sin-1", 0) };
     fixture.backends[backend].close();
     wait_for_verdict(&server, node, "down");
-    wait_until("the secondary has dropped it", || addresses() != all && !addresses().is_empty());
+    wait_until("the secondary drops the node", || addresses() != all && !addresses().is_empty());
     let remaining = addresses();
     let before = soa_serial(&query_secondary(&peer, &soa_query())).unwrap();
     let mut server = restart_server(&fixture, server);
     for _ in 0..2 {
-        wait_until("the secondary has what this life says", || {
+        wait_until("the secondary has the zone from after the restart", || {
             soa_serial(&query_secondary(&peer, &soa_query())).unwrap() > before
         });
-        assert_eq!(addresses(), remaining, "{node} is dead still");
+        assert_eq!(addresses(), remaining, "{node} is still down");
         server = restart_server(&fixture, server);
     }
     fixture.backends[backend].open();
-    wait_until("it is up again", || addresses() == all);
+    wait_until("the secondary serves the node again", || addresses() == all);
 }
 
 /// If a serial was used for two zone versions, the secondary gets a full transfer. Regression test: it used
@@ -390,7 +390,7 @@ fn reused_serial_is_repaired_by_the_next_serial() {
             fixture.write_file("zones/live.example.com.zone", &zone_file(serial, extra))
         };
         let wait_for_serial = |expected: u32| {
-            wait_until(&format!("{program:?} has {expected}"), || {
+            wait_until(&format!("{program:?} has serial {expected}"), || {
                 soa_serial(&query_secondary(&peer, &soa_query())) == Some(expected)
             })
         };
@@ -400,7 +400,7 @@ fn reused_serial_is_repaired_by_the_next_serial() {
         write(2, "added TXT \"two\"\n");
         let output = server.run_cli(&["reload"]);
         assert!(
-            String::from_utf8_lossy(&output.stdout).contains("its secondaries do not see it"),
+            String::from_utf8_lossy(&output.stdout).contains("serial 2 is not higher"),
             "{output:?}"
         );
         write(3, "added TXT \"two\"\n");
@@ -410,7 +410,7 @@ fn reused_serial_is_repaired_by_the_next_serial() {
         // Repeat across a restart, which also sends NOTIFY.
         write(3, "added TXT \"three\"\n");
         let server = restart_server(&fixture, server);
-        server.wait_for_log(0, &format!("`{ORIGIN}` changed, and its serial is 3"));
+        server.wait_for_log(0, &format!("zone `{ORIGIN}` changed, but its serial 3 "));
         write(4, "added TXT \"three\"\n");
         assert!(server.run_cli(&["reload"]).status.success());
         wait_for_serial(4);
@@ -433,7 +433,7 @@ fn newly_added_secondary_is_notified_immediately() {
     let log_offset = server.log_line_count();
     fixture.write_file("steerdns.toml", &config);
     assert!(server.run_cli(&["reload"]).status.success());
-    server.wait_for_log(log_offset, &format!("{} knows of {ORIGIN} 1", peer.address));
+    server.wait_for_log(log_offset, &format!("{} acknowledged NOTIFY for {ORIGIN} serial 1", peer.address));
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn run_scenario(key_index: usize, program: PeerKind) {
         wait_for_verdict(&server, node, "up");
         peer.restart();
         assert_catches_up(&server, &peer);
-        assert_eq!(secondary_behind_summary(&server), None, "{program:?} was away for a moment");
+        assert_eq!(secondary_behind_summary(&server), None, "{program:?} was down only briefly");
     }
 
     peer.kill();
@@ -82,15 +82,16 @@ fn run_scenario(key_index: usize, program: PeerKind) {
     let summary = loop {
         match secondary_behind_summary(&server) {
             Some(summary) => break summary,
-            None => assert!(start.elapsed() < LAG_DETECTION_BOUND, "{program:?} is gone, and nobody says so"),
+            None => assert!(start.elapsed() < LAG_DETECTION_BOUND, "{program:?} is down, but no alert fired"),
         }
         thread::sleep(Duration::from_millis(500));
     };
     assert!(start.elapsed() > Duration::from_secs(120), "{summary}");
-    assert!(summary.contains(&format!("the secondary {} has {ORIGIN}", peer.address)), "{summary}");
+    assert!(summary.starts_with(&format!("secondary {} has serial ", peer.address)), "{summary}");
+    assert!(summary.contains(ORIGIN), "{summary}");
     peer.restart();
     let log = || format!("{program:?}\n{}", peer.read_log());
-    wait_until_with_details("it is said no more", || secondary_behind_summary(&server).is_none(), log);
+    wait_until_with_details("the alert resolves", || secondary_behind_summary(&server).is_none(), log);
     assert_catches_up(&server, &peer);
-    wait_until("its primary knows", || secondary_behind_summary(&server).is_none());
+    wait_until("the alert stays resolved", || secondary_behind_summary(&server).is_none());
 }

@@ -86,7 +86,7 @@ fn assert_engines_agree(veth: &VethPair, listen: &[&str], size: u16) -> (ServerF
     let dnssec = "[dnssec]\nsign = true\nalgorithm = \"ed25519\"\nparent = [\"127.0.0.1:9\"]\n";
     fixture.write_file("zones/live.example.com.toml", &format!("{SERVICES_TOML}{dnssec}"));
     let served = fixture.start_warm_server();
-    assert_eq!(engine_status(&served)["xdp"], "on `near`: 1 queue, native mode, copying");
+    assert_eq!(engine_status(&served)["xdp"], "on `near`: 1 queue, native mode, copy mode");
     let (xdp_queries, mut longest) = (Cell::new(0.0), 0);
     for server in [SERVER_V4, SERVER_V6, ANYCAST[0], ANYCAST[1]] {
         let (by_xdp, by_socket) = (veth.connect_client(server), bypass_xdp(veth.connect_client(server)));
@@ -101,10 +101,10 @@ fn assert_engines_agree(veth: &VethPair, listen: &[&str], size: u16) -> (ServerF
     assert_eq!(
         xdp_packet_count(&served),
         xdp_queries.get(),
-        "XDP took exactly the queries without IP options"
+        "XDP handles exactly the queries without IP options"
     );
     assert!(longest > if size > 3000 { 3000 } else { 1100 }, "{longest}");
-    assert!(served.metric_sum("steerdns_dns_late_total") >= 8.0, "`_why` took the cold lane");
+    assert!(served.metric_sum("steerdns_dns_late_total") >= 8.0, "`_why` queries use the slow path");
     assert_eq!(
         served.metric_sum("steerdns_dns_send_errors_total") + served.metric_sum("steerdns_dns_dropped_total"),
         0.0
@@ -183,7 +183,7 @@ fn all_queues_recycle_their_frames_and_count_overflows() {
     run_with_veth(3, |veth| {
         let fixture = xdp_fixture(&[SERVER_V4, SERVER_V6], "[rrl]\nrate = 0\n");
         let (served, query) = (fixture.start_warm_server(), zone_query("ns1.", "A").to_bytes());
-        assert_eq!(engine_status(&served)["xdp"], "on `near`: 3 queues, native mode, copying");
+        assert_eq!(engine_status(&served)["xdp"], "on `near`: 3 queues, native mode, copy mode");
         // A hash of the ports selects the queue. All clients send at once, so that batches contain both
         // address families.
         let clients: Vec<_> = [SERVER_V4, SERVER_V6]
@@ -222,8 +222,8 @@ fn rate_limit_applies_and_dnstap_records_both_endpoints() {
         let reader =
             ChildProcess::start(capture, &["-t", "protobuf:dnstap.Dnstap", "-w", &file, "-u", &socket]);
         let served = fixture.start_warm_server();
-        wait_until("it reads", || {
-            served.log_messages().iter().any(|message| message.ends_with(" is connected"))
+        wait_until("the dnstap reader is connected", || {
+            served.log_messages().iter().any(|message| message.starts_with("connected to dnstap reader "))
         });
         let (client, query) = (veth.connect_client(SERVER_V4), zone_query("ns1.", "A").to_bytes());
         (0..40).for_each(|_| _ = client.send(&query).unwrap());
@@ -239,13 +239,13 @@ fn rate_limit_applies_and_dnstap_records_both_endpoints() {
             (40.0, truncated)
         );
 
-        wait_until("all is sent", || {
+        wait_until("all dnstap messages are sent", || {
             served.metric("steerdns_dnstap_messages_total{outcome=\"sent\"}") == 80.0
         });
         assert_eq!(served.stop().code(), Some(0));
         reader.send_signal("TERM");
         let port = format!("query_port: {}", client.local_addr().unwrap().port());
-        wait_until("each message has both ends", || {
+        wait_until("each message has both endpoints", || {
             let output = Command::new(dnstap_ldns).args(["-y", "-r", &file]).output().unwrap();
             let output = String::from_utf8(output.stdout).unwrap();
             let endpoint_lines = [

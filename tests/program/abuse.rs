@@ -68,7 +68,7 @@ fn assert_responsive(process: &ServerProcess) {
     let (elapsed, stalled) = (started.elapsed(), detector.stall_time(started, Instant::now()));
     assert!(
         elapsed < RESPONSE_DEADLINE + stalled,
-        "{elapsed:?}, of which the machine stood still for {stalled:?}"
+        "{elapsed:?}, including {stalled:?} of machine stalls"
     );
 }
 
@@ -145,7 +145,7 @@ fn responses_are_dropped() {
         socket.send(&packet).unwrap();
     }
     assert_eq!(receive_until_idle(&socket).len(), 0);
-    wait_until("they are counted", || process.metric_sum("steerdns_dns_dropped_total") >= 3.0);
+    wait_until("the dropped packets are counted", || process.metric_sum("steerdns_dns_dropped_total") >= 3.0);
     assert_responsive(&process);
 }
 
@@ -303,7 +303,7 @@ fn valid_server_cookie_bypasses_rrl() {
 fn ten_thousand_idle_connections_do_not_block_other_clients() {
     let max_files = rlimit::increase_nofile_limit(HELD_CONNECTIONS as u64 + 2000).unwrap();
     if max_files < HELD_CONNECTIONS as u64 + 1000 {
-        return report_skipped(&format!("at most {max_files} files may be open here"));
+        return report_skipped(&format!("the open file limit is only {max_files}"));
     }
     let process = ServerFixture::new().start_server();
     let server = process.addresses[0];
@@ -333,7 +333,7 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
     assert!(open <= MAX_CONNECTIONS as f64, "{open}");
     assert!(after < before + MAX_CONNECTIONS * MAX_CONNECTION_KIB, "{before} KiB, then {after} KiB");
     eprintln!(
-        "{HELD_CONNECTIONS} connections held: {open} seated, {} KiB more than before",
+        "{HELD_CONNECTIONS} connections held: {open} open on the server, memory grew by {} KiB",
         after.saturating_sub(before)
     );
     assert!(process.metric_sum("steerdns_tcp_closed_total") >= (HELD_CONNECTIONS - MAX_CONNECTIONS) as f64);
@@ -430,5 +430,5 @@ fn flooding_the_admin_listener_does_not_stop_dns() {
     }
     assert_responsive(&process);
     drop(held);
-    wait_until("metrics come again", || process.admin_get("/metrics").contains("steerdns_"));
+    wait_until("metrics are served again", || process.admin_get("/metrics").contains("steerdns_"));
 }

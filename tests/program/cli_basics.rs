@@ -21,7 +21,7 @@ fn all_version_spellings_print_the_version() {
     for arg in ["--version", "-V", "version"] {
         assert_eq!(run_for_stdout(PROGRAM, &[arg]), concat!("steerdns ", env!("CARGO_PKG_VERSION"), "\n"));
         let verbose = run_for_stdout(PROGRAM, &[arg, "--verbose"]);
-        assert!(verbose.contains("\nembedded country table: "), "{arg}");
+        assert!(verbose.contains("\nbuilt-in country table: "), "{arg}");
         assert!(verbose.contains("\nbuilt-in region table: DB-IP"), "{arg}");
     }
 }
@@ -46,20 +46,20 @@ fn piped_status_is_one_json_line_unless_the_environment_selects_text() {
         [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
     };
     let [json, _] = run(&["status"], "");
-    assert!(json.starts_with("{\"summary\":\"Viewers are served") && json.lines().count() == 1, "{json}");
+    assert!(json.starts_with("{\"summary\":\"Clients are being served") && json.lines().count() == 1, "{json}");
     let status: Value = serde_json::from_str(&json).unwrap();
     let [viewers, headline] = ["viewers", "headline"].map(|key| status[key].as_str().unwrap());
     assert_eq!(status["summary"], format!("{viewers}. {headline}"));
 
-    assert!(run(&["status"], "text")[0].starts_with("Viewers are served"));
+    assert!(run(&["status"], "text")[0].starts_with(viewers));
     assert!(
         run(&["status", "--format", "json"], "text")[0].starts_with('{'),
-        "the flag outranks the variable"
+        "the flag overrides the variable"
     );
     assert!(run(&["check"], "text")[0].starts_with("1 zone"));
     assert_eq!(run(&["overrides"], "json")[0], run(&["overrides", "--format", "json"], "")[0]);
     let [json, warning] = run(&["status"], "txt");
-    assert!(json.starts_with('{') && warning.contains("must be `text` or `json`, is `txt`"), "{warning}");
+    assert!(json.starts_with('{') && warning.contains("expected `text` or `json`, found `txt`"), "{warning}");
 
     let schema =
         Command::new(PROGRAM).args(["schema", "clusters.toml"]).env("STEERDNS_FORMAT", "text").output();

@@ -15,5 +15,5 @@ fn released_interfaces_and_stored_state_still_work() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/compat-check");
     let output = Command::new("python3").args([script, env!("CARGO_BIN_EXE_steerdns")]).output().unwrap();
     let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "broken promises, a line each:\n{text}");
+    assert!(output.status.success(), "compatibility violations:\n{text}");
 }

@@ -31,13 +31,13 @@ fn manifest_ranks_clusters_and_drops_a_failed_one() {
     let reload = format!("{reload}&_HLS_pathway=\"{current}\"&_HLS_throughput=4000000");
     let next = fetch(&reload.replace('"', "%22"));
     assert_eq!(pathway_priority(&next), order, "{next}");
-    assert_eq!(next["PATHWAY-CLONES"], first["PATHWAY-CLONES"], "the base is still that of the playlist");
-    assert!(next["TTL"].as_u64().unwrap() > 5, "it came too early");
+    assert_eq!(next["PATHWAY-CLONES"], first["PATHWAY-CLONES"], "the base is still the playlist's pathway");
+    assert!(next["TTL"].as_u64().unwrap() > 5, "an early reload gets a longer TTL");
 
     let (nodes, node) = if current == "sin" { (0..2, "sin-1") } else { (2..3, "fra-1") };
     fixture.backends[nodes].iter_mut().for_each(|backend| backend.close());
     wait_for_verdict(&server, node, "down");
-    wait_until("the dead cluster is left", || {
+    wait_until("the failed cluster is removed", || {
         !pathway_priority(&fetch(&reload.replace('"', "%22"))).contains(&&*current)
     });
 
@@ -54,7 +54,7 @@ fn manifest_ranks_clusters_and_drops_a_failed_one() {
 fn cluster_name_resolves_to_its_healthy_nodes() {
     let (mut fixture, _server, clients) = start_encrypted_server("");
     fixture.backends[0].close();
-    wait_until("the dead node leaves", || {
+    wait_until("the failed node is removed", || {
         let reply = parse_json_response(clients.get("/resolve?name=sin.live.example.com"));
         reply["Answer"].as_array().unwrap().iter().all(|record| record["data"] == "192.0.2.12")
     });
@@ -69,7 +69,7 @@ fn wildcard_match_does_not_count_as_a_cluster_name() {
     server.cli_stdout(&["reload"]);
     let (head, body) = clients.get("/steering/play.live.example.com");
     let reply = String::from_utf8_lossy(&body);
-    assert!(head.starts_with("http/1.1 404 ") && reply.contains("write `expose"), "{head} {reply}");
+    assert!(head.starts_with("http/1.1 404 ") && reply.contains("set `expose"), "{head} {reply}");
 }
 
 /// DNS with ECS, HTTPDNS, and the steering manifest must all send a viewer to the same cluster.
@@ -116,16 +116,16 @@ fn players_leave_a_drained_cluster_gradually_and_new_players_avoid_it() {
         let first_behind_a_proxy = |pathway: &str| top_pathway(&format!("base=.&_HLS_pathway={pathway}"));
         assert_eq!(first("."), "sin");
         // Once per `drain` period, players on a more distant cluster than DNS would choose are moved back.
-        wait_until("they go back at their turn", || (first("fra") == "fra") == stays);
+        wait_until("players move back once per drain period", || (first("fra") == "fra") == stays);
         server.cli_stdout(&["drain", "sin", "--why", "a test"]);
         wait_until("new players go elsewhere", || first(".") == "fra");
-        assert_eq!(top_pathway("_HLS_pathway=sin"), "fra", "its playlist begins there");
+        assert_eq!(top_pathway("_HLS_pathway=sin"), "fra", "a new player whose playlist starts at sin");
         match stays {
             true => assert_eq!((first("sin"), first_behind_a_proxy("sin")), ("sin".into(), "sin".into())),
-            false => wait_until("those that play there leave", || first("sin") == "fra"),
+            false => wait_until("existing players leave the cluster", || first("sin") == "fra"),
         }
         server.cli_stdout(&["undrain", "sin"]);
-        wait_until("they come back", || first(".") == "sin");
+        wait_until("new players use the cluster again", || first(".") == "sin");
     }
 }
 

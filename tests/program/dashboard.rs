@@ -55,7 +55,7 @@ fn dashboard_cli_api_dig_and_log_report_the_same_reason() {
 
     let output = server.run_cli(&["explain", "play.live.example.com", "--client", "11.0.1.7"]);
     let output = String::from_utf8(output.stdout).unwrap();
-    assert!(output.contains("answer   fra (next)") && output.contains(cause), "the command: {output}");
+    assert!(output.contains("answer   fra (next)") && output.contains(cause), "CLI: {output}");
 
     let dig = server.query(&TestQuery::new("_why.play.live.example.com.", "TXT").with_subnet(SINGAPORE));
     let dig: Vec<String> = dig.message.answers.iter().map(|record| record.data.to_string()).collect();
@@ -63,13 +63,13 @@ fn dashboard_cli_api_dig_and_log_report_the_same_reason() {
     assert!(dig_contains("answer fra (next)") && dig_contains(cause), "dig: {dig:?}");
 
     let page = server.admin_get(&format!("/?{EXPLAIN_QUERY}"));
-    for expected in ["<b>fra</b> answers play.live.example.com A", "<b id=\"reason\">next</b>", cause] {
-        assert!(page.contains(expected), "the page: `{expected}` is not in {page}");
+    for expected in ["<b>fra</b> serves play.live.example.com A", "<b id=\"reason\">next</b>", cause] {
+        assert!(page.contains(expected), "dashboard: `{expected}` is not in {page}");
     }
     let log = server.log_entries();
     let mentions_failure =
         |line: &Value| line.to_string().contains("sin-1") && line.to_string().contains(cause);
-    assert!(log.iter().any(mentions_failure), "the log: {log:#?}");
+    assert!(log.iter().any(mentions_failure), "log: {log:#?}");
     assert!(server.metric("steerdns_answers_total{service=\"play.live.example.com.\",cluster=\"fra\",region=\"\",reason=\"next\"}") >= 1.0);
 }
 
@@ -80,7 +80,7 @@ fn dashboard_is_small_and_self_contained_and_links_json_for_every_view() {
     let (head, page) = get_with_headers(&server, &format!("/?{EXPLAIN_QUERY}"), "");
     let (style, script) = (server.admin_get("/page.css"), server.admin_get("/page.js"));
     let size = page.len() + style.len() + script.len();
-    assert!(size < MAX_PAGE_BYTES, "{size} octets");
+    assert!(size < MAX_PAGE_BYTES, "{size} bytes");
     assert!(
         head.to_ascii_lowercase().contains(&format!("content-security-policy: {CSP}").to_ascii_lowercase()),
         "{head}"
@@ -105,7 +105,7 @@ fn dashboard_is_small_and_self_contained_and_links_json_for_every_view() {
     );
     assert!(
         !page.contains(" style=") && !page.contains("<style") && !page.contains(" onclick="),
-        "the policy forbids them"
+        "the CSP forbids inline styles and handlers"
     );
 
     let json_links = page
@@ -225,35 +225,35 @@ fn down_node_forced_up_by_an_override_is_visible_in_the_cluster_list() {
     let page = render_with_status(json!({ "clusters": clusters }), Err("no map".into()));
     let sin = text_between(&page, "<details id=\"cluster-sin\"", "</details>");
     assert!(sin.starts_with(" open"), "{sin}");
-    assert!(sin.contains("held up") && sin.contains("2 of 2 nodes"), "{sin}");
+    assert!(sin.contains("forced up") && sin.contains("2 of 2 nodes"), "{sin}");
 }
 
 #[test]
 fn headline_reports_what_is_down_and_the_impact_on_viewers() {
     let alert = |stage: &str, cluster: &str| json!({ "alert": "ClusterDown", "severity": "critical", "stage": stage, "summary": "no address up", "viewers": "are sent farther", "labels": { "cluster": cluster } });
-    let headline = "sin is down: 0 of 2 nodes, connect: refused";
+    let headline = "Cluster sin is down: 0/2 nodes healthy (connect: refused)";
     let status = json!({
-        "server": "ns1", "viewers": "Viewers are served", "headline": headline,
+        "server": "ns1", "viewers": "Clients are being served", "headline": headline,
         "wrong": [alert("firing", "sin")], "alerts": [alert("firing", "sin"), alert("ending", "fra")],
     });
     let map = empty_map();
     let answered = render_with_status(status.clone(), Ok(map.clone()));
     let problems = text_between(&answered, "<section id=\"wrong\"", "</section>");
-    assert!(problems.contains("<h2>sin is down: 0 of 2 nodes, connect: refused "), "{problems}");
+    assert!(problems.contains(&format!("<h2>{headline} ")), "{problems}");
     assert!(
-        problems.contains("Viewers are served.") && problems.contains("viewers are sent farther"),
+        problems.contains("Clients are being served.") && problems.contains("clients are rerouted"),
         "{problems}"
     );
     assert!(
-        problems.contains("Every client of play.live.example.com A gets nodes that are up."),
+        problems.contains("All clients for play.live.example.com A are sent to healthy nodes."),
         "{problems}"
     );
-    assert!(answered.contains("<title>1 wrong · ns1</title>"));
+    assert!(answered.contains("<title>1 problem · ns1</title>"));
     // Resolved alerts are listed separately, and are not marked critical.
-    let (active, resolved) = problems.split_once("Over</h3>").unwrap();
+    let (active, resolved) = problems.split_once("Resolved</h3>").unwrap();
     assert!(active.contains("critical") && !resolved.contains("critical"), "{problems}");
     let partly = render_with_status(status, Ok(CoverageMap { unanswered: 0.12, ..map }));
-    assert!(partly.contains("12 % of the clients of play.live.example.com A get no answer."));
+    assert!(partly.contains("12% of clients for play.live.example.com A get no answer."));
 }
 
 #[test]
@@ -301,11 +301,11 @@ fn simultaneous_events_of_a_cluster_are_merged() {
     let page = render_dashboard(&DashboardData { events, ..empty_view() }).into_string();
     let events = text_between(&page, "<ol class=\"events\">", "</ol>");
     assert_eq!(events.matches("<li>").count(), 3, "{events}");
-    assert!(events.contains("sin-1 and sin-2 of sin are down: connect: refused"), "{events}");
+    assert!(events.contains("sin-1 and sin-2 in sin are down: connect: refused"), "{events}");
     assert!(events.contains("sin/sin-1 is up again") && !events.contains("no IPv4 address"), "{events}");
     assert!(
         events.contains("sin/sin-2 192.0.2.11 by edge: down\u{a0}→\u{a0}up"),
-        "one alone is told whole: {events}"
+        "a single event is shown in full: {events}"
     );
 }
 
@@ -329,8 +329,8 @@ fn healthy_cluster_without_clients_shows_the_reason() {
     let page = render_with_status(json!({ "clusters": [cluster("sin"), cluster("pdx")] }), Ok(map));
     let summary_html =
         |key: &str| text_between(&page, &format!("<details id=\"cluster-{key}\""), "</summary>");
-    assert!(summary_html("pdx").contains("No viewers: other clusters are better"), "{}", summary_html("pdx"));
-    assert!(!summary_html("sin").contains("No viewers"), "{}", summary_html("sin"));
+    assert!(summary_html("pdx").contains("No clients: other clusters rank higher"), "{}", summary_html("pdx"));
+    assert!(!summary_html("sin").contains("No clients"), "{}", summary_html("sin"));
     assert!(text_between(&page, "<div class=\"columns\"", "</div>").contains("<span>Load</span>"));
 }
 
@@ -338,11 +338,11 @@ fn healthy_cluster_without_clients_shows_the_reason() {
 fn events_show_actor_and_reason_and_do_not_wrap_at_arrows() {
     let events = vec![
         json!({ "kind": "verdict", "what": "sin/sin-1: suspect -> down", "from": "suspect", "to": "down" }),
-        json!({ "kind": "override", "what": "override given: sin/sin-1 drain", "who": "ana", "why": "new disk" }),
+        json!({ "kind": "override", "what": "override applied: sin/sin-1 drain", "who": "ana", "why": "new disk" }),
     ];
     let page = render_dashboard(&DashboardData { events, ..empty_view() }).into_string();
     assert!(page.contains("suspect\u{a0}→\u{a0}down"));
-    assert!(page.contains("override given: sin/sin-1 drain, set by ana: new disk"));
+    assert!(page.contains("override applied: sin/sin-1 drain (set by ana: new disk)"));
 }
 
 #[test]
@@ -355,9 +355,9 @@ fn explanation_starts_with_the_best_cluster_if_it_is_down() {
         render_dashboard(&DashboardData { explanation: Some(Ok(explanation)), ..empty_view() }).into_string()
     };
     assert!(
-        render("dead").contains("<b id=\"reason\">load</b>: sin, the best, is down; this slot begins here")
+        render("dead").contains("<b id=\"reason\">load</b>: top-ranked cluster sin is down; load balancing")
     );
-    assert!(render("up").contains("<b id=\"reason\">load</b>: this slot begins here"));
+    assert!(render("up").contains("<b id=\"reason\">load</b>: load balancing"));
 }
 
 #[test]
@@ -372,12 +372,12 @@ fn assumed_load_is_not_flagged_as_overload() {
     let summary_html =
         |key: &str| text_between(&page, &format!("<details id=\"cluster-{key}\""), "</summary>");
     assert!(
-        summary_html("sin").contains("~145 %, assumed") && !summary_html("sin").contains("class=\"bar"),
+        summary_html("sin").contains("~145% (estimated)") && !summary_html("sin").contains("class=\"bar"),
         "{}",
         summary_html("sin")
     );
     assert!(
-        summary_html("fra").contains("98 % full") && summary_html("fra").contains("class=\"bar over\""),
+        summary_html("fra").contains("98% used") && summary_html("fra").contains("class=\"bar over\""),
         "{}",
         summary_html("fra")
     );
@@ -426,7 +426,7 @@ fn map_reflects_failover_and_shows_query_origins() {
     assert!(
         get_with_headers(&server, "/map?name=nobody.example.", "")
             .1
-            .contains("no service is called `nobody.example.`")
+            .contains("no service `nobody.example.`")
     );
 }
 
@@ -436,7 +436,7 @@ fn link_to_a_renamed_service_offers_the_existing_services() {
     let server = fixture.start_warm_server();
     let page = server.admin_get("/?map=old.live.example.com.+A");
     let map = text_between(&page, "<section id=\"map\"", "</section>");
-    assert!(map.contains("no service is called `old.live.example.com.`"), "{map}");
+    assert!(map.contains("no service `old.live.example.com.`"), "{map}");
     assert!(
         map.contains("<option value=\"play.live.example.com. A\">play.live.example.com A</option>"),
         "{map}"
@@ -458,10 +458,10 @@ fn clients_of_down_nodes_are_distinguished_from_unanswered_clients() {
         shares.iter().zip(expected).all(|(share, expected)| (share - expected).abs() < 1e-6)
     };
     wait_until("all nodes are down", || approx_eq(shares("play"), [1.0, 0.0]));
-    wait_until("nobody answers", || approx_eq(shares("strict"), [0.0, 1.0]));
+    wait_until("no client gets an answer", || approx_eq(shares("strict"), [0.0, 1.0]));
     let page = |service: &str| server.admin_get(&format!("/?map={service}.live.example.com.+A"));
-    assert!(page("play").contains("100 % of the clients of play.live.example.com A get nodes that are down"));
-    assert!(page("strict").contains("100 % of the clients of strict.live.example.com A get no answer"));
+    assert!(page("play").contains("100% of clients for play.live.example.com A are sent to nodes that are down"));
+    assert!(page("strict").contains("100% of clients for strict.live.example.com A get no answer"));
 }
 
 #[test]
@@ -505,13 +505,13 @@ fn dashboard_cli_and_api_share_the_same_summary_and_list_every_alert() {
                 && (api["viewers"] == viewers && api["headline"].as_str().unwrap().starts_with(headline))
         });
     };
-    wait_for_summary("Viewers are served", "All is well: 3 nodes, none of them down");
+    wait_for_summary("Clients are being served", "No problems: 3 nodes, 0 down");
     fixture.backends[0].close();
-    wait_for_summary("Viewers are served", "sin/sin-1 is down");
+    wait_for_summary("Clients are being served", "Node sin/sin-1 is down");
     fixture.backends[1].close();
-    wait_for_summary("Viewers are served", "sin is down: 0 of 2 nodes, connect: refused");
+    wait_for_summary("Clients are being served", "Cluster sin is down: 0/2 nodes healthy (connect: refused)");
     fixture.backends[2].close();
     let service = "play.live.example.com";
     // The headline depends on how quickly all nodes failed.
-    wait_for_summary(&format!("Viewers of {service} get dead addresses"), "");
+    wait_for_summary(&format!("Clients of {service} are routed to unhealthy nodes"), "");
 }

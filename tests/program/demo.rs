@@ -76,8 +76,8 @@ impl DemoHost {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut stdout_lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut greeting = String::new();
-        while !greeting.contains("Watch it in a browser") {
-            greeting += &(stdout_lines.next().expect("it greets").unwrap() + "\n");
+        while !greeting.contains("Dashboard: http") {
+            greeting += &(stdout_lines.next().expect("the demo prints a greeting").unwrap() + "\n");
         }
         DemoProcess { child, stdout_lines, greeting }
     }
@@ -99,7 +99,7 @@ impl DemoProcess {
 
     /// Returns the path of the demo's steerdns.toml, taken from its greeting.
     fn config_path(&self) -> PathBuf {
-        let line = self.greeting.lines().find(|line| line.starts_with("Change its files")).unwrap();
+        let line = self.greeting.lines().find(|line| line.starts_with("Configuration (")).unwrap();
         Path::new(line.rsplit(": ").next().unwrap()).join("steerdns.toml")
     }
 
@@ -136,7 +136,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     let Some(host) = DemoHost::new() else { return };
     let (code, output) = host.run_in("elsewhere", &["status"]);
     assert!(
-        code == 1 && output.contains("no server runs here") && output.contains("`steerdns demo`"),
+        code == 1 && output.contains("no server found") && output.contains("`steerdns demo`"),
         "{output}"
     );
     let mut demo = host.start_demo();
@@ -147,7 +147,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
 
     let status = || host.run_ok(&["status", "--format", "text"]);
     let first =
-        wait_for_output("viewers are served", status, |output| output.starts_with("Viewers are served. "));
+        wait_for_output("clients are served", status, |output| output.starts_with("Clients are being served. "));
     assert!(first.contains("\nclusters\n"), "{first}");
     assert_eq!(serde_json::from_str::<Value>(&host.run_ok(&["status"])).unwrap()["server"], "demo-ns1");
     assert!(host.run_ok(&["nodes"]).lines().count() > 100, "a pipe gets every address under every check");
@@ -159,23 +159,23 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
         |output| output.contains("answer   sin ("),
     );
     let without_sin = host.run_ok(&[&explain_args[..], &["--down", "sin"]].concat());
-    assert!(without_sin.contains("answer   sgn ("), "the files are the demo's: {without_sin}");
+    assert!(without_sin.contains("answer   sgn ("), "the demo's configuration is used: {without_sin}");
     assert!(host.run_ok(&["drill", "--kill", "sin-1"]).starts_with("sin/sin-1 down (1 node)"));
     let (_, output) = host.run_in("elsewhere", &["drill", "--real", "--kill", "sin-1"]);
-    assert!(output.contains("nobody can confirm the drill"), "{output}");
+    assert!(output.contains("cannot prompt for confirmation"), "{output}");
 
     // All commands accept a node name without its cluster.
     assert_eq!(
         host.run_ok(&["drain", "sin-1", "--why", "new disk"]),
-        "sin/sin-1 (1 node): drain until it is cleared\nits clients go to the other nodes of sin\n"
+        "sin/sin-1 (1 node): drain until cleared\nclients move to the remaining nodes of sin\n"
     );
     assert!(
-        host.run_ok(&["overrides"]).starts_with("sin/sin-1  drain  until it is cleared, 1 node, set by ana")
+        host.run_ok(&["overrides"]).starts_with("sin/sin-1  drain  until cleared, 1 node, set by ana")
     );
     // On a busy machine, nodes become suspect for a moment, and each time is an event.
-    assert!(host.run_ok(&["events", "--last", "1000"]).contains("override given: sin/sin-1 drain"));
+    assert!(host.run_ok(&["events", "--last", "1000"]).contains("override applied: sin/sin-1 drain"));
     assert!(host.run_ok(&["audit"]).contains("new disk"));
-    assert_eq!(host.run_ok(&["undrain", "sin-1"]), "sin/sin-1: override cleared, probes decide again\n");
+    assert_eq!(host.run_ok(&["undrain", "sin-1"]), "sin/sin-1: override cleared; health checks apply again\n");
     let no_match = "no node matches `snn`. Did you mean `sin`?";
     for args in [
         &["drain", "snn", "--why", "x"][..],
@@ -187,18 +187,18 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
         assert!(code > 0 && output == format!("steerdns: {no_match}\n"), "{args:?}: {output}");
     }
     assert_eq!(demo.send_line("kill snn"), no_match);
-    assert!(demo.send_line("kill sin/sin-1").starts_with("sin/sin-1 left the answers after "));
+    assert!(demo.send_line("kill sin/sin-1").starts_with("sin/sin-1 was removed from rotation after "));
 
     // In a terminal, `nodes` lists the unhealthy nodes and only counts the others.
     let list_nodes = || host.run_in_terminal(&["nodes"]);
     let nodes = wait_for_output("sin-1 is down", list_nodes, |output| {
         output.contains("sin/sin-1 ") && output.contains("connect: refused")
     });
-    assert!(nodes.contains("well: `steerdns nodes --all` lists them"), "{nodes}");
+    assert!(nodes.contains("not shown; run `steerdns nodes --all`"), "{nodes}");
     assert!(host.run_in_terminal(&["nodes", "--all"]).lines().count() > 100);
     assert!(
         host.run_in_terminal(&["nodes", "fra-1"]).contains("fra/fra-1"),
-        "who is named is shown, well or not"
+        "a named node is listed even if it is healthy"
     );
 
     // The demo's configuration can be edited and reloaded like that of any server.
@@ -208,12 +208,12 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     fs::write(&clusters, text.replace("\nsin-1 =", "\nsin-9 =")).unwrap();
     host.run_ok(&["reload"]);
     let renamed = || host.run_ok(&["nodes", "sin/sin-9"]);
-    wait_for_output("a new node is probed at a server of its own", renamed, |output| {
+    wait_for_output("the new node gets its own mock server", renamed, |output| {
         output.contains("  up  ")
     });
     let directory = demo.config_path().parent().unwrap().to_owned();
     demo.quit();
-    assert!(!directory.exists(), "nothing stays of it");
+    assert!(!directory.exists(), "the demo removes its directory");
 }
 
 #[test]
@@ -227,12 +227,12 @@ fn local_config_selects_its_own_server_but_a_checkout_selects_the_demo() {
     }
     let (code, output) = host.run_in("own", &["status"]);
     assert_eq!(code, 1, "{output}");
-    assert!(output.starts_with("steerdns: no server answers on `state/control.sock`"), "{output}");
+    assert!(output.starts_with("steerdns: cannot connect to `state/control.sock`"), "{output}");
     let flag = format!("--config {}", demo.config_path().display());
-    assert!(output.contains(&flag), "it says how the demo is reached: {output}");
+    assert!(output.contains(&flag), "the error explains how to reach the demo: {output}");
     let (code, output) = host.run_in("own", &["overrides", "--config", demo.config_path().to_str().unwrap()]);
-    assert_eq!((code, &*output), (0, "there are no overrides\n"));
-    assert_eq!(host.run_in("checkout", &["overrides"]), (0, "there are no overrides\n".into()));
+    assert_eq!((code, &*output), (0, "no overrides\n"));
+    assert_eq!(host.run_in("checkout", &["overrides"]), (0, "no overrides\n".into()));
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn config_flag_selects_among_several_demos_and_crashed_demos_are_ignored() {
     let (first, second) = (host.start_demo(), host.start_demo());
     let configs = [first.config_path(), second.config_path()].map(|file| file.to_str().unwrap().to_owned());
     let (code, output) = host.run_in("elsewhere", &["status"]);
-    assert!(code == 1 && output.starts_with("steerdns: 2 demos run"), "{output}");
+    assert!(code == 1 && output.starts_with("steerdns: 2 demos are running"), "{output}");
     assert!(configs.iter().all(|file| output.contains(&format!("--config {file}"))), "{output}");
     assert!(!first.greeting.contains("--config"), "{}", first.greeting);
     assert!(
@@ -249,16 +249,16 @@ fn config_flag_selects_among_several_demos_and_crashed_demos_are_ignored() {
         "{}",
         second.greeting
     );
-    assert_eq!(host.run_ok(&["overrides", "--config", &configs[1]]), "there are no overrides\n");
+    assert_eq!(host.run_ok(&["overrides", "--config", &configs[1]]), "no overrides\n");
     // A killed demo leaves its socket behind.
     drop(first);
     assert!(Path::new(&configs[0]).exists());
-    assert_eq!(host.run_ok(&["overrides"]), "there are no overrides\n");
+    assert_eq!(host.run_ok(&["overrides"]), "no overrides\n");
     drop(second);
     let (code, output) = host.run_in("elsewhere", &["overrides"]);
-    assert!(code == 1 && output.contains("no server runs here"), "{output}");
+    assert!(code == 1 && output.contains("no server found"), "{output}");
     let third = host.start_demo();
-    assert_eq!(third.config_path().to_str().unwrap(), configs[0], "what crashed was cleared away");
+    assert_eq!(third.config_path().to_str().unwrap(), configs[0], "crashed demos are cleaned up");
     assert!(!Path::new(&configs[1]).exists());
 }
 
@@ -269,10 +269,10 @@ fn world_writable_demo_directory_is_rejected() {
     let demo_root = demo.config_path().parent().unwrap().parent().unwrap().to_owned();
     fs::set_permissions(&demo_root, Permissions::from_mode(0o777)).unwrap();
     let (code, output) = host.run_in("elsewhere", &["overrides"]);
-    assert!(code == 1 && output.contains("no server runs here"), "{output}");
+    assert!(code == 1 && output.contains("no server found"), "{output}");
     let (code, output) =
         host.run_in("elsewhere", &["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
-    assert!(code == 1 && output.contains("is not a directory of this user alone"), "{output}");
+    assert!(code == 1 && output.contains("is not a private directory"), "{output}");
 }
 
 #[test]
@@ -306,18 +306,18 @@ fn demo_learns_a_detour_from_its_log_and_reroutes_the_carriers_viewers() {
     let explain = |client: &str| host.run_ok(&["explain", "play.live.example.com", "--client", client]);
     wait_for_output("Jakarta answers", || explain("1.129.9.7"), |output| output.contains("answer   jkt ("));
     let mut output = demo.send_line("learn");
-    while !output.contains("the carrier's viewers in Perth") && !output.contains("failed") {
+    while !output.contains("clients in Perth") && !output.contains("failed") {
         output += &format!("\n{}", demo.stdout_lines.next().unwrap().unwrap());
     }
     for expected in [
         "$ steerdns learn ",
         "$ steerdns diff ",
-        "round-trip times were measured anew",
+        "the RTT table changed",
         "jkt -> sin",
-        "got jkt, and get sin",
+        "moved from jkt to sin",
     ] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
-    assert!(explain("1.129.9.7").contains("measured: point "), "{}", explain("1.129.9.7"));
+    assert!(explain("1.129.9.7").contains("measured RTTs (point "), "{}", explain("1.129.9.7"));
     demo.quit();
 }

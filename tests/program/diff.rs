@@ -112,7 +112,7 @@ fn dnssec_changes_are_reported() {
     let unsigned = fs::read_to_string(&services).unwrap();
     fs::write(&services, format!("{unsigned}\n[dnssec]\nsign = true\n")).unwrap();
     let report = stdout_text(&run_diff(repo.path(), &[]));
-    assert!(report.starts_with("nobody changes the cluster; 1 zone is signed in another way\n"), "{report}");
+    assert!(report.starts_with("no clients move to another cluster; 1 zone with DNSSEC changes\n"), "{report}");
     assert!(
         report.contains("~ live.example.com.: signed, algorithm ecdsa-p256, keys one, proof nsec\n"),
         "{report}"
@@ -130,7 +130,7 @@ fn dnssec_changes_are_reported() {
 fn uncommitted_edit_is_compared_with_the_last_commit() {
     let repo = small_example_repo();
     let dir = repo.path();
-    assert_eq!(stdout_text(&run_diff(dir, &[])), "nobody changes the cluster\n");
+    assert_eq!(stdout_text(&run_diff(dir, &[])), "no clients move to another cluster\n");
     // Force Jakarta down, change a nameserver's address, and raise a service's TTL.
     replace_in_file(
         dir,
@@ -154,7 +154,7 @@ fn uncommitted_edit_is_compared_with_the_last_commit() {
         "                AU ",
         "  + new.live.example.com. A: 3600 192.0.2.99",
         "  ~ ns1.live.example.com. A: 3600 192.0.2.53 -> 3600 192.0.2.54",
-        "  ~ ingest.live.example.com.: ttl 20 s -> ttl 30 s",
+        "  ~ ingest.live.example.com.: ttl 20s -> ttl 30s",
         "  ~ jkt: override down",
     ];
     lines.iter().for_each(|line| assert!(report.contains(line), "`{line}` is not in:\n{report}"));
@@ -185,7 +185,7 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
         stderr.contains(
-            "% of the clients of ingest.live.example.com. and 1 more change the cluster, more than 0.1 %"
+            "ingest.live.example.com. and 1 more move to another cluster, exceeding the limit of 0.1%"
         ),
         "{stderr}"
     );
@@ -212,12 +212,12 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     let output = run_diff(dir, &["--fail-if-broken"]);
     assert_eq!(output.status.code(), Some(1));
     let report = stdout_text(&output);
-    assert!(report.contains("down, fra carries ") && report.contains(" of its capacity ("), "{report}");
-    assert!(report.contains("a silent death at ingest.live.example.com. may go unseen for "), "{report}");
-    assert!(report.contains("longer than its TTL of 2 s"), "{report}");
+    assert!(report.contains("down, cluster fra is at ") && report.contains(" of its capacity ("), "{report}");
+    assert!(report.contains("failure detection for ingest.live.example.com. takes "), "{report}");
+    assert!(report.contains("longer than its TTL of 2s"), "{report}");
     // A problem that already existed is not reported.
     run_git(dir, &["commit", "--quiet", "-am", "it is so"]);
-    assert_eq!(stdout_text(&run_diff(dir, &["--fail-if-broken"])), "nobody changes the cluster\n");
+    assert_eq!(stdout_text(&run_diff(dir, &["--fail-if-broken"])), "no clients move to another cluster\n");
 }
 
 /// Flags that gate a pull request.
@@ -257,18 +257,18 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
                 (SERVICES_FILE, Some(services_with("all_down = \"servfail\""))),
                 (EXPECTATIONS_FILE, None),
             ],
-            "100.0 % of the clients of ingest.live.example.com. and 1 more are NOT ANSWERED",
+            "100.0% of the clients of ingest.live.example.com. and 1 more get NO USABLE ANSWER",
         ),
         (
             &[(SERVICES_FILE, Some(without_play)), (EXPECTATIONS_FILE, None)],
-            "play.live.example.com. is ANSWERED NO MORE",
+            "play.live.example.com. is NO LONGER SERVED",
         ),
         (
             &[(SERVICES_FILE, Some(services_with("ipv6 = \"off\"")))],
-            "ingest.live.example.com. AAAA and 1 more are ANSWERED NO MORE",
+            "ingest.live.example.com. AAAA and 1 more are NO LONGER SERVED",
         ),
-        (&[(OTHER_ZONE_FILE, None)], "zone other.example.com. is ANSWERED NO MORE"),
-        (&[(EXPECTATIONS_FILE, None)], "nobody changes the cluster; 2 promises BROKEN"),
+        (&[(OTHER_ZONE_FILE, None)], "zone other.example.com. is NO LONGER SERVED"),
+        (&[(EXPECTATIONS_FILE, None)], "no clients move to another cluster; 2 guarantees BROKEN"),
     ];
     for (edits, headline) in cases {
         for (file, text) in edits {
@@ -282,12 +282,12 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
         assert_eq!(output.status.code(), Some(1), "{headline}:\n{report}");
         assert!(
             report.lines().next().unwrap().contains(headline),
-            "`{headline}` does not stand above:\n{report}"
+            "`{headline}` is not in the first line:\n{report}"
         );
         run_git(dir, &["checkout", "--quiet", "."]);
     }
     fs::remove_file(dir.join(OTHER_ZONE_FILE)).unwrap();
-    let headline = "zone other.example.com. is ANSWERED NO MORE";
+    let headline = "zone other.example.com. is NO LONGER SERVED";
     let markdown = stdout_text(&run_diff(dir, &["--format", "markdown"]));
     assert!(markdown.starts_with(&format!("### {headline}")), "{markdown}");
     let json: Value = serde_json::from_slice(&run_diff(dir, &["--format", "json"]).stdout).unwrap();
@@ -299,8 +299,9 @@ fn name_now_covered_by_a_wildcard_is_not_reported_as_removed() {
     let repo = small_example_repo();
     let dir = repo.path();
     replace_in_file(dir, SERVICES_FILE, "[service.play]", "[service.\"*\"]");
-    let output = run_diff(dir, &GATE_FLAGS);
-    assert!(!stdout_text(&output).contains("ANSWERED NO MORE"), "{}", stdout_text(&output));
+    let output = run_diff(dir, &[&GATE_FLAGS[..], &["--format", "json"]].concat());
+    let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(json["gone"], json!([]), "{json:#}");
 }
 
 /// A service whose clients all move is not hidden by services whose clients stay.
@@ -324,9 +325,9 @@ fn threshold_applies_to_the_service_with_the_largest_moved_share() {
     write_services("fra");
     let output = run_diff(dir, &GATE_FLAGS[..2]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    let expected = "100.0 % of the clients of play.live.example.com. change the cluster";
+    let expected = "100.0% of the clients of play.live.example.com. move to another cluster";
     assert_eq!(output.status.code(), Some(1), "{}", stdout_text(&output));
-    assert!(stderr.contains(&format!("{expected}, more than 5.0 %")), "{stderr}");
+    assert!(stderr.contains(&format!("{expected}, exceeding the limit of 5.0%")), "{stderr}");
     assert!(stdout_text(&output).starts_with(expected), "{}", stdout_text(&output));
 }
 
@@ -338,8 +339,8 @@ fn added_latency_is_relative_to_the_previous_cost() {
     let dir = repo.path();
     replace_in_file(dir, CLUSTERS_FILE, "place = [50.11, 8.68]", "place = [1.35, 103.83]");
     let report = stdout_text(&run_diff(dir, &[]));
-    assert!(!report.contains("+-") && !report.contains("  <0.1 %"), "{report}");
-    assert!(report.contains(" more, each less than 0.1 %"), "{report}");
+    assert!(!report.contains("+-") && !report.contains("  <0.1%"), "{report}");
+    assert!(report.contains(" more below 0.1%"), "{report}");
     let json: Value = serde_json::from_slice(&run_diff(dir, &["--format", "json"]).stdout).unwrap();
     let moves = json["moves"][0]["moves"].as_array().unwrap();
     let from_fra = moves.iter().find(|entry| entry["from"] == "fra").unwrap();
@@ -408,7 +409,7 @@ fn symlink_that_leaves_the_repository_is_read_from_disk() {
 #[test]
 fn repository_owned_by_another_user_is_rejected() {
     if !Uid::effective().is_root() {
-        report_skipped("only root gives a repository away");
+        report_skipped("only root can change the owner of a repository");
         return;
     }
     let repo = small_example_repo();
@@ -420,7 +421,7 @@ fn repository_owned_by_another_user_is_rejected() {
     let output = run_diff(dir, &[]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("belongs to another user") && stderr.contains("safe.directory"), "{stderr}");
+    assert!(stderr.contains("owned by another user") && stderr.contains("safe.directory"), "{stderr}");
 }
 
 #[test]
@@ -433,7 +434,7 @@ fn config_that_fails_to_load_is_reported_with_its_errors() {
         String::from_utf8(output.stderr).unwrap()
     };
     assert!(
-        expect_failure(&["nothing-such"]).contains("`nothing-such` is neither a directory nor a commit of ")
+        expect_failure(&["nothing-such"]).contains("`nothing-such` is neither a directory nor a commit")
     );
     replace_in_file(dir, SERVICES_FILE, "policy = \"everywhere\"", "policy = \"nowhere\"");
     let stderr = expect_failure(&[]);
@@ -441,16 +442,16 @@ fn config_that_fails_to_load_is_reported_with_its_errors() {
     run_git(dir, &["commit", "--quiet", "-am", "a mistake"]);
     run_git(dir, &["checkout", "--quiet", "HEAD~1", "--", "."]);
     let stderr = expect_failure(&["HEAD"]);
-    assert!(stderr.contains(" does not load:") && stderr.contains("nowhere"), "{stderr}");
+    assert!(stderr.contains("cannot load the configuration at commit ") && stderr.contains("nowhere"), "{stderr}");
     // Files that Git ignores are read from disk.
     fs::write(dir.join(".gitignore"), "geoip/rtt.csv\n").unwrap();
     run_git(dir, &["rm", "--quiet", "--cached", "geoip/rtt.csv"]);
     run_git(dir, &["add", "."]);
     run_git(dir, &["commit", "--quiet", "-m", "measured elsewhere"]);
-    assert_eq!(stdout_text(&run_diff(dir, &["HEAD"])), "nobody changes the cluster\n");
+    assert_eq!(stdout_text(&run_diff(dir, &["HEAD"])), "no clients move to another cluster\n");
     let not_a_repo = tempfile::tempdir().unwrap();
     let output = run_diff(not_a_repo.path(), &[]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("here is no git repository"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no Git repository"));
 }
 
 #[test]
@@ -467,7 +468,7 @@ fn unchanged_serial_of_a_zone_with_secondaries_is_reported() {
     replace_in_file(dir, ZONE_FILE, "192.0.2.80", "192.0.2.81");
     let report = stdout_text(&run_diff(dir, &[]));
     assert!(
-        report.contains("! the serial of live.example.com. is 2025010101, and was 2025010101"),
+        report.contains("! the serial of live.example.com. did not increase (2025010101 -> 2025010101)"),
         "{report}"
     );
     replace_in_file(dir, ZONE_FILE, "2025010101", "2025010102");
@@ -527,7 +528,7 @@ fn reported_shares_match_the_real_answers() {
     let observed = moved / sampled;
     assert!(
         observed > 0.02 && (observed - service_moves.moved.ipv4).abs() < 0.01,
-        "{observed} of the answers, told {}",
+        "{observed} of the answers changed, but the report says {}",
         service_moves.moved.ipv4
     );
     let sum: f64 = service_moves.moves.iter().map(|entry| entry.part.ipv4).sum();
@@ -577,7 +578,7 @@ fn shallow_clone_error_explains_how_to_fetch_the_missing_commit() {
         Command::new("sh").args(["-c", fetch_command]).current_dir(dir).output().unwrap().status.success()
     );
     assert!(run_diff(dir, &["origin/base"]).status.success());
-    assert!(diff_stderr("base").ends_with("(there is an `origin/base`)\n"), "{}", diff_stderr("base"));
+    assert!(diff_stderr("base").ends_with("did you mean `origin/base`?\n"), "{}", diff_stderr("base"));
     assert!(!diff_stderr("nothing-such").contains("shallow"));
 }
 
@@ -590,6 +591,6 @@ fn markdown_characters_in_names_are_escaped() {
     replace_in_file(dir, SERVICES_FILE, "[service.\"a|<b>_@c\"]", "[service.play]");
     let markdown = stdout_text(&run_diff(dir, &["--format", "markdown"]));
     let name = r"a\|\<b>\_\\@&#8203;c.live.example.com.";
-    assert!(markdown.starts_with(&format!("### {name} is ANSWERED NO MORE")), "{markdown}");
-    assert!(markdown.contains(&format!("\n- {name} is answered no more\n")), "{markdown}");
+    assert!(markdown.starts_with(&format!("### {name} is NO LONGER SERVED")), "{markdown}");
+    assert!(markdown.contains(&format!("\n- {name} is no longer served\n")), "{markdown}");
 }

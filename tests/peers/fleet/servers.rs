@@ -37,7 +37,7 @@ impl FleetServer {
 
     /// Sends the signal `name` to the nameserver.
     pub(crate) fn send_signal(&self, name: &str) {
-        self.process.as_ref().expect("it runs").send_signal(name);
+        self.process.as_ref().expect("the nameserver is running").send_signal(name);
     }
 
     /// Kills the nameserver.

@@ -42,7 +42,7 @@ pub(crate) fn start_wan_emulation(mut rng: SeededRng) -> Option<NetNamespace> {
     let tunnel = ["ip", "link", "add", "wan", "type", "vxlan", "id", "1", "remote", &near, "dstport", "4789"];
     let output = Command::new(&enter[0]).args(&enter[1..]).args(tunnel).output().unwrap();
     if !output.status.success() {
-        report_missing("VXLAN in the kernel, so that packets between regions are late and lost,");
+        report_missing("kernel VXLAN support (for latency and loss between regions)");
         return None;
     }
     // Leave space for the VXLAN headers around a full-size packet.

@@ -36,7 +36,7 @@ fn enter_test_namespace(ping_groups: &str, has_net_raw: bool) -> bool {
     }
     let status = Command::new("unshare").args(["-n", "true"]).status();
     if !status.is_ok_and(|status| status.success()) || !are_installed(&["/usr/sbin/nft"]) {
-        report_missing("a right to make network namespaces");
+        report_missing("nftables or support for network namespaces");
         return false;
     }
     let test = current_test_name();
@@ -88,7 +88,7 @@ async fn missing_icmp_permission_is_a_local_error() {
     if enter_test_namespace("1 0", false) {
         for addr in [V4, V6] {
             let result = probe_with_details(icmp_check(), parse_addr(addr), LONG_TIMEOUT).await.0;
-            assert!(result.starts_with("Local(\"no permission to send echoes: "), "{result}");
+            assert!(result.starts_with("Local(\"no permission to open an ICMP socket"), "{result}");
         }
     }
 }
@@ -111,7 +111,7 @@ async fn lost_echo_on_a_shared_socket_fails_only_its_own_target() {
         });
     }
     for (host, result) in probes.join_all().await {
-        let expected = if host == 13 { "echo: no answer within 400 ms" } else { "succeeded" };
+        let expected = if host == 13 { "echo: no response within 400 ms" } else { "succeeded" };
         assert_eq!(result, expected, "{host}");
     }
 }
@@ -132,13 +132,13 @@ async fn answered_echo_fails_while_loss_exceeds_the_limit() {
     }
     drop_packets("icmp type echo-request");
     for _ in 0..3 {
-        assert_eq!(probe(SHORT_TIMEOUT).await.0, "echo: no answer within 400 ms");
+        assert_eq!(probe(SHORT_TIMEOUT).await.0, "echo: no response within 400 ms");
     }
     drop_packets("ip daddr 127.0.0.2");
     for _ in 0..7 {
-        assert_eq!(probe(LONG_TIMEOUT).await.0, "echo: loss 30 % of the last 10");
+        assert_eq!(probe(LONG_TIMEOUT).await.0, "echo: 30% packet loss over the last 10 probes");
     }
-    assert_eq!(probe(LONG_TIMEOUT).await.0, "succeeded", "the first of the lost ones is forgotten");
+    assert_eq!(probe(LONG_TIMEOUT).await.0, "succeeded", "the first loss has left the window");
 }
 
 #[tokio::test]
@@ -159,6 +159,6 @@ async fn canceled_echo_counts_as_lost() {
     drop_packets("ip daddr 127.0.0.2");
     assert_eq!(
         probe_with_state(&spec, &prepared, &memory, LONG_TIMEOUT).await.0,
-        "echo: loss 80 % of the last 5"
+        "echo: 80% packet loss over the last 5 probes"
     );
 }

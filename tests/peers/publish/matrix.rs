@@ -60,7 +60,7 @@ async fn run_matrix(name: &str, server: &ChildProcess, routes: &[PublishRoute], 
     assert_publish_results(&format!("{name}, right key"), routes, KEY, LONG_TIMEOUT, "succeeded").await;
     assert_publish_results(&format!("{name}, wrong key"), routes, "wrong", LONG_TIMEOUT, rejection).await;
     server.send_signal("STOP");
-    assert_publish_results(&format!("{name}, frozen"), routes, KEY, PUBLISH_TIMEOUT, "no answer within")
+    assert_publish_results(&format!("{name}, frozen"), routes, KEY, PUBLISH_TIMEOUT, "no response within")
         .await;
     server.send_signal("CONT");
     assert_publish_results(&format!("{name}, resumed"), routes, KEY, LONG_TIMEOUT, "succeeded").await;
@@ -213,7 +213,7 @@ async fn check_mediamtx_over_srt(name: &str, passphrase: Option<&'static str>) {
 async fn check_nginx_over_rtmp() {
     let Some(server) = RtmpNginx::start().await else { return };
     let (routes, _haproxy) = rtmp_routes(documented_check("nginx-rtmp", "push"), server.rtmp).await;
-    run_matrix("nginx-rtmp", &server.process, &routes, "publish: closed after `publish`").await;
+    run_matrix("nginx-rtmp", &server.process, &routes, "publish: connection closed after `publish`").await;
 }
 
 async fn check_libsrt_over_srt(name: &str, passphrase: Option<&'static str>) {
@@ -250,7 +250,7 @@ async fn a_push_succeeds_only_with_the_right_key_and_a_running_server_on_every_r
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_srt_push_fails_if_libsrt_acknowledges_for_a_program_that_hangs() {
-    let unread = "publish: the stream was accepted, and the server did not read it";
+    let unread = "publish: server accepted the stream but did not read it";
     tokio::join!(
         assert_libsrt_publish("never-accepts", 120, None, unread),
         assert_libsrt_publish("never-accepts", 120, Some(PASSPHRASE), unread),
@@ -309,5 +309,5 @@ async fn the_play_back_recipe_succeeds_only_if_the_stream_comes_back() {
         run_playback_check("play-back", nginx.rtmp, KEY, ("/live/", "/probe/"), Duration::from_secs(6)),
     );
     assert_eq!([rtmp_result, srt_result], ["command: the server did not accept the stream"; 2]);
-    assert_eq!(undelivered, "command: no answer within 6000 ms");
+    assert_eq!(undelivered, "command: no response within 6000 ms");
 }

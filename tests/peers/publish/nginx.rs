@@ -120,7 +120,7 @@ async fn nginx_accepts_the_documented_publish_checks_and_reports_its_load() {
         "flv",
     );
     let rejected = push(documented_check("nginx-rtmp", "push"), nginx.rtmp, "wrong").probe_result().await;
-    assert_eq!(rejected, "publish: closed after `publish`: does the server let the probe publish?");
+    assert_eq!(rejected, "publish: connection closed after `publish`; check that the server allows the probe to publish");
 
     let (proxy, roots) = start_tls_proxy(nginx.rtmp).await;
     let rtmps = CheckKind::Rtmps(rtmp_check("live", Some("probe?key=${KEY}")), tls_settings(Some(&roots)));
@@ -162,7 +162,7 @@ async fn server_that_accepts_connections_but_no_streams_is_removed_within_one_tt
     fixture.write_file("push.key", KEY);
     let server = fixture.start_warm_server();
     let wait_for_addresses = |addresses: &[&str]| {
-        wait_until(&format!("{addresses:?} answer"), || resolve_play(&server, SINGAPORE) == addresses)
+        wait_until(&format!("{addresses:?} are served"), || resolve_play(&server, SINGAPORE) == addresses)
     };
     wait_for_addresses(&["192.0.2.11", "192.0.2.12"]);
     for fault in [HookBehavior::Fails, HookBehavior::Hangs] {
@@ -173,11 +173,11 @@ async fn server_that_accepts_connections_but_no_streams_is_removed_within_one_tt
         assert!(detection_time < Duration::from_secs(ttl_secs), "{fault:?}: {detection_time:?}");
         let connects =
             TestProber::new(CheckKind::Rtmp(rtmp_check("live", None)), one.rtmp).with_timeout(LONG_TIMEOUT);
-        assert_eq!(connects.probe_result().await, "succeeded", "a check without `publish` sees nothing");
+        assert_eq!(connects.probe_result().await, "succeeded", "a check without `publish` misses the fault");
 
         let start = Instant::now();
         one.set_hook_behavior(HookBehavior::RequiresKey);
         wait_for_addresses(&["192.0.2.11", "192.0.2.12"]);
-        println!("the hook {fault:?}: out after {detection_time:.1?}, back after {:.1?}", start.elapsed());
+        println!("hook {fault:?}: removed after {detection_time:.1?}, restored after {:.1?}", start.elapsed());
     }
 }

@@ -63,8 +63,8 @@ fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
         let fixture = readable_fixture();
         edit_config(&fixture, SERVER_V4, "0.0.0.0:53");
         let server = serve_as_service(&fixture, DOCUMENTED_CAPABILITIES, 8);
-        assert_eq!(server.wait_for_log(0, "XDP answers UDP "), "on `near`: 1 queue, native mode, copying");
-        assert!(server.cli_stdout(&["status", "--format", "text"]).contains("XDP answers UDP on `near`"));
+        assert_eq!(server.wait_for_log(0, "serving UDP with XDP "), "on `near`: 1 queue, native mode, copy mode");
+        assert!(server.cli_stdout(&["status", "--format", "text"]).contains("with XDP on `near`"));
         assert_eq!(capability_sets(&server), [CAP_NET_BIND_SERVICE]);
         assert!(is_answered_by_xdp(veth, &server));
         assert_eq!(server.metric("steerdns_xdp_fallback"), 0.0);
@@ -76,7 +76,7 @@ fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
             udp_exchange(&client, &zone_query("ns1.", "A").to_bytes()).is_ok()
                 && xdp_packet_count(&server) > before
         };
-        wait_until("XDP takes the new address", is_redirected);
+        wait_until("XDP handles the new address", is_redirected);
         drop(server);
 
         let fixture = readable_fixture();
@@ -104,7 +104,7 @@ fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
     run_with_veth(1, |veth| {
         let assert_fallback = |server: ServerProcess, reason: &str| {
             assert!(
-                server.wait_for_log(0, "sockets answer UDP, not XDP: ").starts_with(reason),
+                server.wait_for_log(0, "serving UDP with sockets instead of XDP: ").starts_with(reason),
                 "{:?}",
                 server.log_messages()
             );
@@ -117,21 +117,21 @@ fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
         };
         let lacking = serve_as_service(&readable_fixture(), "+net_bind_service,+net_raw", 8);
         assert_eq!(
-            assert_fallback(lacking, "the process lacks CAP_NET_ADMIN, CAP_BPF"),
+            assert_fallback(lacking, "missing capabilities: CAP_NET_ADMIN, CAP_BPF"),
             [CAP_NET_BIND_SERVICE]
         );
         let limited = serve_as_service(&readable_fixture(), DOCUMENTED_CAPABILITIES, 1);
         assert_eq!(
-            assert_fallback(limited, "the limit of locked memory has no room for 8 MiB"),
+            assert_fallback(limited, "the locked memory limit is too low to lock 8 MiB"),
             [CAP_NET_BIND_SERVICE]
         );
         assert!(server_link_info()["xdp"].is_null());
 
         let first = xdp_fixture(&["10.97.0.1:5300"], "");
         let (_first, fixture) = (first.start_server(), xdp_fixture(&[SERVER_V4], ""));
-        assert_fallback(fixture.start_server(), "another program uses XDP on `near`");
+        assert_fallback(fixture.start_server(), "another program is already using XDP on `near`");
         edit_config(&fixture, "\"near\"", "\"absent0\"");
-        assert_fallback(fixture.start_server(), "this machine has no interface `absent0`");
+        assert_fallback(fixture.start_server(), "interface `absent0` not found");
     });
 }
 
@@ -139,18 +139,18 @@ fn server_falls_back_to_sockets_and_reports_why_when_xdp_is_unavailable() {
 fn check_reports_which_engine_would_answer() {
     run_with_veth(2, |_| {
         for (old, new, passes, expected) in [
-            ("", "", true, "XDP answers UDP on `near`: 2 queues, 16 MiB of locked memory"),
+            ("", "", true, "UDP will use XDP on `near`: 2 queues, 16 MiB of locked memory"),
             (
                 "\"near\"",
                 "\"absent0\"",
                 true,
-                "sockets answer UDP here, not XDP: this machine has no interface `absent0`",
+                "UDP would use regular sockets: interface `absent0` not found",
             ),
-            ("\"near\"", "\"lo\"", true, "`lo` is no Ethernet interface"),
-            (SERVER_V4, "127.0.0.1:53", true, "`listen` has only loopback and link-local addresses"),
+            ("\"near\"", "\"lo\"", true, "`lo` is not an Ethernet interface"),
+            (SERVER_V4, "127.0.0.1:53", true, "only loopback or link-local addresses"),
             ("\"xdp\"", "\"auto\"", true, "`interface` has no effect without `engine = \"xdp\"`"),
-            ("interface = \"near\"", "", false, "`engine = \"xdp\"` needs an interface"),
-            ("\"near\"", "\"../near\"", false, "the name of one interface"),
+            ("interface = \"near\"", "", false, "`engine = \"xdp\"` requires `interface`"),
+            ("\"near\"", "\"../near\"", false, "a single interface name"),
         ] {
             let fixture = xdp_fixture(&[SERVER_V4], "");
             edit_config(&fixture, old, new);

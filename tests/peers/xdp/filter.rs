@@ -103,7 +103,7 @@ fn filter_redirects_plain_udp_to_our_addresses_and_passes_everything_else() {
                 for (description, offset, bytes) in passed {
                     assert!(!redirects_patched(offset, bytes), "{description}: {query:?}");
                 }
-                assert!((14..headers).all(|len| !filter.redirects_frame(&frame[..len])), "cut: {query:?}");
+                assert!((14..headers).all(|len| !filter.redirects_frame(&frame[..len])), "truncated: {query:?}");
                 let frame_with_len =
                     |len: usize| TestFrame { payload: vec![0; len - headers], ..query.clone() }.to_bytes();
                 assert!(
@@ -135,6 +135,6 @@ fn filter_follows_added_and_removed_host_addresses() {
         );
         veth.add_to_loopback("2001:db8::53/128");
         run_ip("address delete 192.0.2.53/32 dev lo");
-        wait_until("the filter follows", || redirected() == [true, false, false, true]);
+        wait_until("the filter has the new addresses", || redirected() == [true, false, false, true]);
     });
 }

@@ -19,17 +19,17 @@ fn measure_outage<T>(veth: &VethPair, event: impl FnOnce() -> T) -> (Duration, T
     let (stall_detector, start) = (StallDetector::start(), Instant::now());
     let result = event();
     let (client, query) = (veth.connect_short_timeout_client(SERVER_V4), zone_query("ns1.", "A").to_bytes());
-    wait_until("an answer comes", || udp_exchange(&client, &query).is_ok());
+    wait_until("a query is answered", || udp_exchange(&client, &query).is_ok());
     (start.elapsed().saturating_sub(stall_detector.stall_time(start, Instant::now())), result)
 }
 
 /// Waits until the server has fallen back to sockets for `reason`, and asserts that `status`, the log and the
 /// metrics report it.
 fn wait_for_socket_fallback(server: &ServerProcess, reason: &str) {
-    let reason = format!("{reason}; XDP wants a restart");
-    wait_until("`status` says why", || engine_status(server)["why_not_xdp"] == reason);
+    let reason = format!("{reason}; restart the server to re-enable XDP");
+    wait_until("`status` reports the reason", || engine_status(server)["why_not_xdp"] == reason);
     assert_eq!(engine_status(server)["engine"], "mmsg");
-    assert_eq!(server.wait_for_log(0, "sockets answer UDP, not XDP: "), reason);
+    assert_eq!(server.wait_for_log(0, "serving UDP with sockets instead of XDP: "), reason);
     assert!(server.cli_stdout(&["status", "--format", "text"]).contains(&reason));
     assert_eq!(server.metric("steerdns_xdp_fallback"), 1.0);
     assert!(server_link_info()["xdp"].is_null());
@@ -86,9 +86,9 @@ fn xdp_survives_a_link_flap_and_sockets_take_over_on_a_recreated_interface() {
         run_ip("link delete near");
         veth.create_interfaces();
         let (after_return, ()) = measure_outage(veth, || ());
-        wait_for_socket_fallback(&server, "`near` went away");
+        wait_for_socket_fallback(&server, "interface `near` was removed or renamed");
         eprintln!(
-            "to the next answer: after the link is up {after_up:.2?}, after the interface is back {after_return:.2?}"
+            "time to the next answer: {after_up:.2?} after link up, {after_return:.2?} after recreating the interface"
         );
         assert!(after_up < MAX_EXTRA_OUTAGE && after_return < MAX_EXTRA_OUTAGE);
     });
@@ -106,7 +106,7 @@ fn sockets_take_over_after_the_interface_moves_between_namespaces() {
         run_ip("address add 10.97.0.1/24 dev near");
         run_ip("link set near up");
         let (outage, ()) = measure_outage(veth, || server.send_signal("CONT"));
-        wait_for_socket_fallback(&server, "`near` went away");
+        wait_for_socket_fallback(&server, "interface `near` was removed or renamed");
         assert!(outage < MAX_EXTRA_OUTAGE, "{outage:?}");
     });
 }
@@ -117,7 +117,7 @@ fn sockets_take_over_when_the_hardware_address_changes() {
         let fixture = xdp_fixture(&[SERVER_V4], "");
         let server = fixture.start_server();
         let (outage, ()) = measure_outage(veth, || run_ip("link set near address 02:00:00:00:00:09"));
-        wait_for_socket_fallback(&server, "`near` got another hardware address");
+        wait_for_socket_fallback(&server, "the MAC address of interface `near` changed");
         assert!(outage < MAX_EXTRA_OUTAGE, "{outage:?}");
     });
 }

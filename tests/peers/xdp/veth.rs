@@ -40,7 +40,7 @@ pub(super) fn run_with_veth(queues: u8, body: impl FnOnce(&VethPair)) {
             .and_then(|_| bpf_syscall(0, &mut [17, 4, 4, 1]));
         match (mode, allowed) {
             (NetworkMode::Loopback, _) => report_skipped("XDP is attached only within network namespaces"),
-            (_, Err(error)) => report_skipped(&format!("the kernel refuses XDP: {error}")),
+            (_, Err(error)) => report_skipped(&format!("the kernel does not allow XDP: {error}")),
             (NetworkMode::Namespaces, Ok(_)) => {
                 let veth = VethPair { client_netns: NetNamespace::new(0), queues };
                 veth.create_interfaces();
