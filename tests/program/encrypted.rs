@@ -142,14 +142,14 @@ fn transfer_over_noncompliant_tls_raises_an_alert_or_is_refused() {
         // A secondary that closes the connection before the transfer ends has not fetched the zone.
         let (answer, _open) = send_query(config.clone(), "AXFR");
         assert_eq!(answer, (0, false));
-        wait_until("it is told", || {
+        wait_until("the alert is raised", || {
             alert_summary().is_some_and(|summary| {
-                summary.contains("127.0.0.1 transfers live.example.com. over TLS, but")
+                summary.contains("127.0.0.1 transfers live.example.com. over TLS")
             })
         });
         let (answer, _open) = send_query(compliant(), "AXFR");
         assert_eq!(answer, (0, false));
-        wait_until("it is told no more", || alert_summary().is_none());
+        wait_until("the alert resolves", || alert_summary().is_none());
     }
     let file = fixture.path("steerdns.toml");
     fs::write(&file, fs::read_to_string(&file).unwrap() + "strict_tls = true\n").unwrap();
@@ -157,7 +157,7 @@ fn transfer_over_noncompliant_tls_raises_an_alert_or_is_refused() {
     assert_eq!(send_query(compliant(), "AXFR").0, (0, false));
     for config in noncompliant {
         assert_eq!(send_query(config.clone(), "AXFR").0, (5, true));
-        assert_eq!(send_query(config, "SOA").0, (0, false), "ordinary questions keep what they had");
+        assert_eq!(send_query(config, "SOA").0, (0, false), "ordinary queries are still answered");
     }
     for qtype in ["AXFR", "IXFR"] {
         let mut query = TestQuery::new("live.example.com.", qtype).to_bytes();
@@ -179,8 +179,8 @@ fn port_in_use_does_not_affect_other_listeners() {
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"]);
     assert!(EncryptedClient::new(&server).get("/healthz").0.starts_with("http/1.1 200 "));
-    let expected = format!("`{address}` is in use: another program listens there");
-    wait_until("an alert tells it", || server.admin_get("/status").contains(&expected));
+    let expected = format!("`{address}`: address already in use");
+    wait_until("an alert reports the bind error", || server.admin_get("/status").contains(&expected));
 }
 
 #[test]
@@ -188,15 +188,15 @@ fn quic_connections_are_limited_per_client() {
     let (_fixture, server, clients) = start_encrypted_server("per_client = 4\n");
     let held: Vec<_> = (0..4).map(|_| clients.connect_quic()).collect();
     assert!(held.iter().all(Option::is_some));
-    assert!(clients.connect_quic().is_none(), "one more is refused");
+    assert!(clients.connect_quic().is_none(), "a connection over the limit is rejected");
     assert!(server.metric("steerdns_quic_refused_total") >= 1.0);
     let soa = TestQuery::new("live.example.com.", "SOA").to_bytes();
-    assert!(!clients.query_over_tls(&soa).is_empty(), "others are served meanwhile");
+    assert!(!clients.query_over_tls(&soa).is_empty(), "TLS clients are still served");
     for (runtime, endpoint, connection) in held.into_iter().flatten() {
         connection.close(0_u32.into(), b"");
         runtime.block_on(endpoint.wait_idle());
     }
-    assert!(clients.connect_quic().is_some(), "their places are free again");
+    assert!(clients.connect_quic().is_some(), "closed connections no longer count toward the limit");
 }
 
 #[test]
@@ -290,10 +290,10 @@ fn only_trusted_proxies_can_set_the_client_address() {
     assert_eq!(
         routes_to_germany("11.16.1.9"),
         routes_to_germany("11.0.1.9"),
-        "anybody can write this header"
+        "an untrusted `Forwarded` header is ignored"
     );
     let mut stream = clients.start_tls(connect_proxied(clients.dot), "dot");
-    let error = stream.conn.complete_io(&mut stream.sock).expect_err("no handshake begins so");
+    let error = stream.conn.complete_io(&mut stream.sock).expect_err("an untrusted PROXY header fails the handshake");
     assert!(!matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
 }
 
@@ -307,10 +307,10 @@ fn new_certificate_is_loaded_without_a_restart_and_an_invalid_one_is_rejected() 
         "key.pem",
         &std::fs::read_to_string(fixture.path("key.pem")).unwrap().replace("PRIVATE", "PUBLIC"),
     );
-    server.wait_for_log(log_offset, "the certificate stays as it was: ");
+    server.wait_for_log(log_offset, "failed to reload the TLS certificate");
     assert_eq!(clients.query_over_tls(&query)[3] & 15, 0);
     write_certificate(&fixture);
-    server.wait_for_log(log_offset, "there is a new certificate");
+    server.wait_for_log(log_offset, "loaded a new TLS certificate");
     assert_eq!(EncryptedClient::new(&server).query_over_tls(&query)[3] & 15, 0);
     drop(server);
 
@@ -318,14 +318,14 @@ fn new_certificate_is_loaded_without_a_restart_and_an_invalid_one_is_rejected() 
     let output = crate::support::server_process::run_steerdns(&["check"], &fixture.config_path());
     let text =
         String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
-    assert!(!output.status.success() && text.contains("is not the key of the certificate"), "{text}");
+    assert!(!output.status.success() && text.contains("does not match certificate"), "{text}");
 
     // Plain DNS is served even without a valid certificate.
     let server = fixture.start_server();
     assert_eq!(udp_exchange(&connect_udp(server.addresses[0]), &query).unwrap()[3] & 15, 0);
-    server.wait_for_log(0, "no certificate for `[https]`, so it answers nobody yet: ");
+    server.wait_for_log(0, "failed to load the `[https]` certificate");
     write_certificate(&fixture);
-    server.wait_for_log(0, "there is a new certificate");
+    server.wait_for_log(0, "loaded a new TLS certificate");
     assert_eq!(EncryptedClient::new(&server).query_over_tls(&query)[3] & 15, 0);
 }
 
@@ -358,7 +358,7 @@ fn stalled_handshakes_and_endless_requests_do_not_block_other_clients() {
         // This one does not arrive in full.
         ("endless headers", headers(10 << 20), &["431", ""]),
         ("a long body", post("Content-Length: 10000000", 1000), &["413"]),
-        ("a body without an announced end", post(&chunk, 0), &["413"]),
+        ("a chunked body that is too long", post(&chunk, 0), &["413"]),
         ("a short body", post("Content-Length: 1000", 10), &["408", "400"]),
     ] {
         let started = Instant::now();
@@ -413,7 +413,7 @@ fn http2_rapid_reset_closes_the_connection() {
     let sent = (0..100_000)
         .take_while(|number| stream.write_all(&request_and_reset(number * 2 + 1)).is_ok())
         .count();
-    assert!(sent < 100_000, "the connection ends");
+    assert!(sent < 100_000, "the server closes the connection");
     let query = TestQuery::new("live.example.com.", "SOA").to_bytes();
     assert_eq!(udp_exchange(&connect_udp(server.addresses[0]), &query).unwrap()[3] & 15, 0);
     assert!(clients.get("/healthz").0.starts_with("http/1.1 200 "));

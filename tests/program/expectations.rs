@@ -1,5 +1,5 @@
 //! Tests expectations with `steerdns check`, run manually and from a Git hook, as described in
-//! docs/expectations.md.
+//! docs/testing.md.
 #![cfg(unix)]
 
 use std::fs;
@@ -48,9 +48,9 @@ fn check_expectations(expectations: &str) -> (bool, Vec<String>) {
     )
 }
 
-/// Returns the text of docs/expectations.md between `marker` and the next code fence.
+/// Returns the text of docs/testing.md between `marker` and the next code fence.
 fn doc_snippet_after(marker: &str) -> String {
-    let page = fs::read_to_string(repo_path("docs/expectations.md")).unwrap();
+    let page = fs::read_to_string(repo_path("docs/testing.md")).unwrap();
     let (_, rest) = page.split_once(marker).unwrap_or_else(|| panic!("`{marker}` is not in the page"));
     rest.split("```").next().unwrap().to_owned()
 }
@@ -74,11 +74,11 @@ fn failed_expectation_is_reported_with_the_reason() {
     let report = combined_output(&output);
     assert!(!output.status.success());
     for expected in [
-        "error: `www.live.example.com.` A with `sin` down: 175.139.142.0/24 gets `sgn`, not `jkt`",
+        "error: `www.live.example.com.` A with `sin` down: expected `jkt`, but 175.139.142.0/24 gets `sgn`",
         "live.example.com.expect.toml:5:8",
         "5 | gets = [\"jkt\"]",
         "= note: place continent AS, country MY",
-        "= note: policy everywhere: sin 6ms dead 0/3, sgn 21ms up 2/2",
+        "= note: policy everywhere: sin 6ms down 0/3, sgn 21ms up 2/2",
     ] {
         assert!(report.contains(expected), "{expected} is not in:\n{report}");
     }
@@ -100,16 +100,18 @@ fn expectation_covers_all_matching_clients_unless_a_share_is_set() {
     let (passed, lines) = check_expectations(&text);
     assert!(!passed);
     let expected = [
-        "8:8: warning: no source places any client there, so that their answer is unknown",
-        "12:8: error: `play.live.example.com.` A: 50 % of these clients get `region:europe`, not all: 175.136.192.0/24 gets `sin`",
-        "21:8: error: `play.live.example.com.` A: 50 % of these clients get `region:europe`, not 60 %: 175.136.192.0/24 gets `sin`",
+        "8:8: warning: cannot evaluate this expectation: no matching clients in any geolocation source",
+        "12:8: error: `play.live.example.com.` A: expected all matching clients to get `region:europe`, \
+         but 50% do (175.136.192.0/24 gets `sin`)",
+        "21:8: error: `play.live.example.com.` A: expected at least 60% of matching clients to get \
+         `region:europe`, but 50% do (175.136.192.0/24 gets `sin`)",
     ];
     assert_eq!(lines[..3], expected, "{lines:#?}");
     assert!(
         lines[3].starts_with("31:8: error: ")
-            && lines[3].contains(" with `*` down: 0 % of these clients get `*`")
+            && lines[3].contains(" with `*` down: expected all matching clients to get `*`, but 0% do")
     );
-    assert!(lines[3].contains("gets dead nodes of ") && lines.len() == 4, "{lines:#?}");
+    assert!(lines[3].contains("gets unhealthy nodes in ") && lines.len() == 4, "{lines:#?}");
 }
 
 #[test]
@@ -126,9 +128,9 @@ fn expected_addresses_must_match_exactly() {
         + &expectation("client = \"175.139.142.0/24\"", "docs", sin);
     let (passed, lines) = check_expectations(&text);
     let expected = [
-        "8:13: error: `play.live.example.com.` A: `192.0.2.13` is answered too: 175.139.142.0/24",
-        "12:13: error: `play.live.example.com.` A: `192.0.2.14` is not answered: 175.139.142.0/24",
-        "20:13: error: `docs.live.example.com.` has no A",
+        "8:13: error: `play.live.example.com.` A: the answer for 175.139.142.0/24 also contains `192.0.2.13`",
+        "12:13: error: `play.live.example.com.` A: the answer for 175.139.142.0/24 is missing `192.0.2.14`",
+        "20:13: error: `docs.live.example.com.` has no A records",
     ];
     assert_eq!((passed, &lines[..]), (false, &expected.map(str::to_owned)[..]));
 }
@@ -163,7 +165,7 @@ fn pre_commit_hook_rejects_a_commit_that_breaks_an_expectation() {
     fs::write(&clusters, &before).unwrap();
     let bad = run_git(dir.path(), &["commit", "--message", "Malaysia to Bangkok"]);
     assert!(
-        !bad.status.success() && combined_output(&bad).contains("175.139.142.0/24 gets `bkk`, not `sin`"),
+        !bad.status.success() && combined_output(&bad).contains("expected `sin`, but 175.139.142.0/24 gets `bkk`"),
         "{}",
         combined_output(&bad)
     );

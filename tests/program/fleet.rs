@@ -74,7 +74,7 @@ impl TestFleet {
         };
         let describe =
             || self.servers.iter().map(|server| fetch_status(server)["fleet"].to_string() + "\n").collect();
-        wait_until_with_details("all hear all", || self.servers.iter().all(is_converged), describe);
+        wait_until_with_details("the fleet converges", || self.servers.iter().all(is_converged), describe);
     }
 
     /// Returns the addresses that each server gives a client in Singapore.
@@ -85,7 +85,7 @@ impl TestFleet {
     /// Waits until every server gives `addresses` to a client in Singapore.
     fn wait_for_answers(&self, addresses: &[&str]) {
         let all_match = || self.singapore_answers().iter().all(|answer| answer.iter().eq(addresses));
-        wait_until_with_details(&format!("all answer {addresses:?}"), all_match, || {
+        wait_until_with_details(&format!("all nameservers return {addresses:?}"), all_match, || {
             format!("{:?}", self.singapore_answers())
         });
     }
@@ -96,7 +96,7 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     let mut fleet = TestFleet::start(3, "");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
     let output = fleet.servers[1].cli_stdout(&["drain", "sin-1", "--why", "disk", "--who", "ana"]);
-    assert!(output.ends_with("all 3 nameservers of the fleet have it\n"), "{output}");
+    assert!(output.ends_with("all 3 nameservers in the fleet\n"), "{output}");
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 3]);
     fleet.servers[2].cli_stdout(&["drain", "sin", "--why", "a look", "--here"]);
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"], ["192.0.2.12"], ["203.0.113.11"]]);
@@ -105,7 +105,7 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     // One nameserver is offline while the others receive more commands.
     fleet.servers.remove(0).stop();
     let output = fleet.servers[0].cli_stdout(&["clear", "sin/sin-1"]);
-    assert!(output.contains("nameservers of the fleet have it"), "{output}");
+    assert!(output.contains("propagated to "), "{output}");
     fleet.servers[1].cli_stdout(&["drain", "sin-2", "--why", "disk", "--for", "2h"]);
     fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
     fleet.wait_for_answers(&["192.0.2.11"]);
@@ -118,7 +118,7 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     fleet.servers = (1..=count).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
     fleet.wait_for_answers(&["192.0.2.11"]);
     let overrides = fleet.servers[0].cli_stdout(&["overrides"]);
-    assert!(overrides.starts_with("sin/sin-2  drain  for 1h59m"), "{overrides}");
+    assert!(overrides.starts_with("sin/sin-2  drain  expires in 1h59m"), "{overrides}");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn signed_zone_has_the_same_keys_on_all_nameservers() {
     let keys =
         || fleet.servers.iter().map(|server| server.query(&question("DNSKEY")).answers()).collect::<Vec<_>>();
     let ds = fleet.servers[0].cli_stdout(&["key", "generate"]);
-    wait_until("both sign", || keys().iter().all(|keys| keys.len() == 2));
+    wait_until("both nameservers sign the zone", || keys().iter().all(|keys| keys.len() == 2));
     let [one, other] = &keys()[..] else { panic!() };
     assert_eq!(one[0], other[0]);
     fleet.servers.iter().for_each(|server| assert!(server.metric("steerdns_signatures_total") >= 1.0));
@@ -147,7 +147,7 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     let mut fleet = TestFleet::start(2, "");
     let start_time = format_rfc3339(unix_now() + Duration::from_secs(3 * 86_400));
     let output = fleet.servers[0].cli_stdout(&["drain", "sin", "--at", &start_time, "--why", "kernel"]);
-    assert!(output.ends_with("all 2 nameservers of the fleet have it\n"), "{output}");
+    assert!(output.ends_with("all 2 nameservers in the fleet\n"), "{output}");
     fleet.servers[0].cli_stdout(&["up", "sin", "--why", "the check is wrong"]);
     let list_overrides = |server: &ServerProcess| {
         let status = fetch_status(server);
@@ -162,7 +162,7 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     assert_eq!(list_overrides(&fleet.servers[1]), both, "after a restart");
     let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
     assert!(
-        output.contains("sin: drain at ") && output.ends_with("all 2 nameservers of the fleet have it\n"),
+        output.contains("sin: canceled the `drain` override") && output.ends_with("all 2 nameservers in the fleet\n"),
         "{output}"
     );
     assert_eq!(fleet.servers.iter().map(list_overrides).collect::<Vec<_>>(), [[], []]);
@@ -178,7 +178,7 @@ fn corrupt_key_is_replaced_with_a_peers_copy() {
     let question =
         TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new("live.example.com.", "DNSKEY") };
     let keys = |server: &ServerProcess| server.query(&question).answers();
-    wait_until("both sign", || fleet.servers.iter().all(|server| keys(server).len() == 2));
+    wait_until("both nameservers sign the zone", || fleet.servers.iter().all(|server| keys(server).len() == 2));
     let before = keys(&fleet.servers[0])[0].clone();
     assert!(fleet.servers.pop().unwrap().stop().success());
     let directory = fleet.fixture.path("ns2/state/keys");
@@ -188,7 +188,7 @@ fn corrupt_key_is_replaced_with_a_peers_copy() {
     let original = std::fs::read_to_string(&private).unwrap();
     std::fs::write(&private, &original[..original.len() / 2]).unwrap();
     fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
-    wait_until("it signs with the key of the fleet", || keys(&fleet.servers[1]).first() == Some(&before));
+    wait_until("ns2 signs with the fleet's key", || keys(&fleet.servers[1]).first() == Some(&before));
     assert_eq!(std::fs::read_to_string(&private).unwrap(), original);
     let quarantined =
         private.with_file_name(format!("{}.unusable", private.file_name().unwrap().to_string_lossy()));
@@ -203,19 +203,19 @@ fn nameserver_that_lost_its_certificate_alerts_until_it_rejoins() {
     fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
     let detached = &fleet.servers[1];
     let is_alone =
-        || fetch_status(detached)["alerts"].to_string().contains("is outside its fleet, and serves alone");
-    wait_until("an alert says so", is_alone);
-    assert!(detached.cli_stdout(&["status", "--fleet"]).starts_with("ns2 is outside its fleet since "));
+        || fetch_status(detached)["alerts"].to_string().contains("is running standalone");
+    wait_until("the alert is raised", is_alone);
+    assert!(detached.cli_stdout(&["status", "--fleet"]).starts_with("ns2 has been running standalone"));
     let output = detached.cli_stdout(&["drain", "sin-1", "--why", "disk"]);
-    assert!(output.contains("\nonly this nameserver has it, since it is outside its fleet: "), "{output}");
+    assert!(output.contains("\napplied only on this nameserver, which is not connected"), "{output}");
     let output = detached.cli_stdout(&["clear", "sin-1", "--here"]);
-    assert!(!output.contains("outside"), "{output}");
+    assert!(!output.contains("not connected"), "{output}");
 
     let added = run_steerdns(&["fleet", "add", "ns2"], &fleet.config_path(1));
     let line = String::from_utf8(added.stdout).unwrap();
     assert!(run_steerdns(&["fleet", "join", line.trim()], &fleet.config_path(2)).status.success());
     fleet.wait_until_converged();
-    wait_until("the alert ends", || !is_alone());
+    wait_until("the alert resolves", || !is_alone());
 }
 
 #[test]
@@ -250,13 +250,13 @@ fn fleet_sends_each_notification_once_even_if_the_sender_fails() {
         [&json!("NodeDown"), &json!("firing"), &json!("ns1")]
     );
     let count_suppressed = |servers: &[ServerProcess], status: &str| {
-        let prefix = format!("another nameserver has sent this alert: {status}");
+        let prefix = format!("skipped a notification that another nameserver already sent: {status}");
         servers
             .iter()
             .filter(|server| server.log_messages().iter().any(|message| message.starts_with(&prefix)))
             .count()
     };
-    wait_until("the others leave it to the first", || count_suppressed(&fleet.servers[1..], "") == 2);
+    wait_until("ns2 and ns3 skip the notification", || count_suppressed(&fleet.servers[1..], "") == 2);
     // Kill the server that sent the alert. Another one sends the resolution, with the same incident key.
     fleet.servers.remove(0).send_signal("KILL");
     fleet.fixture.backends[0].open();
@@ -264,7 +264,7 @@ fn fleet_sends_each_notification_once_even_if_the_sender_fails() {
     let resolved = hook.wait_for_requests(2).remove(1).body;
     assert_eq!([&resolved["status"], &resolved["key"]], [&json!("resolved"), &fired["key"]]);
     // The remaining server learns of it in time and sends no duplicate.
-    wait_until("one leaves it to the other", || count_suppressed(&fleet.servers, "resolved") == 1);
+    wait_until("one nameserver skips the resolution", || count_suppressed(&fleet.servers, "resolved") == 1);
     assert_eq!(hook.wait_for_requests(2).len(), 2, "{:#?}", hook.wait_for_requests(2));
 }
 
@@ -297,7 +297,7 @@ fn report_merges_all_histories_and_names_an_unreachable_nameserver() {
         report["failures"][0]["servers"] == all && report["changes"][0]["servers"] == json!(["ns1"])
     };
     wait_until_with_details(
-        "all tell of it",
+        "the report merges all histories",
         || is_complete(run_report(&[])),
         || run_report(&[])["gaps"].to_string(),
     );
@@ -310,7 +310,7 @@ fn report_merges_all_histories_and_names_an_unreachable_nameserver() {
 
     drop(fleet.servers.remove(2));
     let is_ns3_gap = |gap: &Value| gap["server"] == "ns3" && gap["why"].to_string().contains("--with");
-    wait_until("its history is missed", || {
+    wait_until("the report lists a gap for ns3", || {
         run_report(&[])["gaps"].as_array().unwrap().iter().any(is_ns3_gap)
     });
     let log = run_steerdns(&["report", "--since", &since, "--here", "--format", "log"], &other).stdout;
@@ -353,7 +353,7 @@ fn fleet_stays_connected_while_hundreds_of_nodes_alert_to_three_receivers() {
     hook.wait_for_requests(3 * 14);
     for (number, server) in fleet.servers.iter().enumerate() {
         let output = server.cli_stdout(&["drain", &format!("c{}", number + 1), "--why", "it is one of many"]);
-        assert!(output.ends_with("all 2 nameservers of the fleet have it\n"), "{output}");
+        assert!(output.ends_with("all 2 nameservers in the fleet\n"), "{output}");
     }
     fleet.wait_until_converged();
 }
@@ -380,7 +380,7 @@ fn outbound_only_nameservers_form_a_fleet_over_ipv6_through_one_listener() {
     fleet.servers = (1..=3).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
     fleet.wait_until_converged();
     let output = fleet.servers[1].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
-    assert!(output.ends_with("all 3 nameservers of the fleet have it\n"), "{output}");
+    assert!(output.ends_with("all 3 nameservers in the fleet\n"), "{output}");
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 3]);
 }
 
@@ -397,13 +397,13 @@ fn manual_failback_applies_on_all_nameservers_including_one_that_was_offline() {
     fleet.fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
     fleet.wait_for_answers(&["203.0.113.11"]);
     fleet.fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
-    let message = "sin is up again, but its clients stay elsewhere";
+    let message = "cluster sin has recovered and is awaiting manual failback";
     fleet.servers.iter().for_each(|server| _ = server.wait_for_log(0, message));
     fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
     fleet.servers[0].wait_for_log(0, message);
     assert_eq!(fleet.singapore_answers(), [["203.0.113.11"]; 3]);
     let output = fleet.servers[0].cli_stdout(&["clear", "sin"]);
-    assert_eq!(output, "sin: its clients return\nall 3 nameservers of the fleet have it\n");
+    assert_eq!(output, "sin: clients are failing back\npropagated to all 3 nameservers in the fleet\n");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
 }
 
@@ -412,17 +412,17 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     let mut fleet = TestFleet::start(3, "");
     let rejected = fleet.servers[0].run_cli(&["fleet", "remove", "ns9", "--why", "gone"]);
     let rejected = String::from_utf8_lossy(&rejected.stderr).into_owned();
-    assert!(rejected.contains("`ns9`, only `ns2` and `ns3`"), "{rejected}");
+    assert!(rejected.contains("`ns9`; expected `ns2` or `ns3`"), "{rejected}");
     let output = fleet.servers[0].cli_stdout(&["fleet", "remove", "ns3", "--why", "stolen"]);
-    assert!(output.ends_with("all 2 nameservers of the fleet have it\n"), "{output}");
+    assert!(output.ends_with("all 2 nameservers in the fleet\n"), "{output}");
     let removed = fleet.servers.pop().unwrap();
     fleet.wait_until_converged();
     // The fleet ignores commands from the removed server, even after a restart.
-    wait_until("it is alone", || fetch_status(&removed)["fleet"]["alone"] == true);
+    wait_until("ns3 is isolated", || fetch_status(&removed)["fleet"]["alone"] == true);
     removed.cli_stdout(&["drain", "sin", "--why", "theft"]);
     fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
     fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
-    fleet.servers[0].wait_for_log(0, "a connection to the fleet is closed: ");
+    fleet.servers[0].wait_for_log(0, "closed a fleet connection");
     fleet.wait_until_converged();
     assert_eq!(fleet.singapore_answers(), [["192.0.2.11", "192.0.2.12"]; 2]);
     removed.stop();
@@ -449,10 +449,10 @@ fn untrusted_connections_are_rejected_with_one_log_line() {
         // A TLS alert may come first; then the connection is closed.
         let _ = stream.read_to_end(&mut Vec::new());
     }
-    fleet.servers[0].wait_for_log(log_offset, "a connection to the fleet is closed: ");
+    fleet.servers[0].wait_for_log(log_offset, "closed a fleet connection");
     let count_logged = |server: &ServerProcess| {
         let messages = server.log_messages();
-        messages.iter().filter(|message| message.starts_with("a connection to the fleet is closed")).count()
+        messages.iter().filter(|message| message.starts_with("closed a fleet connection")).count()
     };
     assert_eq!(count_logged(&fleet.servers[0]), 1);
 
@@ -464,7 +464,7 @@ fn untrusted_connections_are_rejected_with_one_log_line() {
     other.fixture.write_file("ns1/steerdns.toml", &config);
     let foreign = ServerProcess::start(&other.fixture.path("ns1/steerdns.toml"));
     foreign
-        .wait_for_log(0, &format!("{}: no connection to this server of the fleet: ", fleet.fleet_addrs[0]));
+        .wait_for_log(0, &format!("cannot connect to fleet peer {}: ", fleet.fleet_addrs[0]));
     assert_eq!(fetch_status(&foreign)["fleet"]["servers"].as_array().unwrap().len(), 1);
-    wait_until("both still hear each other", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
+    wait_until("the fleet is still connected", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
 }

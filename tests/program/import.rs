@@ -130,6 +130,12 @@ fn assert_contains_all(output: &str, texts: &[&str]) {
     texts.iter().for_each(|text| assert!(output.contains(text), "no `{text}` in:\n{output}"));
 }
 
+/// Returns the lines of `diagnostics` that report something as omitted from the import.
+fn find_omissions(diagnostics: &str) -> Vec<&str> {
+    let is_omission = |line: &&str| line.contains("not imported") || line.contains("cannot import");
+    diagnostics.lines().filter(is_omission).collect()
+}
+
 /// Imports `files` from the test data and starts a simulated server with all nodes up. Also returns the
 /// import diagnostics, one per line.
 fn import_and_serve(source: ImportFormat, files: &[&str]) -> (SimServer, String) {
@@ -235,7 +241,7 @@ fn gdnsd_maps_and_resources_become_clusters_rules_and_checks() {
     let cdn = answer_shares(&sim, "cdn.example.com", "A");
     assert!(cdn["cdn.example.net"] > 80 && cdn["cdn.example.org"] > 2, "{cdn:?}");
     assert!(
-        diagnostics.contains("gdnsd/config:7:11: warning: check `rtmp` lets a death go unseen for 1m45s"),
+        diagnostics.contains("gdnsd/config:7:11: warning: worst-case failure detection for health check `rtmp` is 1m45s"),
         "{diagnostics}"
     );
 }
@@ -258,7 +264,7 @@ fn knot_geoip_module_becomes_rules_with_zone_addresses_as_fallback() {
     );
     assert!(
         diagnostics
-            .contains("knot/places.conf:14:5: warning: the TXT of `play.example.com.` depends on the client"),
+            .contains("knot/places.conf:14:5: warning: cannot import the client-dependent TXT record for `play.example.com.`"),
         "{diagnostics}"
     );
 }
@@ -282,9 +288,13 @@ fn powerdns_lua_records_and_geoip_backend_become_services() {
             ("www.geo.example.org", "A", CLIENT_IN, "192.0.2.5"),
         ],
     );
-    assert!(diagnostics.contains("pdns/example.com.zone:16:1: warning: the LUA of `odd.example.com.` is not understood: 'closestMagic'"), "{diagnostics}");
+    let unsupported = diagnostics.lines().find(|line| line.contains("pdns/example.com.zone:16:1: warning: "));
+    assert_contains_all(
+        unsupported.expect(&diagnostics),
+        &["cannot import the LUA record for `odd.example.com.`", "closestMagic"],
+    );
     assert!(
-        diagnostics.contains("`example.com.` leads to `cdn.example.net.`, but is the apex of its zone"),
+        diagnostics.contains("`example.com.` points to `cdn.example.net.`, but a CNAME is not allowed"),
         "{diagnostics}"
     );
 }
@@ -324,7 +334,7 @@ fn weight_0_gets_no_clients() {
     );
     let (sim, _) = serve_imported(import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]));
     assert_eq!(answer_shares(&sim, "www.example.com", "A").into_keys().collect::<Vec<_>>(), ["192.0.2.2"]);
-    assert_eq!(answer_shares(&sim, "all.example.com", "A").len(), 2, "where all have it, all are alike");
+    assert_eq!(answer_shares(&sim, "all.example.com", "A").len(), 2, "all-zero weights count as equal");
 }
 
 #[test]
@@ -335,7 +345,7 @@ fn omitted_records_are_marked_in_the_zone_file() {
     let ImportOutput { files, .. } =
         import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]).unwrap();
     let zone = &files.iter().find(|(path, _)| path.ends_with("example.com.zone")).unwrap().1;
-    assert!(zone.contains("\n; steered: www LUA") && zone.contains("\n; LEFT OUT: odd LUA"), "{zone}");
+    assert!(zone.contains("\n; steered: www LUA") && zone.contains("\n; NOT IMPORTED: odd LUA"), "{zone}");
 }
 
 #[test]
@@ -430,7 +440,7 @@ fn octodns_pools_become_clusters_with_the_same_fallback() {
     assert_eq!(
         resolve_name(&sim, "www.example.com", "A", CLIENT_US),
         "198.51.100.21",
-        "the other one is down"
+        "the pool's other address is down"
     );
     assert_eq!(answer_prefix(&sim, CLIENT_DE), "198.51.100.");
     assert!(resolve_name(&sim, "www.example.com", "A", CLIENT_AU).ends_with(['1', '2']));
@@ -462,7 +472,7 @@ fn import_output_passes_check_and_does_not_overwrite_files() {
     let run = run_steerdns(directory.path(), &args);
     let stdout = String::from_utf8(run.stdout).unwrap();
     assert!(
-        run.status.success() && stdout.contains("`steerdns check --config new/steerdns.toml` accepts them"),
+        run.status.success() && stdout.contains("passes `steerdns check --config new/steerdns.toml`"),
         "{stdout}"
     );
     assert!(run_steerdns(directory.path(), &["check", "--config", "new/steerdns.toml"]).status.success());

@@ -112,7 +112,7 @@ fn five_cities_from_flags_serve_each_client_from_the_nearest() {
     let (code, output) = run_init(dir.path(), &flags);
     assert_eq!(code, 0, "{output}");
     assert!(
-        output.contains("Their addresses are examples")
+        output.contains("The addresses are placeholders")
             && output.ends_with("  ns2.live.example.com.  A     203.0.113.53\n"),
         "{output}"
     );
@@ -144,7 +144,7 @@ fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
         "{zone} NS ns1.{zone} {zone} NS ns.example.net. ns1.{zone} A 192.0.2.53 ns1.{zone} AAAA 2001:db8::53"
     );
     assert!(
-        output.ends_with(&format!("ask whoever runs example.com for these records: {delegation}")),
+        output.ends_with(&format!("ask the operator of example.com to add these records: {delegation}")),
         "{output}"
     );
     let new = dir.path().join("new");
@@ -174,7 +174,7 @@ fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
     let run = |(flags, kind, keys): (&str, &str, &[&str])| {
         let dir = tempfile::tempdir().unwrap();
         let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} --cluster sin=192.0.2.1{flags}"));
-        assert_eq!((code, output.contains("does not detect a hung server")), (0, kind == "tcp"), "{output}");
+        assert_eq!((code, output.contains("cannot detect a hung server")), (0, kind == "tcp"), "{output}");
         let clusters = read_file(dir.path(), "zones/clusters.toml");
         let check = clusters.lines().skip_while(|line| !line.starts_with("[check.")).skip(1);
         let check = check.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("host"));
@@ -188,7 +188,7 @@ fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
 fn interactive_init_prompts_again_after_invalid_input() {
     let dir = tempfile::tempdir().unwrap();
     let (code, output) = run_init_interactive(dir.path(), "live.example.com\nMumbai\n\x04");
-    assert!(code == 1 && output.contains("nothing was written"), "{output}");
+    assert!(code == 1 && output.contains("no files were written"), "{output}");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 
     let keys = "http://live\nlive.example.com\n\nSão Paulo\n192.0.2.1 192.0.2.2\ngru\nhq\nMunik\nMunich\n192.0.2\n192.0.2.3\n\n\
@@ -196,11 +196,11 @@ fn interactive_init_prompts_again_after_invalid_input() {
     let (code, output) = run_init_interactive(dir.path(), keys);
     assert_eq!(code, 0, "{output}");
     for part in [
-        "is not a name like",
+        "is not a valid domain name",
         "at least one cluster",
-        "`gru` is a cluster already",
-        "there is `Munich`",
-        "is not an address",
+        "cluster `gru` already exists",
+        "did you mean `Munich`",
+        "invalid IP address `192.0.2`",
     ] {
         assert!(output.contains(part), "{part}: {output}");
     }
@@ -214,7 +214,7 @@ fn interactive_init_prompts_again_after_invalid_input() {
     let (code, output) = run_init_interactive(dir.path(), "\x04");
     assert!(
         code == 1 && output.starts_with("steerdns: `steerdns.toml` and"),
-        "refused before any question: {output}"
+        "fails before the first prompt: {output}"
     );
 }
 
@@ -232,7 +232,7 @@ fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
 
     let (code, output) = run_init(dir, &format!("{flags} --force"));
     assert!(
-        code == 0 && output.contains("(the earlier one is zones/live.example.com.zone.2.bak)"),
+        code == 0 && output.contains("saved as zones/live.example.com.zone.2.bak"),
         "{output}"
     );
     assert!(output.contains("add `/state/` to .gitignore"), "{output}");
@@ -244,8 +244,8 @@ fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
     let (code, output) =
         run_init(dir, "--zone tv.example.com --cluster sin=192.0.2.11 --service watch --force");
     assert!(
-        code == 1 && output.contains("move the files of other zones away"),
-        "the other zone needs its check: {output}"
+        code == 1 && output.contains("move the files of other zones"),
+        "the other zone's health check would be removed: {output}"
     );
     assert_check_is_clean(dir);
 }
@@ -254,19 +254,19 @@ fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
 fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
     let dir = tempfile::tempdir().unwrap();
     for (flags, status, part) in [
-        ("", 2, "without a terminal, `init` needs --zone and --cluster"),
+        ("", 2, "--zone and --cluster are required"),
         ("--cluster hq=192.0.2.1", 2, "add `--place hq=CITY`"),
-        ("--cluster Mumbay=192.0.2.1", 2, "there is `Mumbai`"),
-        ("--cluster sin", 2, "write NAME=NODES"),
+        ("--cluster Mumbay=192.0.2.1", 2, "did you mean `Mumbai`"),
+        ("--cluster sin", 2, "expected NAME=NODES"),
         ("--cluster sin=", 2, "at least one node"),
-        ("--cluster sin=192.0.2.1:80", 2, "write `192.0.2.1`"),
-        ("--cluster sin=127.0.0.1", 2, "write `192.0.2.11@127.0.0.1:8011`"),
-        ("--cluster sin=192.0.2.1 --place sim=Paris", 2, "no --cluster has that name"),
-        ("--cluster sin=192.0.2.1 --place sin=103.82,1.35", 2, "latitude comes first"),
-        ("--cluster sin=192.0.2.1 --service play=hls", 2, "needs the path of a stream"),
-        ("--cluster sin=192.0.2.1 --service play=srt", 2, "needs a port"),
-        ("--cluster sin=192.0.2.1 --nameserver ns1.live.example.com", 2, "give the nameserver's address"),
-        ("--cluster sin=192.0.2.1 --cluster fra=192.0.2.1", 1, "is an address of `sin-1`"),
+        ("--cluster sin=192.0.2.1:80", 2, "use `192.0.2.1`"),
+        ("--cluster sin=127.0.0.1", 2, "use `192.0.2.11@127.0.0.1:8011`"),
+        ("--cluster sin=192.0.2.1 --place sim=Paris", 2, "--place sim: unknown cluster"),
+        ("--cluster sin=192.0.2.1 --place sin=103.82,1.35", 2, "put the latitude first"),
+        ("--cluster sin=192.0.2.1 --service play=hls", 2, "require the path of a stream"),
+        ("--cluster sin=192.0.2.1 --service play=srt", 2, "requires a port"),
+        ("--cluster sin=192.0.2.1 --nameserver ns1.live.example.com", 2, "specify the nameserver's IP address"),
+        ("--cluster sin=192.0.2.1 --cluster fra=192.0.2.1", 1, "already used by node `sin-1`"),
     ] {
         let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
         assert!(code == status && output.contains(part), "{flags}: {code} {output}");

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::support::fixture::{GERMANY, SINGAPORE, ServerFixture, resolve_play};
+use crate::support::fixture::{GERMANY, SINGAPORE, ServerFixture, fetch_status, resolve_play};
 use crate::support::server_process::{run_steerdns, wait_until};
 
 const DAY_SECS: u64 = 86_400;
@@ -65,9 +65,9 @@ fn table_is_independent_of_log_order_and_format() {
     fixture.write_file("rtt.csv", "");
     fixture.write_file("all.log", &lines.concat());
     let (code, table, stderr) = run_learn(&fixture, &["all.log"], b"");
-    assert!(code == 0 && stderr.starts_with("20 lines\n10 networks in 2 countries\n"), "{stderr}");
+    assert!(code == 0 && stderr.starts_with("read 20 lines\nused 10 networks in 2 countries\n"), "{stderr}");
     assert!(table.starts_with("# measured until 2") && table.contains(",5,SG\n"), "{table}");
-    assert!(!table.contains("11.0."), "the table has no address: {table}");
+    assert!(!table.contains("11.0."), "the table must not contain client addresses: {table}");
 
     lines.reverse();
     let (one, other) = (lines[..7].concat(), lines[7..].concat());
@@ -89,18 +89,19 @@ fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
     let unusable = "GET / 200\n11.0.9.1,sin,-\n11.0.9.1,tokyo,9000\n4000000000,11.0.9.1,sin,9000\n11.0.9.1,fra,900\n10.1.1.1,sin,9000\n";
     let (code, _, stderr) = run_learn(&fixture, &["-"], (rtt_log_lines(0).concat() + unusable).as_bytes());
     for expected in [
-        "2 of them left out: `GET / 200` is not like",
-        "1 of them left out: they have no round-trip time",
-        "1 of them left out: they are later than this machine's clock",
-        "1 network left out, since no GeoIP source places them",
-        "1 network left out, since their times are shorter than light takes",
+        "skipped 2 lines with errors",
+        "found `GET / 200`",
+        "skipped 1 line without an RTT",
+        "skipped 1 line with a timestamp in the future",
+        "skipped 1 network with an unknown location",
+        "skipped 1 network with an RTT below the speed-of-light limit",
     ] {
         assert!(code == 0 && stderr.contains(expected), "{expected}: {stderr}");
     }
     let compressed = gzip(&rtt_log_lines(0).concat());
     for (input, cause) in [
-        (unusable.as_bytes(), "the logs teach nothing"),
-        (b"", "the logs teach nothing"),
+        (unusable.as_bytes(), "no usable RTT samples"),
+        (b"", "no usable RTT samples"),
         (&compressed[..compressed.len() / 2], "`-`: "),
         (b"\xff\xfe1\0", "UTF-16"),
         (b"\x28\xb5\x2f\xfd", "zstd -dc"),
@@ -126,20 +127,22 @@ fn learned_table_reroutes_clients_appears_in_explain_and_is_reported_when_stale(
         server.cli_stdout(&["reload"]);
         run_steerdns(&["check", "--strict"], &fixture.config_path())
     };
-    let is_reported_stale =
-        || server.cli_stdout(&["status", "--format", "text"]).contains("the newest measurement in ");
+    let is_reported_stale = || {
+        let problems = fetch_status(&server)["wrong"].as_array().cloned().unwrap_or_default();
+        problems.iter().any(|problem| problem["alert"] == "MeasurementsTooOld")
+    };
 
     let checked = install_table(9);
     let stdout = String::from_utf8(checked.stdout).unwrap();
-    assert!(!checked.status.success() && stdout.contains("rtt.csv is 9 days old"), "{stdout}");
-    wait_until("the status tells of the old table", is_reported_stale);
+    assert!(!checked.status.success() && stdout.contains("rtt.csv is out of date: the newest measurement is 9 days old"), "{stdout}");
+    wait_until("the status reports the stale table", is_reported_stale);
 
     assert!(install_table(2).status.success());
-    wait_until("the status is silent about the table", || !is_reported_stale());
+    wait_until("the status no longer reports the table", || !is_reported_stale());
     assert_eq!([resolve_play(&server, SINGAPORE), resolve_play(&server, GERMANY)], [["203.0.113.11"]; 2]);
     let explained = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
     assert!(
-        explained.contains("measured: point 1.") && explained.contains(", 5 networks, 2 days old"),
+        explained.contains("measured RTTs (point 1.") && explained.contains(", 5 networks, 2 days old"),
         "{explained}"
     );
 }

@@ -63,6 +63,6 @@ fn every_packaged_example_answers_immediately_and_becomes_healthy() {
             targets.all(|target| target["verdict"] == "up")
         };
         wait_until(&format!("all nodes of {config_file} are up"), are_up);
-        wait_until(&format!("nothing is wrong at {config_file}"), || status()["alerts"] == json!([]));
+        wait_until(&format!("{config_file} has no alerts"), || status()["alerts"] == json!([]));
     }
 }

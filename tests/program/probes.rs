@@ -17,7 +17,7 @@ use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::health::scheduler::ProbeList;
 use steerdns_core::health::state_table::HealthTable;
 use steerdns_core::health::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
-use steerdns_core::health::verdict::{ProbeResult, Verdict};
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns_core::topology::cluster::{CheckId, ClusterId};
 use steerdns_io::probe::check_state::SharedCheckState;
 use steerdns_io::probe::runner::{self, ProberMessage};
@@ -74,19 +74,23 @@ fn rtmp_kind() -> CheckKind {
     CheckKind::Rtmp(RtmpCheck { app: "live".into(), host: None, play: None, publish: None })
 }
 
-/// Runs one probe and returns its result as text. Panics if the probe exceeds its deadline.
-async fn probe_to_text(kind: CheckKind, addr: SocketAddr) -> String {
+/// Runs one probe. Panics if the probe exceeds its deadline.
+async fn probe_to_result(kind: CheckKind, addr: SocketAddr) -> ProbeResult {
     let spec = probe_spec(kind, addr);
     let prepared = SharedCheckState::new(&spec.check);
     let started = Instant::now();
     let (result, _) = run_probe(&spec, &prepared, &TargetProbeState::default(), PROBE_DEADLINE).await;
     assert!(started.elapsed() < PROBE_DEADLINE + TIMEOUT_SLACK, "outlived its deadline");
-    match result {
-        ProbeResult::Succeeded(elapsed) => {
-            assert!(elapsed <= started.elapsed());
-            "succeeded".into()
-        }
-        ProbeResult::SucceededUntimed => "succeeded".into(),
+    if let ProbeResult::Succeeded(elapsed) = result {
+        assert!(elapsed <= started.elapsed());
+    }
+    result
+}
+
+/// Runs one probe, and returns `succeeded` or a description of the failure.
+async fn probe_to_text(kind: CheckKind, addr: SocketAddr) -> String {
+    match probe_to_result(kind, addr).await {
+        ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => "succeeded".into(),
         ProbeResult::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     }
@@ -181,7 +185,8 @@ async fn every_probe_kind_reports_a_closed_port_as_refused() {
     for kind in
         [CheckKind::Tcp, CheckKind::Http(default_http()), CheckKind::Https(default_http(), tls), rtmp_kind()]
     {
-        assert_eq!(probe_to_text(kind, closed_addr().await).await, "connect: refused");
+        let result = probe_to_result(kind, closed_addr().await).await;
+        assert_eq!(result, ProbeResult::Failed(FailureCause::refused("connect")));
     }
 }
 
@@ -191,13 +196,13 @@ async fn silent_server_fails_at_the_deadline_and_the_layer_is_reported() {
     let addr = spawn_silent_server().await;
     assert_eq!(
         probe_to_text(CheckKind::Http(default_http()), addr).await,
-        "request: no answer within 2000 ms"
+        "request: no response within 2000 ms"
     );
     assert_eq!(
         probe_to_text(CheckKind::Https(default_http(), tls), addr).await,
-        "tls: no answer within 2000 ms"
+        "tls: no response within 2000 ms"
     );
-    assert_eq!(probe_to_text(rtmp_kind(), addr).await, "handshake: no answer within 2000 ms");
+    assert_eq!(probe_to_text(rtmp_kind(), addr).await, "handshake: no response within 2000 ms");
 }
 
 /// A server that is slow under load is not down.
@@ -237,7 +242,7 @@ async fn http_status_headers_and_body_are_compared() {
         (default_http(), "succeeded"),
         (
             HttpCheck { status: vec![(200, 200), (301, 302)], ..default_http() },
-            "status: 206 for `/`, not 200, 301-302",
+            "status: 206 for `/` (expected 200, 301-302)",
         ),
         (HttpCheck { body: Some("liv".into()), ..default_http() }, "succeeded"),
         (HttpCheck { body: Some("dead".into()), ..default_http() }, "body: does not contain `dead`"),
@@ -245,7 +250,7 @@ async fn http_status_headers_and_body_are_compared() {
         (expect("x-role", "live"), "succeeded"),
         (expect("x-role", ""), "succeeded"),
         (expect("x-role", "ingest"), "header: `x-role` does not contain `ingest`"),
-        (expect("x-load", ""), "header: no `x-load`"),
+        (expect("x-load", ""), "header: missing `x-load`"),
     ];
     for (config, expected) in cases {
         assert_eq!(probe_to_text(CheckKind::Http(config), addr).await, expected);
@@ -284,24 +289,24 @@ async fn http_probe_requests_the_configured_path_and_host() {
 #[tokio::test]
 async fn http_failures_are_reported() {
     let head = "HTTP/1.1 200 OK\r\n";
-    let closed = "request: closed before the end of the answer";
+    let closed = "request: connection closed before the response was complete";
     let wants_body = || HttpCheck { body: Some("alive".into()), ..default_http() };
     let cases = [
         (spawn_replying_server("").await, default_http(), closed),
         (spawn_replying_server(head).await, default_http(), closed),
-        (spawn_replying_server("SSH-2.0-OpenSSH_9.9\r\n").await, default_http(), "request: not HTTP/1.1"),
-        (spawn_replying_server(vec![0; 10_000]).await, default_http(), "request: not HTTP/1.1"),
+        (spawn_replying_server("SSH-2.0-OpenSSH_9.9\r\n").await, default_http(), "request: invalid HTTP/1.1"),
+        (spawn_replying_server(vec![0; 10_000]).await, default_http(), "request: invalid HTTP/1.1"),
         (
             spawn_flooding_server(head, "x-padding: ".to_owned() + &"p".repeat(1000) + "\r\n").await,
             default_http(),
-            "request: not HTTP/1.1",
+            "request: invalid HTTP/1.1",
         ),
         (
             spawn_flooding_server(head.to_owned() + "x: ", "p".repeat(1000)).await,
             default_http(),
-            "request: not HTTP/1.1",
+            "request: invalid HTTP/1.1",
         ),
-        (spawn_slow_server(head.repeat(10)).await, default_http(), "request: no answer within 2000 ms"),
+        (spawn_slow_server(head.repeat(10)).await, default_http(), "request: no response within 2000 ms"),
         (spawn_flooding_server("", "HTTP/1.1 100 Continue\r\n\r\n").await, default_http(), "request: "),
         (
             spawn_replying_server("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nali").await,
@@ -370,31 +375,31 @@ async fn rtmp_failures_are_reported() {
     let zero_chunk_size = vec![2, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let cases = [
         (spawn_replying_server("").await, "handshake: closed"),
-        (spawn_replying_server([6; 4000]).await, "handshake: S0 says version 6, not 3"),
+        (spawn_replying_server([6; 4000]).await, "handshake: unsupported RTMP version 6 in S0 (expected 3)"),
         (
             spawn_replying_server("HTTP/1.1 400 Bad Request\r\n\r\n").await,
-            "handshake: S0 says version 72, not 3",
+            "handshake: unsupported RTMP version 72 in S0 (expected 3)",
         ),
         (spawn_replying_server([3; 1000]).await, "handshake: closed"),
-        (spawn_slow_server([3; 1000]).await, "handshake: no answer within 2000 ms"),
+        (spawn_slow_server([3; 1000]).await, "handshake: no response within 2000 ms"),
         (
             spawn_rtmp_server(vec![], false).await,
-            "application: closed after `connect`: is there such an application?",
+            "application: connection closed after `connect`; check that the application exists",
         ),
         (
             spawn_rtmp_server(encode_amf0_command("_error", 1.0), false).await,
-            "application: `connect` refused:",
+            "application: `connect` rejected:",
         ),
         (
             spawn_rtmp_server(encode_amf0_command("onBWDone", 0.0), true).await,
-            "application: 64 KiB received, and no answer to `connect`",
+            "application: no response to `connect` after reading 64 KiB",
         ),
-        (spawn_rtmp_server(oversized, true).await, "application: a message longer than 64 KiB"),
+        (spawn_rtmp_server(oversized, true).await, "application: RTMP message exceeds 64 KiB"),
         (
             spawn_rtmp_server(zero_chunk_size, true).await,
-            "application: a chunk size of zero, or over 31 bits",
+            "application: invalid chunk size (zero or more than 31 bits)",
         ),
-        (spawn_rtmp_server(vec![0xC7], true).await, "application: a chunk that continues nothing"),
+        (spawn_rtmp_server(vec![0xC7], true).await, "application: continuation chunk for an unknown chunk stream"),
     ];
     for (index, (addr, expected)) in cases.into_iter().enumerate() {
         assert_eq!(probe_to_text(rtmp_kind(), addr).await, expected, "{index}");
@@ -440,7 +445,7 @@ async fn https_probe_requires_an_unexpired_certificate_for_the_name() {
     assert_eq!(
         probe_to_text(https(default_http(), trusting(None)), addr).await,
         "succeeded",
-        "the address itself"
+        "without a hostname, the IP address is verified"
     );
     let other = probe_to_text(https(default_http(), trusting(Some("other.example.com"))), addr).await;
     assert!(other.starts_with("tls: invalid peer certificate"), "{other}");
@@ -477,24 +482,19 @@ async fn https_probe_of_a_non_tls_server_reports_a_tls_error() {
 #[tokio::test]
 async fn invalid_check_is_a_local_error_not_a_target_failure() {
     let bad = HttpCheck { path: "not a path".into(), ..default_http() };
-    assert!(
-        probe_to_text(CheckKind::Http(bad), spawn_silent_server().await)
-            .await
-            .starts_with("Local(\"the request cannot be made")
-    );
+    let result = probe_to_result(CheckKind::Http(bad), spawn_silent_server().await).await;
+    assert!(matches!(&result, ProbeResult::Local(reason) if reason.contains("HTTP request")), "{result:?}");
     let roots = tls_config(None, true, Some(Arc::from(&b"?"[..])));
-    assert!(
-        probe_to_text(CheckKind::Https(default_http(), roots), spawn_silent_server().await)
-            .await
-            .starts_with("Local(\"roots: ")
-    );
+    let result = probe_to_result(CheckKind::Https(default_http(), roots), spawn_silent_server().await).await;
+    assert!(matches!(&result, ProbeResult::Local(reason) if reason.starts_with("roots: ")), "{result:?}");
 }
 
 #[tokio::test]
 async fn missing_source_address_is_not_a_target_failure() {
     // A link-local address without an interface: the kernel has no source address for it.
     let addr: SocketAddr = "[fe80::1]:80".parse().unwrap();
-    assert!(probe_to_text(CheckKind::Tcp, addr).await.starts_with("Unsent("));
+    let result = probe_to_result(CheckKind::Tcp, addr).await;
+    assert!(matches!(result, ProbeResult::Unsent(_)), "{result:?}");
 }
 
 /// A running probe scheduler, and the health table built from its reports.
@@ -547,7 +547,7 @@ impl ProberHarness {
         let (detector, started) = (StallDetector::start(), Instant::now());
         let elapsed = self.wait_for_verdict(ids, Verdict::Down).await;
         let stalled = detector.stall_time(started, Instant::now());
-        assert!(elapsed <= bound + stalled, "{elapsed:?}, of which the machine stood still {stalled:?}");
+        assert!(elapsed <= bound + stalled, "took {elapsed:?}, including {stalled:?} of machine stalls");
     }
 
     /// Waits until all targets in `ids` have `verdict`, and returns the elapsed time.
@@ -556,7 +556,7 @@ impl ProberHarness {
         while ids.iter().any(|id| self.table.dated_verdict(TargetId(*id)).verdict != verdict) {
             let remaining = Duration::from_secs(30).saturating_sub(started.elapsed());
             let next = tokio::time::timeout(remaining, self.receive_message());
-            next.await.unwrap_or_else(|_| panic!("{ids:?} do not become {}", verdict.as_str()));
+            next.await.unwrap_or_else(|_| panic!("targets {ids:?} did not become {}", verdict.as_str()));
         }
         started.elapsed()
     }
@@ -605,7 +605,7 @@ async fn probe_over_the_concurrency_limit_is_not_a_target_failure() {
             break result;
         }
     };
-    assert_eq!(result, ProbeResult::Local("0 probes are already in flight".into()));
+    assert_eq!(result, ProbeResult::Local("limit of 0 concurrent probes reached".into()));
     assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Unknown);
 }
 
@@ -670,5 +670,5 @@ async fn killed_or_stopped_nginx_is_down_within_the_bound() {
     nginx.kill();
     prober.assert_down_within_bound(&[0, 1, 2]).await;
     let cause = prober.table.dated_verdict(TargetId(2)).cause.clone().unwrap();
-    assert_eq!(cause.to_string(), "connect: refused");
+    assert_eq!(cause, FailureCause::refused("connect"));
 }

@@ -105,7 +105,7 @@ fn changes_only_in_the_journal_are_imported() {
     };
     let (address, diagnostics) = import_at_serial(2);
     assert_eq!(address, "192.0.2.4");
-    assert_contains_all(&diagnostics, &["lacks 2 changes"]);
+    assert_contains_all(&diagnostics, &["missing 2 changes"]);
     assert_eq!(import_at_serial(4), ("192.0.2.4".into(), String::new()), "the file is up to date");
     let (address, diagnostics) = import_at_serial(9);
     assert_eq!(address, "192.0.2.9", "the file was edited since");
@@ -145,10 +145,10 @@ fn zone_in_two_views_is_imported_without_the_internal_view() {
     assert_contains_all(
         &diagnostics,
         &[
-            "the view `inside` is left out",
+            "view `inside`, which defines",
             "`corp.example`",
             "--view inside",
-            "`allow-transfer` of `example.com.`",
+            "`allow-transfer` is not imported for `example.com.`",
             "`hint`",
         ],
     );
@@ -158,7 +158,7 @@ fn zone_in_two_views_is_imported_without_the_internal_view() {
     );
     assert_contains_all(
         &render_diagnostics(&import_bind(&files, Some("in")).unwrap_err(), DiagnosticFormat::Short),
-        &["no view is called `in`"],
+        &["unknown view `in`"],
     );
 }
 
@@ -175,7 +175,7 @@ fn zonemd_and_keys_of_a_signed_zone_are_omitted() {
     }
     assert_contains_all(
         &diagnostics,
-        &["the ZONEMD of `example.com.` is left out", "the DNSKEY of", "the CDS of", "the TYPE65534 of"],
+        &["ZONEMD record for `example.com.` is not imported", "the DNSKEY record for", "the CDS record for", "the TYPE65534 record for"],
     );
 }
 
@@ -191,7 +191,7 @@ fn relative_origin_and_include_paths_follow_bind_semantics() {
     ];
     let (sim, diagnostics) = serve_imported(import_bind(&files, None));
     assert_answers(&sim, &[("www.lab.example.com", "A", CLIENT_DE, "192.0.2.7")]);
-    assert_contains_all(&diagnostics, &["`a.example.net.` lies outside the zone"]);
+    assert_contains_all(&diagnostics, &["`a.example.net.` is outside zone"]);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn nsd_zones_are_found_through_patterns_includes_and_the_zone_list() {
     );
     assert_contains_all(
         &diagnostics,
-        &["`notify` of `example.com.` and `example.org.`", "the zone `example.net` is left out"],
+        &["`notify` is not imported for `example.com.` and `example.org.`", "zone `example.net` is not imported"],
     );
 }
 
@@ -232,5 +232,5 @@ fn zone_file_named_after_a_network_becomes_its_reverse_zone() {
     let zone = "$TTL 60\n@ SOA ns.example.net. h.example.net. 1 1h 1h 1w 1h\n@ NS ns.example.net.\n1 PTR a.example.net.\n";
     let (sim, diagnostics) = serve_imported(import_in_memory(ImportFormat::Bind, &[("db.192.0.2", zone)]));
     assert_contains_all(&query_records(&sim, "1.2.0.192.in-addr.arpa", "PTR").concat(), &["a.example.net"]);
-    assert_contains_all(&diagnostics, &["the reverse zone of 192.0.2.0/24"]);
+    assert_contains_all(&diagnostics, &["reverse zone for 192.0.2.0/24"]);
 }

@@ -5,7 +5,7 @@ use steerdns_config::import::ImportFormat;
 
 use super::{
     CLIENT_AU, CLIENT_DE, CLIENT_GB, CLIENT_JP, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares,
-    assert_answers, generated_file, import_and_serve, import_test_data,
+    assert_answers, find_omissions, generated_file, import_and_serve, import_test_data,
 };
 
 /// Imports a source, and asserts that the generated clusters.toml contains each of `texts`.
@@ -37,7 +37,7 @@ fn gdnsd_dync_becomes_external_targets() {
     );
     assert!(!diagnostics.contains("`multi`"), "{diagnostics}");
     assert!(
-        diagnostics.contains("`many.example.com.` has names that get less than 0.1 % of its clients"),
+        diagnostics.contains("`many.example.com.` has targets that get less than 0.1%"),
         "{diagnostics}"
     );
 }
@@ -58,11 +58,11 @@ fn knot_geo_and_weighted_cnames_become_external_targets_alongside_addresses() {
     assert_clusters_toml_contains(IMPORT_CASES[7], &["share = { trial = 90, cdn-a = 10 }\n"]);
     let zone =
         generated_file(&import_test_data(ImportFormat::Knot, IMPORT_CASES[7].1, None), "example.com.zone");
-    assert!(zone.contains("; LEFT OUT: play  TXT") && zone.contains("; LEFT OUT: @     MX"), "{zone}");
+    assert!(zone.contains("; NOT IMPORTED: play  TXT") && zone.contains("; NOT IMPORTED: @     MX"), "{zone}");
     for part in [
-        "example.com.zone:7:1: warning: `play.example.com.` leads clients to names by a CNAME, beside which its TXT",
-        "example.com.zone:5:1: warning: the MX of `example.com.` leads to `trial.example.com.`, which answers CNAME",
-        "`play.example.com.` leads some clients to names, and others to `2001:db8::2`, without IPv4",
+        "example.com.zone:7:1: warning: `play.example.com.` is served as a CNAME, which cannot coexist with its TXT",
+        "example.com.zone:5:1: warning: the MX record for `example.com.` points to `trial.example.com.`",
+        "`play.example.com.` sends some clients to hostnames and others to the IPv6-only site at `2001:db8::2`",
     ] {
         assert!(diagnostics.contains(part), "{part}\n--- is not in\n{diagnostics}");
     }
@@ -90,7 +90,7 @@ fn powerdns_lua_aliases_and_geo_records_become_external_targets() {
             "share = { cdn-a = 90, cdn-b = 10 }\n",
         ],
     );
-    assert!(!diagnostics.contains("left out"), "{diagnostics}");
+    assert!(find_omissions(&diagnostics).is_empty(), "{diagnostics}");
 }
 
 #[test]
@@ -133,9 +133,9 @@ fn route53_cnames_and_aliases_become_external_targets_with_their_own_checks() {
         &[("spare.example.com", "A", CLIENT_DE, "dualstack.lb-1.eu-central-1.elb.amazonaws.com")],
     );
     for part in [
-        "`example.com.` leads to `d111111abcdef8.cloudfront.net.`, but is the apex of its zone",
-        "give clients a name below it, such as `www.example.com.`",
-        "beside which its TXT `\"v=spf1 -all\"` cannot stand",
+        "`example.com.` points to `d111111abcdef8.cloudfront.net.`, but a CNAME is not allowed",
+        "subdomain such as `www.example.com.`",
+        "cannot coexist with its TXT record `\"v=spf1 -all\"`",
     ] {
         assert!(diagnostics.contains(part), "{part}\n--- is not in\n{diagnostics}");
     }
@@ -160,7 +160,7 @@ fn octodns_cname_pools_become_clusters_and_shares() {
     }
     assert_answers(&sim, &[(www, "A", CLIENT_JP, "play.cdn-a.example")]);
     assert!(
-        diagnostics.contains("`www.example.com.` has weights between names that only take over"),
+        diagnostics.contains("`www.example.com.` has weighted targets that are used only for failover"),
         "{diagnostics}"
     );
 }

@@ -17,11 +17,11 @@ fn aliases_in_get_zones_comments_are_imported() {
     assert_eq!(query_records(&sim, "mail.example.com", "A"), ["mail.example.com. 60 A 192.0.2.25"]);
     assert!(
         query_records(&sim, "www.example.com", "TXT")[0].contains("of www"),
-        "a line takes the owner of a comment before it"
+        "a record without an owner inherits it from the preceding comment"
     );
     assert_contains_all(
         &diagnostics,
-        &["`cloudflare_proxy` of `shop.example.com.`", "the URL301 of `x.example.com.`"],
+        &["`cloudflare_proxy` is not imported for `shop.example.com.`", "URL301 record for `x.example.com.`"],
     );
 }
 
@@ -47,9 +47,9 @@ fn print_ir_fields_become_records_and_weights_become_a_service() {
         &diagnostics,
         &[
             "`NO_PURGE`",
-            "`gcore_countries` of `mail.example.com.`",
+            "`gcore_countries` is not imported for `mail.example.com.`",
             "CF_WORKER_ROUTE",
-            "the tag `inside` is left out",
+            "tag `inside` is not imported",
         ],
     );
     let inside = ImportOptions { view: Some("inside".into()), ..default_options() };

@@ -4,7 +4,7 @@ use steerdns_config::import::ImportFormat;
 
 use super::{
     CLIENT_BR, CLIENT_DE, CLIENT_JP, CLIENT_MY, CLIENT_TR, CLIENT_US, answer_shares, assert_answers,
-    generated_file, import_and_serve, import_test_data, query_records,
+    find_omissions, generated_file, import_and_serve, import_test_data, query_records,
 };
 
 const CONFIG: &[&str] = &["gdnsd-world/config"];
@@ -21,7 +21,7 @@ fn map_with_non_country_codes_still_loads() {
             ("www.example.com", "A", CLIENT_BR, "192.0.2.1"),
         ],
     );
-    assert!(!diagnostics.contains("country"), "nobody can miss `AP` and `EU`: {diagnostics}");
+    assert!(!diagnostics.contains("country"), "`AP` and `EU` need no warning: {diagnostics}");
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn skip_first_answers_from_the_second_datacenter() {
         ],
     );
     assert!(
-        diagnostics.contains("`skip_first` answers from the datacentre that is second nearest"),
+        diagnostics.contains("`skip_first` is not imported"),
         "{diagnostics}"
     );
 }
@@ -88,7 +88,7 @@ fn a_weight_of_one_in_a_hundred_gets_one_client_in_a_hundred() {
     let canary = answer_shares(&sim, "canary.example.com", "A");
     assert!(canary["203.0.113.41"] > 90, "{canary:?}");
     assert!(
-        diagnostics.contains("`multi` answers each address of `canary` as often as its weight says"),
+        diagnostics.contains("with `multi`, gdnsd returns a varying number of addresses for `canary`"),
         "{diagnostics}"
     );
     assert_answers(&sim, &[("even.example.com", "A", CLIENT_DE, "203.0.113.51 203.0.113.52")]);
@@ -105,14 +105,14 @@ fn target_in_another_zone_resolves_to_its_addresses() {
             ("cdn.example.com", "A", CLIENT_MY, "203.0.113.3"),
         ],
     );
-    assert!(!diagnostics.contains("left out"), "{diagnostics}");
+    assert!(find_omissions(&diagnostics).iter().all(|line| line.contains("`skip_first`")), "{diagnostics}");
 }
 
 #[test]
 fn dkim_key_of_400_bytes_is_preserved() {
     let (sim, _) = import_and_serve(ImportFormat::Gdnsd, CONFIG);
     let [record] = &query_records(&sim, "key._domainkey.example.com", "TXT")[..] else {
-        panic!("one record")
+        panic!("expected one record")
     };
     assert_eq!(record.matches("QUJD").count(), 94, "{record}");
 }
@@ -121,7 +121,7 @@ fn dkim_key_of_400_bytes_is_preserved() {
 fn serial_over_32_bits_wraps_as_in_gdnsd() {
     let (sim, diagnostics) = import_and_serve(ImportFormat::Gdnsd, CONFIG);
     assert!(query_records(&sim, "example.com", "SOA")[0].contains(" 2230101249 "));
-    assert!(diagnostics.contains("the serial `20240116000001` has more than 32 bits"), "{diagnostics}");
+    assert!(diagnostics.contains("serial `20240116000001` does not fit in 32 bits"), "{diagnostics}");
     assert_answers(&sim, &[("ams.example.net", "A", CLIENT_DE, "203.0.113.1")]);
 }
 
@@ -142,7 +142,7 @@ fn included_files_start_with_their_own_origin() {
 fn gdnsd_2_fips_regions_are_not_treated_as_iso_subdivisions() {
     let (sim, diagnostics) = import_and_serve(ImportFormat::Gdnsd, &["gdnsd-2/config"]);
     assert_answers(&sim, &[("www.example.com", "A", "14.160.0.0/16", "198.51.100.1")]);
-    assert!(diagnostics.contains("`20` of VN is a region of FIPS 10-4"), "{diagnostics}");
+    assert!(diagnostics.contains("region `20` in VN is a FIPS 10-4 code"), "{diagnostics}");
     let clusters =
         generated_file(&import_test_data(ImportFormat::Gdnsd, &["gdnsd-2/config"], None), "clusters.toml");
     assert!(!clusters.contains("VN-") && clusters.contains("US-TX"), "{clusters}");

@@ -41,7 +41,7 @@ fn addresses_that_share_a_weight_are_reported() {
     let shares = answer_shares(&sim, "some.example.com", "A");
     assert!(shares["192.0.2.21"] > 30 && shares["192.0.2.22"] > 30 && shares.len() > 2, "{shares:?}");
     assert!(
-        diagnostics.contains("`some.example.com.` answers several addresses that share one weight together"),
+        diagnostics.contains("`some.example.com.` returns several addresses together"),
         "{diagnostics}"
     );
 }
@@ -49,9 +49,9 @@ fn addresses_that_share_a_weight_are_reported() {
 #[test]
 fn journal_only_secondary_zone_does_not_block_other_zones() {
     let (_, diagnostics) = import_and_serve(ImportFormat::Knot, CONFIG);
-    let expected = "knot.conf:27:5: warning: the zone `example.org.` is left out";
+    let expected = "knot.conf:27:5: warning: zone `example.org.` is not imported";
     assert!(
-        diagnostics.contains(expected) && diagnostics.contains("`knotc zone-flush` writes it"),
+        diagnostics.contains(expected) && diagnostics.contains("`knotc zone-flush`"),
         "{diagnostics}"
     );
 }

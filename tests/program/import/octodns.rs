@@ -67,7 +67,7 @@ fn record_without_a_type_is_reported() {
     let (_, diagnostics) =
         serve_imported(import_in_memory(ImportFormat::Octodns, &[("example.com.yaml", zone)]));
     assert!(
-        diagnostics.contains("example.com.yaml:1:6: warning: `192.0.2.1` of `odd` has no `type`"),
+        diagnostics.contains("example.com.yaml:1:6: warning: a record for `odd` has no `type`"),
         "{diagnostics}"
     );
 }
@@ -83,7 +83,7 @@ fn clients_that_match_no_rule_get_the_record_values() {
             ("play.example.com", "A", CLIENT_DE, "192.0.2.24"),
         ],
     );
-    assert!(diagnostics.contains("no rule of `play.example.com.` is for everybody else"), "{diagnostics}");
+    assert!(diagnostics.contains("`play.example.com.` has no catch-all rule"), "{diagnostics}");
 }
 
 #[test]

@@ -4,8 +4,8 @@ use steerdns_config::import::ImportFormat;
 
 use super::{
     CLIENT_AU, CLIENT_DE, CLIENT_GB, CLIENT_IR, CLIENT_JP, CLIENT_MY, CLIENT_US, CLIENT_ZA, assert_answers,
-    generated_file, import_and_serve, import_in_memory, import_test_data, query_records, resolve_name,
-    serve_imported,
+    find_omissions, generated_file, import_and_serve, import_in_memory, import_test_data, query_records,
+    resolve_name, serve_imported,
 };
 
 const CONFIG: &[&str] = &["pdns-world/pdns.conf"];
@@ -68,7 +68,7 @@ fn expanded_service_name_can_match_a_wildcard() {
         ],
     );
     assert!(
-        diagnostics.contains("`wild.example.org.` has no addresses there for clients elsewhere"),
+        diagnostics.contains("`wild.example.org.` has no addresses in the source configuration for clients outside"),
         "{diagnostics}"
     );
 }
@@ -87,7 +87,7 @@ fn custom_location_mappings_and_regions_keep_their_routing() {
     let clusters = generated_file(&import_test_data(ImportFormat::Pdns, CONFIG, None), "clusters.toml");
     assert!(clusters.contains("from = { subdivision = [\"US-CA\"] }\nonly = [\"ca\"]"), "{clusters}");
     assert!(
-        diagnostics.contains("`%re` of `mirror.example.org.` may be a region of any country"),
+        diagnostics.contains("`%re` in service `mirror.example.org.` can match a region in any country"),
         "{diagnostics}"
     );
 }
@@ -99,7 +99,7 @@ fn network_specific_address_is_not_served_to_other_networks() {
         assert_answers(&sim, &[("office.example.org", "A", client, "192.0.2.31")]);
     }
     assert_answers(&sim, &[("office.example.org", "A", "10.1.0.0/16", "10.1.1.1")]);
-    assert!(diagnostics.contains("they get `192.0.2.31`"), "{diagnostics}");
+    assert!(diagnostics.contains("these clients get `192.0.2.31`"), "{diagnostics}");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn ifurlup_options_become_check_settings() {
     for part in ["expect = { status = 204 }", "headers = { User-Agent = \"probe\" }", "verify = false"] {
         assert!(clusters.contains(part), "{part}: {clusters}");
     }
-    assert!(serve_imported(imported).1.contains("`ifurlup` of `a.example.com.` has the option `closed`"));
+    assert!(serve_imported(imported).1.contains("unsupported option `closed` for `ifurlup` in the LUA record for `a.example.com.`"));
 }
 
 #[test]
@@ -195,5 +195,5 @@ fn zones_and_their_directory_may_be_in_different_files_of_a_named_conf() {
     ];
     let (sim, diagnostics) = serve_imported(import_in_memory(ImportFormat::Pdns, &files));
     assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.1")]);
-    assert!(!diagnostics.contains("left out"), "{diagnostics}");
+    assert!(find_omissions(&diagnostics).is_empty(), "{diagnostics}");
 }

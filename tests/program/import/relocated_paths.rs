@@ -67,7 +67,7 @@ fn copied_config_prefers_copied_files_to_local_ones() {
     for (source, files, zone_path) in copies {
         let (address, diagnostics) = import_copy(source, files, zone_path);
         assert_eq!(address, "192.0.2.1", "{files:?}\n{diagnostics}");
-        assert_contains_all(&diagnostics, &["beside it", "--root"]);
+        assert_contains_all(&diagnostics, &["instead of the configured directory", "--root"]);
     }
 }
 
@@ -91,7 +91,7 @@ fn file_that_was_not_copied_is_read_locally_unless_root_is_given() {
     };
     let (address, diagnostics) = import_with_root(None);
     assert_eq!(address, "192.0.2.2");
-    assert_contains_all(&diagnostics, &["read from this machine"]);
+    assert_contains_all(&diagnostics, &["on this machine, because no copy"]);
     assert_eq!(import_with_root(Some(copy.path().join("tree"))), ("192.0.2.1".into(), String::new()));
     assert_eq!(import_with_root(Some("/".into())), ("192.0.2.2".into(), String::new()));
 }

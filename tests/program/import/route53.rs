@@ -5,8 +5,8 @@ use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 use steerdns_config::import::ImportFormat;
 
 use super::{
-    CLIENT_DE, CLIENT_GB, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares, assert_answers, generated_file,
-    import_and_serve, import_in_memory, resolve_name, serve_imported,
+    CLIENT_DE, CLIENT_GB, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares, assert_answers, find_omissions,
+    generated_file, import_and_serve, import_in_memory, resolve_name, serve_imported,
 };
 
 #[test]
@@ -111,7 +111,7 @@ fn failover_to_geolocation_records_keeps_geo_routing() {
     assert_answers(&sim, &[(play, "A", CLIENT_DE, "192.0.2.250"), (play, "A", CLIENT_US, "192.0.2.250")]);
     assert_answers(&sim, &[("near.example.com", "A", CLIENT_DE, "192.0.2.250")]);
     assert!(
-        diagnostics.contains("`odd.example.com.` chooses among names that choose again"),
+        diagnostics.contains("`odd.example.com.` has nested routing policies"),
         "{diagnostics}"
     );
 }
@@ -127,7 +127,7 @@ fn duplicate_zone_is_rejected_and_both_files_are_named() {
             .unwrap_err();
     let text = render_diagnostics(&errors, DiagnosticFormat::Short);
     assert!(
-        text.starts_with("private.json:1:") && text.contains("`example.com.` is in `public.json`, too"),
+        text.starts_with("private.json:1:") && text.contains("`example.com.` is also defined in `public.json`"),
         "{text}"
     );
 }
@@ -140,7 +140,7 @@ fn truncated_record_list_is_rejected() {
     records["NextRecordName"] = json!("x.example.com.");
     let errors = import_in_memory(ImportFormat::Route53, &[("z.json", &records.to_string())]).unwrap_err();
     let text = render_diagnostics(&errors, DiagnosticFormat::Short);
-    assert!(text.contains("this list is cut off: it goes on at `x.example.com.`"), "{text}");
+    assert!(text.contains("truncated (the next record is `x.example.com.`)"), "{text}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn missing_default_location_is_reported() {
         record_sets_json(&[("www", "192.0.2.1", json!({ "GeoLocation": { "CountryCode": "KR" } }))]);
     let (_, diagnostics) = serve_imported(import_in_memory(ImportFormat::Route53, &[("z.json", &records)]));
     assert!(
-        diagnostics.contains("`www.example.com.` has no addresses there for clients elsewhere"),
+        diagnostics.contains("`www.example.com.` has no addresses in the source configuration for clients outside"),
         "{diagnostics}"
     );
 }
@@ -198,7 +198,7 @@ fn geolocation_to_failover_records_keeps_both_policies() {
         sim.bring_down(target);
     }
     assert_answers(&sim, &[(www, "A", CLIENT_US, "192.0.2.2")]);
-    assert!(!diagnostics.contains("left out"), "{diagnostics}");
+    assert!(find_omissions(&diagnostics).is_empty(), "{diagnostics}");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn disabled_health_check_pins_its_nodes() {
         &[("z.json", &records), ("checks.json", &checks.to_string())],
     );
     let clusters = generated_file(&imported, "clusters.toml");
-    assert!(clusters.contains("verify = false"), "Route 53 looks at no certificate: {clusters}");
+    assert!(clusters.contains("verify = false"), "Route 53 does not verify certificates: {clusters}");
     let (mut sim, diagnostics) = serve_imported(imported);
     for (name, address) in
         [("off", "192.0.2.1"), ("out", "192.0.2.12"), ("not", "192.0.2.21"), ("on", "192.0.2.31")]
@@ -258,7 +258,7 @@ fn weighted_record_with_several_addresses_is_reported() {
     let (_, diagnostics) =
         serve_imported(import_in_memory(ImportFormat::Route53, &[("z.json", &records.to_string())]));
     assert!(
-        diagnostics.contains("`www.example.com.` answers several addresses that share one weight together"),
+        diagnostics.contains("`www.example.com.` returns several addresses together"),
         "{diagnostics}"
     );
 }

@@ -59,8 +59,8 @@ fn plan_of_new_resources_links_zones_checks_and_pools_by_reference() {
     assert_contains_all(
         &diagnostics,
         &[
-            "(aws_route53_record.new):1:1: warning: the plan knows `records` only after",
-            "the private zone `example.com.`",
+            "(aws_route53_record.new):1:1: warning: the plan has values that are known only after apply: `records`",
+            "private zone `example.com.`",
         ],
     );
 }
@@ -118,8 +118,8 @@ fn route53_routing_policies_match_the_direct_import() {
     assert_contains_all(
         &diagnostics,
         &[
-            "`tomorrow_routing_policy` cannot be",
-            "`aws_route53_traffic_policy_instance` are not read",
+            "cannot import `tomorrow_routing_policy`",
+            "unsupported resource type `aws_route53_traffic_policy_instance`",
             "managed elsewhere",
         ],
     );
@@ -162,7 +162,7 @@ fn google_geo_weighted_and_backup_policies_are_imported() {
     assert_eq!(sim.select_targets("primary", None)[0].spec.check.port, 8080);
     fail_cluster(&mut sim, "primary");
     assert_answers(&sim, &[("in.example.com", "A", CLIENT_JP, "192.0.2.2")]);
-    assert_contains_all(&diagnostics, &["`trickle_ratio`", "`enable_geo_fencing`", "is signed there"]);
+    assert_contains_all(&diagnostics, &["`trickle_ratio`", "`enable_geo_fencing`", "`example.com.` is signed"]);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn traffic_manager_profiles_steer_the_names_that_point_to_them() {
     assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.2")]);
     assert_contains_all(
         &diagnostics,
-        &["the endpoint `off` is disabled", "no record of these files leads to `net.trafficmanager.net`"],
+        &["endpoint `off` is disabled", "no record in the input files points to `net.trafficmanager.net`"],
     );
 }
 
@@ -323,7 +323,7 @@ fn cloudflare_load_balancers_import_the_same_before_and_since_version_5() {
         assert_answers(&sim, &[("play.example.com", "A", CLIENT_DE, us)]);
         assert_contains_all(
             &diagnostics,
-            &["`pop_pools` and `session_affinity`", "is `proxied`", "`example.com.` is a guess"],
+            &["`pop_pools` and `session_affinity`", "is proxied by Cloudflare", "assuming `example.com.`"],
         );
     }
 }

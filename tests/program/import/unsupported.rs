@@ -35,7 +35,7 @@ fn route53_lists_may_be_bare_arrays_with_nulls_and_decimal_numbers() {
     assert_eq!(
         query_records(&sim, "old.example.com", "CNAME"),
         ["old.example.com. 45 CNAME a.example.net."],
-        "a name is whole without its dot"
+        "a name without a trailing dot is fully qualified"
     );
 }
 
@@ -54,17 +54,17 @@ fn traffic_policy_invalid_ttl_and_unknown_key_are_reported() {
     assert_contains_all(
         &diagnostics,
         &[
-            "traffic policy steers the A of `a.example.com.`",
-            "traffic policy steers the A of `b.example.com.`",
+            "A record for `a.example.com.` is managed by a traffic policy",
+            "A record for `b.example.com.` is managed by a traffic policy",
             "--id p2",
         ],
     );
     assert_contains_all(
         &diagnostics,
         &[
-            "`TTL` is `soon`",
+            "invalid `TTL`: expected a non-negative integer, found `soon`",
             "`d.example.com.` has no `TTL`",
-            "`Tomorrow` of",
+            "ignoring `Tomorrow`",
             "`e.example.com.` has no values",
         ],
     );
@@ -72,7 +72,7 @@ fn traffic_policy_invalid_ttl_and_unknown_key_are_reported() {
         import_in_memory(ImportFormat::Route53, &[("records.json", &format!("{records}\n{records}"))]);
     assert_contains_all(
         &render_diagnostics(&twice.unwrap_err(), DiagnosticFormat::Short),
-        &["records.json:2:1: error: a second value"],
+        &["records.json:2:1: error: unexpected data"],
     );
 }
 
@@ -100,7 +100,7 @@ fn routing_in_cli53_comments_is_imported() {
             ("mail.example.com", "A", CLIENT_DE, "192.0.2.25"),
         ],
     );
-    assert_contains_all(&diagnostics, &["health check `c` is in no list"]);
+    assert_contains_all(&diagnostics, &["health check `c` not found"]);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn check_reports_routing_and_aliases_in_comments_of_an_exported_zone() {
     assert!(run.status.success(), "{stdout}");
     assert_contains_all(
         &stdout,
-        &["zone:5:15: note: cli53", "steerdns import route53", "steerdns import dnscontrol"],
+        &["zone:5:15: note: Route 53 routing policies", "steerdns import route53", "steerdns import dnscontrol"],
     );
 }
 
@@ -161,9 +161,9 @@ fn powerdns_zones_dir_is_read_and_services_inherit_record_ttls() {
     assert_contains_all(
         &diagnostics,
         &[
-            "`b.yaml` of `zones_dir`",
-            "`c.yaml.txt` of `zones_dir`",
-            "backend `gsqlite3`",
+            "`b.yaml` in `zones_dir`",
+            "`c.yaml.txt` in `zones_dir`",
+            "`gsqlite3` backend",
             "placeholders in `you are in %cc`",
         ],
     );
@@ -185,7 +185,7 @@ fn knot_include_without_matches_is_allowed_and_other_modules_are_reported() {
     ));
     assert_contains_all(
         &diagnostics,
-        &["`gone/*.conf`", "`mod-synthrecord/a` of `example.com.`", "zone-flush"],
+        &["`gone/*.conf`", "`mod-synthrecord/a` is not imported for `example.com.`", "zone-flush"],
     );
     assert!(!diagnostics.contains("empty/"), "{diagnostics}");
 }
@@ -230,6 +230,6 @@ fn invalid_records_are_omitted_so_that_the_generated_config_loads() {
     assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.2")]);
     assert_contains_all(
         &diagnostics,
-        &["below the delegation", "`a.example.org.` lies outside", "answers `0.0.0.0`", "is no host name"],
+        &["hidden by the delegation", "`a.example.org.` is outside", "returns `0.0.0.0`", "invalid hostname"],
     );
 }

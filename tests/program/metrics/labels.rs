@@ -69,7 +69,7 @@ fn counter_ids_are_stable_when_entries_are_inserted_before_them() {
         assert_eq!(after.get(names), Some(counter_id), "{names:?}");
     }
     let distinct: BTreeSet<_> = after.values().collect();
-    assert_eq!(distinct.len(), after.len(), "no two share a count");
+    assert_eq!(distinct.len(), after.len(), "counter IDs are unique");
     let zones: Vec<_> = plan.served_zones.iter().map(|zone| zone.origin.to_string()).collect();
     assert_eq!(zones, ["a.example.com.", "live.example.com."]);
     assert_eq!(plan.zone_counter_ids[1], zone);
@@ -113,7 +113,7 @@ fn names_over_the_label_limit_are_counted_as_other() {
     let (named, others): (Vec<_>, Vec<_>) =
         zones.partition(|(_, counter_id)| **counter_id != ZoneCounterId::OTHER);
     assert_eq!((named.len(), others.len()), (126, 34));
-    assert!(others.iter().all(|(zone, _)| zone.steered.is_empty()), "those that steer come first");
+    assert!(others.iter().all(|(zone, _)| zone.steered.is_empty()), "zones with services are labeled first");
 }
 
 #[test]

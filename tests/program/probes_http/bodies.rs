@@ -28,10 +28,10 @@ async fn json_value_must_match_the_expected_value() {
         ("/ready", ExpectedJsonValue::Boolean(true), "succeeded"),
         ("/streams/0/viewers", ExpectedJsonValue::Number(12.0), "succeeded"),
         ("/a~1b", ExpectedJsonValue::Number(1.5), "succeeded"),
-        ("/status", ExpectedJsonValue::String("down".into()), r#"body: `/status` is "ok", not "down""#),
-        ("/ready", ExpectedJsonValue::Boolean(false), "body: `/ready` is true, not false"),
-        ("/status", ExpectedJsonValue::Boolean(true), r#"body: `/status` is "ok", not true"#),
-        ("/streams/1/viewers", ExpectedJsonValue::Number(1.0), "body: no `/streams/1/viewers` in the JSON"),
+        ("/status", ExpectedJsonValue::String("down".into()), r#"body: `/status` is "ok" (expected "down")"#),
+        ("/ready", ExpectedJsonValue::Boolean(false), "body: `/ready` is true (expected false)"),
+        ("/status", ExpectedJsonValue::Boolean(true), r#"body: `/status` is "ok" (expected true)"#),
+        ("/streams/1/viewers", ExpectedJsonValue::Number(1.0), "body: `/streams/1/viewers` not found in the JSON response"),
     ];
     for (pointer, expected_value, expected) in cases {
         assert_eq!(probe_once(json_check(pointer, expected_value), addr).await, expected);
@@ -48,7 +48,7 @@ async fn json_value_must_match_the_expected_value() {
 async fn invalid_or_oversized_json_is_reported() {
     let not_json = start_web_server(None, |_| async { ok_response("<html>") }).await;
     let result = probe_once(json_check("/ready", ExpectedJsonValue::Boolean(true)), not_json).await;
-    assert!(result.starts_with("body: not JSON: "), "{result}");
+    assert!(result.starts_with("body: invalid JSON: "), "{result}");
     let serve_sized = |len: usize| {
         let text = format!(r#"{{"ready":true,"padding":"{}"}}"#, "p".repeat(len - 27));
         assert_eq!(text.len(), len);
@@ -61,7 +61,7 @@ async fn invalid_or_oversized_json_is_reported() {
     assert_eq!(probe_once(kind(), serve_sized(65_536).await).await, "succeeded");
     assert_eq!(
         probe_once(kind(), serve_sized(65_537).await).await,
-        "body: longer than 64 KiB: not all of it is read"
+        "body: exceeds the size limit of 64 KiB"
     );
     let http2 = HttpCheck {
         version: HttpVersion::Http2,
@@ -72,7 +72,7 @@ async fn invalid_or_oversized_json_is_reported() {
     // JSON with absurdly deep nesting.
     let deep = start_web_server(None, |_| async { ok_response("[".repeat(60_000)) }).await;
     let result = probe_once(kind(), deep).await;
-    assert!(result.starts_with("body: not JSON: "), "{result}");
+    assert!(result.starts_with("body: invalid JSON: "), "{result}");
 }
 
 fn response_with_load_header(header: &str, code: u16) -> Response<Full<bytes::Bytes>> {
@@ -81,7 +81,7 @@ fn response_with_load_header(header: &str, code: u16) -> Response<Full<bytes::By
 
 #[tokio::test]
 async fn load_header_is_reported_regardless_of_the_probe_result() {
-    for (code, expected) in [(200, "succeeded"), (503, "status: 503 for `/`, not 200-299")] {
+    for (code, expected) in [(200, "succeeded"), (503, "status: 503 for `/` (expected 200-299)")] {
         let addr = start_web_server(None, move |_| async move {
             response_with_load_header(r#"JSON {"application_utilization":0.8}"#, code)
         })
@@ -103,7 +103,7 @@ fn result_with_load(used: f64) -> (String, Vec<ProbeDetail>) {
 
 /// Returns a successful probe result with a warning that the load is missing for `reason`.
 fn result_without_load(reason: &str) -> (String, Vec<ProbeDetail>) {
-    ("succeeded".into(), vec![ProbeDetail::Warning(Some(format!("no load: {reason}").into()))])
+    ("succeeded".into(), vec![ProbeDetail::Warning(Some(format!("cannot read the node's load: {reason}").into()))])
 }
 
 /// Returns an HTTP check that reads the load from the response body.
@@ -120,12 +120,12 @@ async fn body_load_is_reported_and_a_missing_load_does_not_fail_the_probe() {
     let addr =
         start_web_server(None, |_| async { ok_response(r#"{"network":{"outBps":4500000000}}"#) }).await;
     assert_eq!(TestProber::new(json(), addr).probe().await, result_with_load(0.5));
-    let missing = "it is not in the body";
+    let missing = "metric not found in the response body";
     let bodies = [
         ("", missing),
         ("{}", missing),
         ("no JSON", missing),
-        (r#"{"network":{"outBps":-1}}"#, "-1 is not a load"),
+        (r#"{"network":{"outBps":-1}}"#, "invalid value -1"),
     ];
     for (body, reason) in bodies {
         let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
@@ -146,7 +146,7 @@ async fn body_load_is_reported_and_a_missing_load_does_not_fail_the_probe() {
     assert_eq!(TestProber::new(load_check(series(), 2.0, false), addr).probe().await, result_with_load(0.5));
     let addr = start_web_server(None, move |_| async move { ok_response(long(40_000)) }).await;
     let result = TestProber::new(load_check(series(), 2.0, false), addr).probe().await;
-    assert_eq!(result, result_without_load("body: longer than 1024 KiB: not all of it is read"));
+    assert_eq!(result, result_without_load("body: exceeds the size limit of 1024 KiB"));
 }
 
 #[tokio::test]
@@ -155,8 +155,8 @@ async fn wildcard_in_the_pointer_gives_the_mean_over_threads() {
         (r#"{"data":[{"load":10},{"load":40},{"name":"idle"},{"load":25}]}"#, result_with_load(0.25)),
         (r#"{"data":{"a":{"load":100},"b":{"load":0}}}"#, result_with_load(0.5)),
         (r#"{"data":{"*":{"load":75},"b":{"load":0}}}"#, result_with_load(0.75)),
-        (r#"{"data":[]}"#, result_without_load("it is not in the body")),
-        (r#"{"data":7}"#, result_without_load("it is not in the body")),
+        (r#"{"data":[]}"#, result_without_load("metric not found in the response body")),
+        (r#"{"data":7}"#, result_without_load("metric not found in the response body")),
     ];
     for (body, expected) in cases {
         let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
@@ -186,11 +186,11 @@ async fn key_reaches_the_server_intact_and_is_redacted_in_errors() {
     );
     assert_eq!(
         prober_for("/${KEY}").with_secrets(Some("wrong"), None).probe_result().await,
-        "status: 401 for `/${KEY}`, not 200-299"
+        "status: 401 for `/${KEY}` (expected 200-299)"
     );
     assert_eq!(
         prober_for("/api?secret=written").probe_result().await,
-        "status: 401 for `/api?…`, not 200-299"
+        "status: 401 for `/api?…` (expected 200-299)"
     );
 }
 
@@ -215,7 +215,7 @@ async fn counter_reports_load_from_the_second_probe_on() {
         if let [_, ProbeDetail::Load { used }] = details[..] {
             break used;
         }
-        assert!(started.elapsed() < Duration::from_secs(10), "no load was told");
+        assert!(started.elapsed() < Duration::from_secs(10), "no load was reported");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert!((0.1..=2.0).contains(&used), "{used}");
@@ -237,6 +237,6 @@ async fn unfinished_body_does_not_delay_a_load_probe() {
     let kind = load_check(LoadMetric::Json("/x".into()), 1.0, false);
     let started = std::time::Instant::now();
     let prober = TestProber::new(kind, addr).with_timeout(Duration::from_secs(20));
-    assert_eq!(prober.probe().await, result_without_load("the body arrived too late"));
+    assert_eq!(prober.probe().await, result_without_load("timed out reading the response body"));
     assert!(started.elapsed() < Duration::from_secs(10));
 }

@@ -69,10 +69,10 @@ async fn only_a_serving_service_succeeds() {
     let cases = [
         ("", "succeeded"),
         ("up", "succeeded"),
-        ("down", "application: `down` is NOT_SERVING"),
-        ("starting", "application: `starting` is UNKNOWN"),
-        ("other", "application: NOT_FOUND: `other` is not known to its health service"),
-        ("odd", "application: the response is no HealthCheckResponse"),
+        ("down", "application: service `down` reported NOT_SERVING"),
+        ("starting", "application: service `starting` reported UNKNOWN"),
+        ("other", "application: service `other` is not registered with the health service (NOT_FOUND)"),
+        ("odd", "application: response is not a valid HealthCheckResponse"),
     ];
     for (service, expected) in cases {
         assert_eq!(probe_once(grpc_check(service, None), addr).await, expected);
@@ -97,7 +97,7 @@ async fn grpc_status_codes_are_reported_by_name() {
     let cases: [(GrpcHandler, &str); 5] = [
         (
             |_| error_response(12, Some("nope")),
-            "application: UNIMPLEMENTED: there is no health service (grpc.health.v1)",
+            "application: the server does not implement grpc.health.v1 (UNIMPLEMENTED)",
         ),
         (|_| error_response(14, Some("going away")), "application: UNAVAILABLE: going away"),
         (|_| error_response(99, None), "application: status 99"),
@@ -107,7 +107,7 @@ async fn grpc_status_codes_are_reported_by_name() {
         ),
         (
             |_| response_with_trailers(200, &[], HeaderMap::new()),
-            "application: no `grpc-status`: is that gRPC?",
+            "application: response has no `grpc-status`; check that this is a gRPC server",
         ),
     ];
     for (handler, expected) in cases {

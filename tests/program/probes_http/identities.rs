@@ -158,9 +158,9 @@ fn check_reports_an_unusable_client_key_without_showing_it() {
     let errors = [
         (CLIENT_CERT_KEYS, "does not contain the private key of `client_certificate`"),
         ("client_certificate = \"probe.pem\"", "contains no unencrypted PEM private key"),
-        ("client_certificate = \"probe.key\"", "holds no certificate"),
+        ("client_certificate = \"probe.key\"", "contains no certificate"),
         ("client_certificate = \"probe.pem\"; client_key = \"gone.key\"", "gone.key"),
-        (&pasted, "`client_key` must be a path"),
+        (&pasted, "`client_key` must be a file path"),
     ];
     for (keys, error) in errors {
         let (is_valid, text) = check(keys);

@@ -51,32 +51,32 @@ async fn stalled_playlist_fails_after_max_age_and_recovers_with_the_next_segment
     let config = HlsCheck { max_age: Some(Duration::from_millis(300)), ..live_hls("/live.m3u8") };
     let prober = TestProber::new(CheckKind::Hls(config), addr);
     let started = std::time::Instant::now();
-    assert_eq!(prober.probe_result().await, "succeeded", "the first look");
+    assert_eq!(prober.probe_result().await, "succeeded", "the first probe");
     // The probe fails, but not before `max_age`.
     let result = loop {
         let result = prober.probe_result().await;
         if result != "succeeded" {
             break result;
         }
-        assert!(started.elapsed() < Duration::from_secs(10), "it does not fail");
+        assert!(started.elapsed() < Duration::from_secs(10), "the stalled playlist never failed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert!(started.elapsed() >= Duration::from_millis(300));
     assert!(result.starts_with("playlist: has not advanced for "), "{result}");
-    assert!(result.ends_with(" s, at most 0.3 s: still before sequence 10"), "{result}");
+    assert!(result.ends_with(" s (limit 0.3 s); still waiting for segment 10"), "{result}");
     *text.lock().unwrap() = media_playlist(8);
     assert_eq!(prober.probe_result().await, "succeeded");
     *text.lock().unwrap() = media_playlist(0);
-    assert_eq!(prober.probe_result().await, "succeeded", "a server that began anew");
+    assert_eq!(prober.probe_result().await, "succeeded", "a restarted stream counts as advancing");
 }
 
 #[tokio::test]
 async fn ended_empty_and_invalid_playlists_are_reported() {
     let cases = [
-        (media_playlist(1) + "#EXT-X-ENDLIST\n", "playlist: ended (EXT-X-ENDLIST) before sequence 4"),
-        ("#EXTM3U\n#EXT-X-TARGETDURATION:1\n".into(), "playlist: empty at sequence 0"),
-        ("<html>".into(), "playlist: not a playlist: it does not begin with #EXTM3U"),
-        ("#EXTM3U\n".repeat(200_000), "body: longer than 1024 KiB: not all of it is read"),
+        (media_playlist(1) + "#EXT-X-ENDLIST\n", "playlist: stream ended (EXT-X-ENDLIST) before segment 4"),
+        ("#EXTM3U\n#EXT-X-TARGETDURATION:1\n".into(), "playlist: no segments (media sequence 0)"),
+        ("<html>".into(), "playlist: not an HLS playlist (first line is not #EXTM3U)"),
+        ("#EXTM3U\n".repeat(200_000), "body: exceeds the size limit of 1024 KiB"),
     ];
     for (text, expected) in cases {
         let addr = spawn_text_server(&Arc::new(Mutex::new(text))).await;
@@ -117,11 +117,13 @@ async fn first_variant_of_a_master_playlist_is_followed_only_on_the_same_host() 
     }
     assert_eq!(
         probe_once(kind(), spawn_master_playlist_server("https://cdn.example.com/a.m3u8").await).await,
-        "playlist: the first variant is `https://cdn.example.com/a.m3u8`: it has another scheme, which is not probed"
+        "playlist: cannot fetch the first variant `https://cdn.example.com/a.m3u8`: \
+         URI uses a different scheme"
     );
     assert_eq!(
         probe_once(kind(), spawn_master_playlist_server("//cdn.example.com/a.m3u8").await).await,
-        "playlist: the first variant is `//cdn.example.com/a.m3u8`: it lies at another host, which is not probed"
+        "playlist: cannot fetch the first variant `//cdn.example.com/a.m3u8`: \
+         URI points to a different host or port"
     );
     assert_eq!(
         probe_once(kind(), spawn_master_playlist_server("gone.m3u8").await).await,
@@ -129,7 +131,7 @@ async fn first_variant_of_a_master_playlist_is_followed_only_on_the_same_host() 
     );
     assert_eq!(
         probe_once(kind(), spawn_master_playlist_server("all.m3u8").await).await,
-        "playlist: the first variant is a master playlist"
+        "playlist: the first variant is itself a master playlist"
     );
 }
 
@@ -210,11 +212,12 @@ async fn cross_host_and_endless_redirects_are_reported() {
     .await;
     assert_eq!(
         probe_once(CheckKind::Hls(live_hls("/away.m3u8")), addr).await,
-        "status: 302 for `/away.m3u8` leads to `http://cdn.example.com/a.m3u8`: it lies at another host, which is not probed"
+        "status: cannot follow 302 redirect from `/away.m3u8` to `http://cdn.example.com/a.m3u8`: \
+         URI points to a different host or port"
     );
     assert_eq!(
         probe_once(CheckKind::Hls(live_hls("/live.m3u8")), addr).await,
-        "status: more than 5 redirects, the last to `/again.m3u8`"
+        "status: more than 5 redirects (last to `/again.m3u8`)"
     );
 }
 
@@ -278,28 +281,28 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
     let one_frame = [FLV_HEADER, AVC_CONFIG_TAG, KEY_FRAME_TAG].concat();
     let cases = [
         (spawn_streaming_server(&one_frame, false).await, 1, "succeeded"),
-        (spawn_streaming_server(&[], false).await, 1, "media: status 200, but no body within 2000 ms"),
+        (spawn_streaming_server(&[], false).await, 1, "media: received status 200 but no body within 2000 ms"),
         (
             spawn_streaming_server(&[], true).await,
             1,
-            "media: status 200, but no body before the stream ended",
+            "media: received status 200 but no body before the stream ended",
         ),
         (
             spawn_streaming_server(&FLV_HEADER[..5], false).await,
             1,
-            "media: an incomplete FLV header within 2000 ms",
+            "media: received only part of the FLV header within 2000 ms",
         ),
         (
             spawn_streaming_server(&[FLV_HEADER, AVC_CONFIG_TAG].concat(), false).await,
             1,
-            "media: an FLV header, but neither audio nor video within 2000 ms",
+            "media: received an FLV header but no audio or video within 2000 ms",
         ),
         (
             spawn_streaming_server(&one_frame, false).await,
             3,
-            "media: 1 of 3 tags of audio or video within 2000 ms",
+            "media: received only 1 of 3 audio or video tags within 2000 ms",
         ),
-        (spawn_streaming_server(b"<html>", true).await, 1, "media: not FLV: it does not begin with `FLV`"),
+        (spawn_streaming_server(b"<html>", true).await, 1, "media: not an FLV stream (missing `FLV` signature)"),
         (
             start_web_server(None, |_| async { status_response(404, "") }).await,
             1,

@@ -40,7 +40,7 @@ async fn server_must_select_an_offered_alpn_protocol() {
         |protocols| start_web_server(Some(tls_acceptor(&cert, protocols)), |_| async { ok_response("") });
     let offer = |protocol: &str| CheckKind::Tls(tls_settings(Some(&root_pem(&cert))), vec![protocol.into()]);
     assert_eq!(probe_once(offer("h2"), serve(&["http/1.1", "h2"]).await).await, "succeeded");
-    assert_eq!(probe_once(offer("h2"), serve(&[]).await).await, "tls: the server chooses none of h2");
+    assert_eq!(probe_once(offer("h2"), serve(&[]).await).await, "tls: server did not select an ALPN protocol (offered h2)");
     let rejected = probe_once(offer("h2"), serve(&["http/1.1"]).await).await;
     assert!(rejected.starts_with("tls: received fatal alert"), "{rejected}");
 }
@@ -55,7 +55,7 @@ async fn every_tls_probe_reports_the_remaining_certificate_validity() {
         (CheckKind::Tls(tls_config.clone(), vec![]), "succeeded"),
         (CheckKind::Https(default_http_check(), tls_config.clone()), "succeeded"),
         (CheckKind::Https(default_http_check(), tls_settings(None)), "succeeded"),
-        (CheckKind::Https(expects_503, tls_config), "status: 200 for `/`, not 503"),
+        (CheckKind::Https(expects_503, tls_config), "status: 200 for `/` (expected 503)"),
     ];
     for (kind, expected) in kinds {
         let (result, details) = TestProber::new(kind, addr).probe().await;

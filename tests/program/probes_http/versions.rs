@@ -46,7 +46,7 @@ async fn version_is_negotiated_over_tls() {
     let http2 = || https(http_with_version(HttpVersion::Http2, "two"));
     let rejected = probe_once(http2(), http1_only).await;
     assert!(rejected.starts_with("tls: received fatal alert"), "{rejected}");
-    assert_eq!(probe_once(http2(), no_alpn).await, "tls: the server does not choose HTTP/2");
+    assert_eq!(probe_once(http2(), no_alpn).await, "tls: server did not negotiate HTTP/2");
 }
 
 #[tokio::test]
@@ -87,13 +87,13 @@ async fn http2_probe_sends_the_configured_host_path_and_headers() {
 async fn http2_failures_are_reported() {
     let http2 = || HttpCheck { version: HttpVersion::Http2, ..default_http_check() };
     let broken = start_web_server(None, |_| async { status_response(503, "") }).await;
-    assert_eq!(probe_once(CheckKind::Http(http2()), broken).await, "status: 503 for `/`, not 200-299");
+    assert_eq!(probe_once(CheckKind::Http(http2()), broken).await, "status: 503 for `/` (expected 200-299)");
     let silent = spawn_tcp_server(|mut stream| async move {
         let mut buf = [0; 4096];
         while matches!(stream.read(&mut buf).await, Ok(1..)) {}
     })
     .await;
-    assert_eq!(probe_once(CheckKind::Http(http2()), silent).await, "request: no answer within 2000 ms");
+    assert_eq!(probe_once(CheckKind::Http(http2()), silent).await, "request: no response within 2000 ms");
     let http1_only = spawn_tcp_server(|mut stream| async move {
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         let mut buf = [0; 4096];

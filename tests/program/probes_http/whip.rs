@@ -75,7 +75,7 @@ impl MockWhipServer {
     /// Waits for the next HTTP request.
     async fn next_request(&mut self) -> BufferedRequest {
         let next = tokio::time::timeout(Duration::from_secs(10), self.requests.recv());
-        next.await.expect("it is asked nothing more").unwrap()
+        next.await.expect("timed out waiting for a request").unwrap()
     }
 
     /// Asserts that the next requests are an offer and the DELETE of its session.
@@ -162,13 +162,13 @@ async fn failed_session_is_deleted() {
         MockWhipServer::start(IceBehavior::Respond, "1 1 udp 1 192.0.2.7 {port} typ host").await;
     let over_tcp = MockWhipServer::start(IceBehavior::Respond, "1 1 tcp 1 127.0.0.1 {port} typ host").await;
     let cases = [
-        (silent, "ice: no answer within 2000 ms"),
+        (silent, "ice: no response within 2000 ms"),
         (
             wrong_password,
-            "ice: the response has a wrong MESSAGE-INTEGRITY: it does not come from the owner of the password",
+            "ice: invalid MESSAGE-INTEGRITY",
         ),
-        (other_address, "ice: no UDP candidate at 127.0.0.1; the answer has: 192.0.2.7:"),
-        (over_tcp, "ice: no UDP candidate at 127.0.0.1; the answer has: none"),
+        (other_address, "ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: 192.0.2.7:"),
+        (over_tcp, "ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: none)"),
     ];
     for (mut server, expected) in cases {
         let result = probe_once(whip_check(true), server.addr).await;
@@ -200,14 +200,14 @@ async fn responses_that_create_no_session_are_reported() {
         response.body(Full::new(Bytes::from(body))).unwrap()
     };
     let cases: [(Response<Full<Bytes>>, &str); 5] = [
-        (build_response(403, None, ""), "status: 403 for `/whip`, not 201"),
-        (build_response(200, Some("/s"), ""), "status: 200 for `/whip`, not 201"),
-        (build_response(201, None, ""), "header: no `location`: the session cannot be ended"),
+        (build_response(403, None, ""), "status: 403 for `/whip` (expected 201)"),
+        (build_response(200, Some("/s"), ""), "status: 200 for `/whip` (expected 201)"),
+        (build_response(201, None, ""), "header: missing `Location`, which is required to end the session"),
         (
             build_response(201, Some("https://other.example/s"), ""),
-            "header: `location` is `https://other.example/s`: it has another scheme, which is not probed",
+            "header: cannot use `Location` value `https://other.example/s`: URI uses a different scheme",
         ),
-        (build_response(201, Some("/s"), "v=0\r\n"), "body: the answer has no ice-ufrag"),
+        (build_response(201, Some("/s"), "v=0\r\n"), "body: SDP answer has no valid ice-ufrag"),
     ];
     for (response, expected) in cases {
         let response = Arc::new(Mutex::new(response));
