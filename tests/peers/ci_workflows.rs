@@ -1,5 +1,5 @@
 //! Tests the workflows in packaging/ci: the Git hosts' schemas and linters accept them, and their jobs behave
-//! as docs/review.md describes.
+//! as docs/testing.md describes.
 
 use std::fs;
 use std::process::Command;

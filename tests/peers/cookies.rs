@@ -48,14 +48,14 @@ fn cookies_are_interchangeable_with_nsd_knot_and_bind() {
         assert_eq!(
             query_server(&build_cookie_query(&theirs)),
             (0, theirs.clone()),
-            "{program:?}: theirs is good to us: it comes back"
+            "steerdns must accept and echo a cookie from {program:?}"
         );
         let (rcode, renewed) = query_peer(&ours);
-        assert_eq!((rcode, renewed.len()), (0, 24), "{program:?}: ours is good to them");
+        assert_eq!((rcode, renewed.len()), (0, 24), "{program:?} must accept a cookie from steerdns");
         let mut forged = ours.clone();
         forged[23] ^= 1;
         // NSD also answers without a valid cookie; it uses cookies only to exempt clients from rate limits.
         let expected = if program == PeerKind::Nsd { 0 } else { 23 };
-        assert_eq!(query_peer(&forged).0, expected, "{program:?}: a forged one is not");
+        assert_eq!(query_peer(&forged).0, expected, "{program:?}: unexpected RCODE for a forged cookie");
     }
 }

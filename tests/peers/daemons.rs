@@ -125,7 +125,7 @@ impl DnsDaemon {
             socket.set_read_timeout(Some(STARTUP_QUERY_TIMEOUT)).unwrap();
             udp_exchange(&socket, &query).is_ok_and(|response| response[3] & 0xf == 0 && response[7] == 1)
         };
-        wait_until_with_details(&format!("{name} answers"), is_ready, || daemon.read_log());
+        wait_until_with_details(&format!("{name} answers queries"), is_ready, || daemon.read_log());
         Some(daemon)
     }
 

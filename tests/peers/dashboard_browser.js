@@ -16,7 +16,7 @@ async function startDemo() {
   const waitForLine = (pattern) => new Promise((resolve, reject) => {
     const onLine = (line) => pattern.test(line) && (lines.off("line", onLine), resolve(line.match(pattern)));
     lines.on("line", onLine);
-    setTimeout(() => reject(new Error(`the demo never said ${pattern}`)), TIMEOUT_MS).unref();
+    setTimeout(() => reject(new Error(`the demo did not print ${pattern}`)), TIMEOUT_MS).unref();
   });
   const [, address] = await waitForLine(/(http:\/\/[^ ]+)\/ /);
   const type = async (line, expected) => {
@@ -50,7 +50,7 @@ async function main() {
     const page = await context.newPage();
     page.setDefaultTimeout(TIMEOUT_MS);
     const errors = [];
-    page.on("request", (request) => [new URL(demo.address).host, ""].includes(new URL(request.url()).host) || errors.push(`asked ${request.url()}`));
+    page.on("request", (request) => [new URL(demo.address).host, ""].includes(new URL(request.url()).host) || errors.push(`external request: ${request.url()}`));
     page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
     page.on("pageerror", (error) => errors.push(String(error)));
     await page.goto(address);
@@ -62,37 +62,37 @@ async function main() {
     // A section that is expanded right after loading stays expanded across refreshes.
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
     await waitForRefresh(page);
-    assert.ok(await page.locator("#map details").evaluate((details) => details.open), "what was opened at once stays so");
+    assert.ok(await page.locator("#map details").evaluate((details) => details.open), "a section expanded right after loading stays expanded");
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
-    await page.getByRole("heading", { name: /^All is well/ }).waitFor();
-    await assertAccessible(page, "light, all well");
+    await page.getByRole("heading", { name: /^No problems/ }).waitFor();
+    await assertAccessible(page, "light, no problems");
     await screenshot(page, "light");
 
     // The query lookup works with only the keyboard, and without a page load.
     await page.evaluate(() => { window.stayed = true; });
     await page.keyboard.press("Tab");
-    assert.equal(await page.evaluate(() => document.activeElement.className), "skip", "the first stop leads past the head");
+    assert.equal(await page.evaluate(() => document.activeElement.className), "skip", "the first tab stop is the skip link");
     for (let stops = 0; await page.evaluate(() => document.activeElement.name !== "name"); stops += 1) {
-      assert.ok(stops < 100, "the explain box is reached by Tab");
+      assert.ok(stops < 100, "the query lookup is reachable with Tab");
       await page.keyboard.press("Tab");
-      assert.notEqual(await page.evaluate(() => document.activeElement.tagName), "BODY", "no stop is lost");
+      assert.notEqual(await page.evaluate(() => document.activeElement.tagName), "BODY", "the focus is never lost");
     }
     await page.keyboard.type("play.live.example.com");
     await page.keyboard.press("Tab");
     await page.keyboard.type("175.139.142.7");
     await page.keyboard.press("Enter");
-    await page.getByText("sin answers play.live.example.com A").waitFor();
-    assert.ok(await page.evaluate(() => window.stayed), "without leaving the page");
+    await page.getByText("sin serves play.live.example.com A").waitFor();
+    assert.ok(await page.evaluate(() => window.stayed), "the lookup does not reload the page");
 
     // A cluster fails: the dashboard updates itself, shows the health check's error, and keeps expanded sections open.
     await page.locator("#cluster-fra > summary").click();
-    await demo.type("kill sin", /sin left the answers/);
-    await page.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
+    await demo.type("kill sin", /sin was removed from rotation/);
+    await page.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
     await page.locator("#cluster-sin").getByText("connect: refused").first().waitFor();
     await page.getByText(/^(next|load)$/).waitFor();
-    assert.ok(await page.locator("#cluster-fra").evaluate((cluster) => cluster.open), "what was opened stays so");
-    assert.match(await page.title(), /wrong/);
-    await assertAccessible(page, "light, a cluster is dead");
+    assert.ok(await page.locator("#cluster-fra").evaluate((cluster) => cluster.open), "an expanded section stays expanded");
+    assert.match(await page.title(), /^\d+ problem/);
+    await assertAccessible(page, "light, a cluster is down");
     await screenshot(page, "light-dead");
     assert.deepEqual(errors, []);
 
@@ -102,7 +102,7 @@ async function main() {
       "phone-dark": { viewport: { width: 390, height: 844 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true, colorScheme: "dark" },
     })) {
       const { page, errors } = await openPage(options);
-      await page.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
+      await page.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
       await assertAccessible(page, name);
       const [contentWidth, viewportWidth] = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
       assert.ok(contentWidth <= viewportWidth, `${name}: ${contentWidth} px do not fit into ${viewportWidth}`);
@@ -117,16 +117,16 @@ async function main() {
     assert.deepEqual(linkedErrors, []);
 
     const { page: noScriptPage } = await openPage({ javaScriptEnabled: false });
-    await noScriptPage.getByRole("heading", { name: /^sin is down: 0 of/ }).waitFor();
+    await noScriptPage.getByRole("heading", { name: /^Cluster sin is down: 0\// }).waitFor();
     await noScriptPage.getByLabel("Name").fill("play.live.example.com");
-    await noScriptPage.getByLabel("Client’s address").fill("175.139.142.7");
+    await noScriptPage.getByLabel("Client address").fill("175.139.142.7");
     await noScriptPage.getByRole("button", { name: "Explain" }).click();
     await noScriptPage.getByText(/^(next|load)$/).waitFor();
     await screenshot(noScriptPage, "no-javascript");
 
     // The server exits: the dashboard must mark its data as stale.
     demo.end();
-    await page.getByText("No contact").waitFor();
+    await page.locator("#contact").getByText("Disconnected").waitFor();
     await screenshot(page, "no-contact");
   } finally {
     await browser.close();

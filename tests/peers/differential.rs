@@ -131,7 +131,11 @@ impl DifferentialFixture {
             // respond.
             let is_silent = || {
                 let silent = peer.has_timed_out.load(Ordering::Relaxed);
-                assert!(!silent || peer.kind == PeerKind::Knot, "{:?} is silent: {question:?}", peer.kind);
+                assert!(
+                    !silent || peer.kind == PeerKind::Knot,
+                    "{:?} did not respond to {question:?}",
+                    peer.kind
+                );
                 silent
             };
             if is_silent() || !self.has_zones_for(peer, &case, &ours) {
@@ -248,7 +252,7 @@ impl ComparisonStats {
             let agreeing = PEERS.iter().zip(agrees).filter_map(|(program, agrees)| agrees.then_some(program));
             eprintln!("{count:7} answers of {} agree with {:?}", self.queries, agreeing.collect::<Vec<_>>());
         }
-        eprintln!("{:7} times one of them differs by no known fault", self.unexplained.len());
+        eprintln!("{:7} peer answers differ without a known bug", self.unexplained.len());
     }
 }
 
@@ -271,7 +275,7 @@ fn query_snapshot(snapshot: &Snapshot, question: &TestQuery) -> ParsedMessage {
         ReplyAction::Send(len, _) => {
             ParsedMessage::parse(&buf[..len]).unwrap_or_else(|error| panic!("{question:?}: {error}"))
         }
-        reply => panic!("no answer but {reply:?}"),
+        reply => panic!("expected a response, got {reply:?}"),
     }
 }
 
@@ -303,10 +307,10 @@ fn answers_match_nsd_knot_and_bind() {
         messages.iter().take(MAX_PRINTED_ERRORS).cloned().collect::<Vec<_>>().join("\n\n")
     };
     let ComparisonStats { wrong, unexplained, .. } = &stats;
-    assert!(wrong.is_empty(), "{} answers agree with none:\n{}", wrong.len(), format_errors(wrong));
+    assert!(wrong.is_empty(), "{} answers match no peer:\n{}", wrong.len(), format_errors(wrong));
     assert!(
         unexplained.is_empty(),
-        "{} times a peer differs for no known reason:\n{}",
+        "{} peer answers differ for no known reason:\n{}",
         unexplained.len(),
         format_errors(unexplained)
     );
@@ -328,7 +332,7 @@ fn every_mutant_is_detected_by_the_comparison() {
     let false_positive = questions
         .iter()
         .find(|question| !fixture.compare_with_peers(question, &query_original).is_acceptable());
-    assert!(false_positive.is_none(), "something is found where no rule is broken: {false_positive:?}");
+    assert!(false_positive.is_none(), "false positive without a mutant: {false_positive:?}");
     let mut missed = Vec::new();
     for mutant in MUTANTS {
         let mut parts = parts();
@@ -343,11 +347,11 @@ fn every_mutant_is_detected_by_the_comparison() {
             .iter()
             .position(|question| !fixture.compare_with_peers(question, &query_mutant).is_acceptable())
         {
-            Some(index) => eprintln!("found by question {:5}: {}", index + 1, mutant.name),
+            Some(index) => eprintln!("detected by query {:5}: {}", index + 1, mutant.name),
             None => missed.push(mutant.name),
         }
     }
-    assert!(missed.is_empty(), "not found: {missed:#?}");
+    assert!(missed.is_empty(), "undetected mutants: {missed:#?}");
 }
 
 /// Every record type parses to the same bytes as in the peers.

@@ -215,12 +215,12 @@ const REJECTED_BY_ALL: &[&str] = &[
 /// line.
 const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
     (
-        "names, numbers and addresses are words: RFC 1035 §5.1 quotes character-strings alone; of numbers and addresses we take it as NSD does",
+        "RFC 1035 §5.1 quotes only character-strings; like NSD, steerdns also accepts quoted numbers and addresses",
         &[("nsd", "a MX 10 \"mail\""), ("us nsd", "a A \"192.0.2.1\""), ("us nsd", "a MX \"10\" b")],
     ),
-    ("an owner may be quoted; Knot refuses that", &[("us nsd bind", "\"b\" A 192.0.2.1")]),
+    ("an owner may be quoted; Knot rejects that", &[("us nsd bind", "\"b\" A 192.0.2.1")]),
     (
-        "a quote ends a word, and another string begins: RFC 1035 has no blank between, and Knot wants one",
+        "a quote ends a token and starts another string; RFC 1035 needs no space in between, but Knot does",
         &[
             ("us nsd bind", "a TXT ab\"cd\""),
             ("us nsd bind", "a TXT \"ab\"\"cd\""),
@@ -228,14 +228,17 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
             ("us nsd bind", "a TXT v=DKIM1\\;p=\"AAAA\" x"),
         ],
     ),
-    ("RFC 3597 §5 lets classes be numbers; Knot has names alone", &[("us nsd bind", "a CLASS1 A 192.0.2.1")]),
     (
-        "a number without a unit behind one with a unit counts seconds in NSD; the others refuse",
+        "RFC 3597 §5 allows numeric classes; Knot supports only mnemonics",
+        &[("us nsd bind", "a CLASS1 A 192.0.2.1")],
+    ),
+    (
+        "NSD treats a trailing number without a unit as seconds; Knot and BIND reject it",
         &[("us nsd", "a 1h30 A 192.0.2.1")],
     ),
-    ("RFC 1035 lets $ORIGIN be relative; NSD and Knot do not", &[("us bind", "$ORIGIN sub")]),
+    ("RFC 1035 allows a relative $ORIGIN; NSD and Knot do not", &[("us bind", "$ORIGIN sub")]),
     (
-        "data of a known type must have its form (RFC 3597 §5): what could not be read back would be sent to clients",
+        "data of a known type must be well formed (RFC 3597 §5), or clients would receive malformed records",
         &[
             ("knot", "a A \\# 3 010203"),
             ("knot", "a A \\# 5 0102030405"),
@@ -252,7 +255,7 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "a number beyond its field is a mistake; NSD cuts it off",
+        "a number that overflows its field is an error; NSD truncates it",
         &[
             ("nsd", "a MX 65536 b"),
             ("nsd", "a TLSA +3 1 1 abcd"),
@@ -264,27 +267,27 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "a string of more than 255 octets is a mistake (RFC 1035 §3.3); Knot cuts it in pieces",
+        "a string longer than 255 bytes is an error (RFC 1035 §3.3); Knot splits it",
         &[(
             "knot",
             "a TXT xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
         )],
     ),
     (
-        "a record outside its zone is left out with a warning, as in Knot and BIND; NSD refuses it",
+        "an out-of-zone record is skipped with a warning, as in Knot and BIND; NSD rejects it",
         &[
             ("us knot bind", "x.example.org. A 192.0.2.1"),
             ("us knot bind", "ns.example.net. A 192.0.2.1\n  A 192.0.2.2\na A 192.0.2.3"),
             ("us knot bind", "www. A 192.0.2.1"),
         ],
     ),
-    ("RFC 6672 §2.4: nothing below a DNAME; BIND hides it", &[("bind", "a DNAME b\nx.a A 192.0.2.1")]),
+    ("RFC 6672 §2.4 forbids names below a DNAME; BIND hides them", &[("bind", "a DNAME b\nx.a A 192.0.2.1")]),
     (
-        "RFC 6672 §2.3: no DNAME beside NS below the apex; in NSD, BIND and here the delegation wins",
+        "RFC 6672 §2.3 forbids DNAME together with NS below the apex; in NSD, BIND and steerdns the delegation wins",
         &[("us nsd bind", "a DNAME b\na NS ns1")],
     ),
     (
-        "a zone has one SOA, at its apex; the same once more is a duplicate like any other",
+        "a zone has one SOA, at its apex; an identical copy is an ordinary duplicate",
         &[
             ("knot", "@ SOA ns1 host 2 2 3 4 5"),
             ("us knot bind", "@ SOA ns1 host 1 2 3 4 5"),
@@ -292,7 +295,7 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "signatures over a file cannot hold where answers are steered",
+        "precomputed signatures cannot be valid for steered answers",
         &[
             (
                 "nsd knot bind",
@@ -312,14 +315,14 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
             ("us nsd knot", "a ZONEMD 1 1 1 abcd"),
         ],
     ),
-    ("Knot and BIND know how long the digests of a DS are", &[("us nsd", "a NS ns1\na DS 1 5 1 abcd")]),
-    ("names of DNSKEY flags are BIND's alone", &[("bind", "a DNSKEY ZONE 3 8 AwEAAQ==")]),
+    ("Knot and BIND validate the length of DS digests", &[("us nsd", "a NS ns1\na DS 1 5 1 abcd")]),
+    ("only BIND supports mnemonics for DNSKEY flags", &[("bind", "a DNSKEY ZONE 3 8 AwEAAQ==")]),
     (
-        "a CAA tag is of letters and digits (RFC 8659 §4.1); an empty one we take as Knot does",
+        "a CAA tag is alphanumeric (RFC 8659 §4.1); like Knot, steerdns accepts an empty tag",
         &[("knot", "a CAA 0 is-sue x"), ("us knot", "a CAA 0 \"\" x")],
     ),
     (
-        "RFC 9460 is younger than parts of the peers: ohttp (RFC 9540) and dohpath (RFC 9461) are new to them, keys may be numbers, values quoted behind their `=`",
+        "the peers only partly support RFC 9460: ohttp (RFC 9540), dohpath (RFC 9461), numeric keys and quoted values",
         &[
             ("us nsd knot", "a HTTPS 1 . no-default-alpn"),
             ("us nsd knot", "a HTTPS 1 . key01=a"),
@@ -331,11 +334,11 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "an empty protocol and a quoted key are no SvcParams (RFC 9460 §2.1, §7.1.1)",
+        "an empty protocol and a quoted key are not valid SvcParams (RFC 9460 §2.1, §7.1.1)",
         &[("nsd", "a HTTPS 1 . alpn=h2,,h3"), ("nsd", "a HTTPS 1 . \"alpn=h2\"")],
     ),
     (
-        "no place on the globe lies beyond 90 degrees, and a minute has 60 seconds; NSD, and Knot for parts of a degree, do not look",
+        "latitude is at most 90 degrees, and minutes and seconds are below 60; NSD does not check this, and Knot checks only whole degrees",
         &[
             ("nsd", "a LOC 91 N 1 E 0"),
             ("nsd knot", "a LOC 90 0 1 N 1 E 0"),
@@ -343,22 +346,22 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
             ("nsd", "a LOC 42 N 71 W 0m 1m 1m 1m 1m"),
         ],
     ),
-    ("hemispheres are words in either case, as in NSD", &[("us nsd", "a LOC 42 n 71 w 0")]),
+    ("hemispheres are case-insensitive, as in NSD", &[("us nsd", "a LOC 42 n 71 w 0")]),
     (
-        "RFC 6742 §2.1.3 lets leading zeros be left out; Knot does not",
+        "RFC 6742 §2.1.3 allows omitting leading zeros; Knot does not",
         &[("us nsd bind", "a NID 10 14:4fff:ff20:ee64")],
     ),
     (
-        "an IPSECKEY of algorithm 0 has no key (RFC 4025 §2.6); BIND wants one",
+        "an IPSECKEY with algorithm 0 has no key (RFC 4025 §2.6); BIND requires one",
         &[("us nsd knot", "a IPSECKEY 10 0 0 .")],
     ),
     ("NULL is a type that Knot does not store", &[("us nsd bind", "a NULL \\# 1 00")]),
     (
-        "what stands in messages alone is in no zone (RFC 6895 §3.1)",
+        "meta types cannot appear in a zone (RFC 6895 §3.1)",
         &[("nsd", "a OPT \\# 0"), ("knot", "a TYPE0 \\# 0"), ("nsd knot", "a TYPE200 \\# 0")],
     ),
     (
-        "types given up long ago, which Knot does not read",
+        "obsolete types, which Knot does not parse",
         &[
             ("us nsd bind", "a NSAP 0x47.0005.80.005a00.0000.0001.e133.ffffff000161.00"),
             ("us nsd bind", "a WKS 1.2.3.4 6 80"),
@@ -368,32 +371,35 @@ const KNOWN_DIFFERENCES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
-        "missing glue is a warning of ours, an error of kzonecheck",
+        "missing glue is a warning in steerdns and an error in kzonecheck",
         &[("us nsd bind", "b NS b"), ("us nsd bind", "d NS ns.d")],
     ),
     (
-        "what opens must close, on its line where it is a quote; escapes are one character or three digits up to 255 (RFC 1035 §5.1)",
+        "parentheses must be closed, and quotes on the same line; an escape is one character or three digits up to 255 (RFC 1035 §5.1)",
         &[("nsd", "a TXT ( \"a\""), ("nsd", "a TXT \"a\nb\""), ("nsd", "a TXT \\256"), ("nsd", "a TXT \\1x")],
     ),
-    ("nested parentheses are BIND's alone", &[("bind", "a TXT ( \"a\" ( \"b\" ) )")]),
+    ("only BIND supports nested parentheses", &[("bind", "a TXT ( \"a\" ( \"b\" ) )")]),
     (
-        "octets beyond ASCII stand for themselves; Knot wants them escaped",
+        "non-ASCII bytes are literal; Knot requires escapes",
         &[("us nsd bind", "a TXT café"), ("us nsd bind", "café A 192.0.2.1")],
     ),
     ("a parenthesis may open before the owner in BIND", &[("us bind", "( a A 192.0.2.1 )")]),
     (
-        "a TTL of more than 2^31 - 1 is a mistake (RFC 2181 §8); the others replace it silently, each in its way",
+        "a TTL above 2^31 - 1 is an error (RFC 2181 §8); the peers silently replace it, each differently",
         &[("nsd knot bind", "a 2147483648 A 192.0.2.1")],
     ),
-    ("$GENERATE is BIND's", &[("us bind", "$GENERATE 1-3 h$ A 192.0.2.$")]),
-    ("files from Windows are read; Knot refuses carriage returns", &[("us nsd bind", "a A 192.0.2.1\r")]),
+    ("$GENERATE is a BIND extension", &[("us bind", "$GENERATE 1-3 h$ A 192.0.2.$")]),
+    (
+        "Windows line endings are accepted; Knot rejects carriage returns",
+        &[("us nsd bind", "a A 192.0.2.1\r")],
+    ),
 ];
 
 /// Lines that a peer accepts but parses differently: the line, the peer, and the reason.
 const PARSED_DIFFERENTLY: &[(&str, &str, &str)] = &[(
     "a HTTPS 1 . key3=80",
     "NSD",
-    "`key3` is the generic form of `port`, so its value is octets (RFC 9460 §2.1); NSD reads a number",
+    "`key3` is the generic form of `port`, so its value is raw bytes (RFC 9460 §2.1); NSD parses a number",
 )];
 
 /// Returns whether the peers' zone checkers are installed, and reports those that are missing.
@@ -419,7 +425,7 @@ fn load_with_steerdns(path: &str, bytes: &[u8]) -> (bool, Vec<RecordRow>, String
     let (source, mut diagnostics) =
         (source(path, bytes).unwrap_or_else(|message: &str| panic!("{message}")), Vec::new());
     let mut include = |included: &str, including_file: &str| {
-        let path = Path::new(including_file).parent().expect("a file has a folder").join(included);
+        let path = Path::new(including_file).parent().expect("a file has a parent directory").join(included);
         let bytes = std::fs::read(&path).map_err(|error| error.to_string())?;
         Ok(decode_zone_file(&path.to_string_lossy(), bytes)?.0)
     };
@@ -511,18 +517,18 @@ impl ZoneCheckers {
         for (program, dump) in dumps.into_iter().filter(|_| steerdns) {
             // If an RRset has several TTLs, we use the lowest, NSD keeps all, and BIND picks one. Without
             // `$TTL`, BIND and steerdns follow RFC 1035 and the SOA, while NSD uses one hour.
-            let compare_ttls = !our_messages.contains("have TTLs of")
-                && !our_messages.contains("second time")
+            let compare_ttls = !our_messages.contains("different TTLs")
+                && !our_messages.contains("duplicate ")
                 && (program == "BIND" || has_default_ttl);
             let (is_parsed, theirs, messages) = load_with_steerdns("dump.zone", dump.as_bytes());
             if !is_parsed {
-                errors.push(format!("{program}'s print of it is not read: {snippet}\n  {messages}"));
+                errors.push(format!("cannot parse {program}'s dump of: {snippet}\n  {messages}"));
             } else if !are_records_equal(&rows, &theirs, compare_ttls)
                 && !PARSED_DIFFERENTLY.iter().any(|(case, peer, _)| *case == snippet && *peer == program)
             {
                 let (ours, theirs) = (subtract_records(&rows, &theirs), subtract_records(&theirs, &rows));
                 errors.push(format!(
-                    "{program} reads otherwise: {snippet}\n  ours   {ours:?}\n  theirs {theirs:?}"
+                    "{program} parses this differently: {snippet}\n  ours   {ours:?}\n  theirs {theirs:?}"
                 ));
             }
         }
@@ -553,7 +559,7 @@ fn subtract_records(from: &[RecordRow], excluded: &[RecordRow]) -> Vec<RecordRow
 /// included files there.
 fn run_checker(command: &mut Command) -> Option<String> {
     let path = command.get_args().last().map(|path| Path::new(path).to_path_buf())?;
-    let output = command.current_dir(path.parent()?).output().expect("the program is there");
+    let output = command.current_dir(path.parent()?).output().expect("the checker is installed");
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -679,7 +685,7 @@ fn random_zones_are_accepted_and_parsed_as_by_peers() {
         counts[usize::from(accepted.steerdns)] += 1;
     }
     assert_no_differences(&errors);
-    assert!(counts.iter().all(|&count| count > ZONES / 10), "refused, taken: {counts:?}");
+    assert!(counts.iter().all(|&count| count > ZONES / 10), "rejected, accepted: {counts:?}");
 }
 
 /// Generates a zone that looks twenty years old, with lines from Windows, hosting panels and hand editing,
@@ -736,5 +742,5 @@ fn legacy_zones_load_whenever_two_peers_load_them() {
         }
     }
     assert_no_differences(&errors);
-    assert!(loaded > ZONES / 4, "two of them load {loaded}");
+    assert!(loaded > ZONES / 4, "only {loaded} zones were loaded by at least two peers");
 }

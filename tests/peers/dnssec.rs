@@ -80,23 +80,23 @@ fn validators_accept_every_answer_in_every_health_state() {
     for dnssec in ["sign = true", "sign = true\nkeys = \"two\"\nalgorithm = \"ed25519\"\nproof = \"nsec3\""] {
         let (mut fixture, server, anchor) = start_signed_server(dnssec);
         let Some(validators) = start_validators(&server, &anchor) else { return };
-        assert_all_names_validate(&validators, "all is up");
+        assert_all_names_validate(&validators, "all nodes up");
         for name in QUERY_NAMES.into_iter().filter(|name| is_authoritative_for(name, "TYPE47")) {
             // With NSEC3, NODATA for NSEC at a CNAME is correct, and is what BIND returns. unbound considers
             // that answer bogus, and BIND considers any other answer bogus.
             let is_disputed = dnssec.contains("nsec3") && ALIASES.contains(&name);
             let name = format!("{name}{ORIGIN}");
             if !is_disputed {
-                validators[0].assert_authenticated(&name, "TYPE47", "asked for NSEC");
+                validators[0].assert_authenticated(&name, "TYPE47", "NSEC query");
             }
-            validators[0].assert_not_bogus(&name, "TYPE46", "asked for RRSIG");
+            validators[0].assert_not_bogus(&name, "TYPE46", "RRSIG query");
         }
         // Change node health while the validators query.
         let (start, stop) = (Instant::now(), AtomicBool::new(false));
         thread::scope(|scope| {
             let query_thread = scope.spawn(|| {
                 while !stop.load(Ordering::Relaxed) && start.elapsed() < TEST_TIMEOUT {
-                    assert_steered_names_validate(&validators, "nodes come and go");
+                    assert_steered_names_validate(&validators, "while nodes fail and recover");
                 }
             });
             for index in [0, 2, 0, 2] {
@@ -112,8 +112,10 @@ fn validators_accept_every_answer_in_every_health_state() {
             stop.store(true, Ordering::Relaxed);
         });
         fixture.backends.iter_mut().for_each(|backend| backend.close());
-        wait_until("all is down", || server.cli_stdout(&["status"]).contains("down"));
-        assert_steered_names_validate(&validators, "all is down");
+        for node in ["sin-1", "sin-2", "fra-1"] {
+            wait_for_verdict(&server, node, "down");
+        }
+        assert_steered_names_validate(&validators, "all nodes down");
         fixture.write_file(
             "zones/live.example.com.zone",
             &ZONE_TEXT.replace(" 1 1h", " 2 1h").replace("192.0.2.25", "192.0.2.26"),
@@ -149,7 +151,7 @@ fn delv_validates_the_servers_answers() {
         for (name, rtype) in
             QUERY_NAMES.iter().flat_map(|name| ["A", "HTTPS", "TXT", "NSEC"].map(|rtype| (name, rtype)))
         {
-            if is_authoritative_for(name, rtype) && !assert_validates(name, rtype, "all is up") {
+            if is_authoritative_for(name, rtype) && !assert_validates(name, rtype, "all nodes up") {
                 return;
             }
         }
@@ -200,7 +202,7 @@ fn failed_node_is_removed_from_signed_answers_within_a_ttl_under_a_random_name_f
     // Retry unanswered queries, as resolvers do.
     let answers = || {
         let mut tries = (0..100).filter_map(|_| udp_exchange(&socket, &question.to_bytes()).ok());
-        TestResponse::parse(&tries.next().expect("it answers"), None).answers()
+        TestResponse::parse(&tries.next().expect("the server responds"), None).answers()
     };
     let has = |address: &str| answers().iter().any(|record| record.ends_with(address));
     let flood = |first: u32| {
@@ -224,17 +226,17 @@ fn failed_node_is_removed_from_signed_answers_within_a_ttl_under_a_random_name_f
         let mut removal_times = Vec::new();
         for index in [0, 1, 0, 1] {
             let address = ["192.0.2.11", "192.0.2.12"][index];
-            wait_until("it is answered", || has(address));
+            wait_until("the node is in rotation", || has(address));
             fixture.backends[index].close();
             let failed_at = Instant::now();
-            wait_until("it is answered no more", || !has(address));
+            wait_until("the node is removed from rotation", || !has(address));
             removal_times.push((failed_at.elapsed(), stall_detector.stall_time(failed_at, Instant::now())));
             let answers = answers();
             assert!(answers.iter().any(|record| record.contains(" RRSIG ")), "{answers:?}");
             fixture.backends[index].open();
         }
         stop.store(true, Ordering::Relaxed);
-        println!("the dead node left after (and the machine stood still for): {removal_times:.2?}");
+        println!("time to removal (and machine stall time): {removal_times:.2?}");
         assert!(removal_times.iter().all(|(took, stalled)| *took < TTL + *stalled), "{removal_times:?}");
     });
 }
@@ -258,13 +260,13 @@ fn validators_accept_signed_answers_from_secondaries() {
                 );
             }
         };
-        assert_validates(&["", "ns1.", "play.", "n7.", "nix.", "x.docs.", "a.b.c."], "a transfer of all");
+        assert_validates(&["", "ns1.", "play.", "n7.", "nix.", "x.docs.", "a.b.c."], "after a full transfer");
         fixture.write_file("zones/live.example.com.zone", &zone_file(2, "added TXT \"new\"\n"));
         server.cli_stdout(&["reload"]);
         let added = TestQuery::new("added.live.example.com.", "TXT").to_bytes();
         let has = || peer.query(&added, Transport::Udp)[7] == 1;
         wait_until("the secondary has the change", has);
-        assert_validates(&["added.", "", "adder.", "n7."], "a transfer of changes");
+        assert_validates(&["added.", "", "adder.", "n7."], "after an incremental transfer");
     }
 }
 
@@ -287,7 +289,7 @@ fn zone_is_signed_with_keys_imported_from_bind() {
     else {
         return;
     };
-    assert_steered_names_validate(&[validator], "with a key of BIND");
+    assert_steered_names_validate(&[validator], "with a key imported from BIND");
 }
 
 /// Runs a program, asserts that it succeeds, and returns its standard output. Returns `None` if it is not

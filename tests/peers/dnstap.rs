@@ -20,12 +20,14 @@ fn capture_and_verify(fixture: &ServerFixture, setting: &str, listen_args: &[&st
     let file = fixture.path("queries.tap").to_str().unwrap().to_owned();
     let args = [&["-t", "protobuf:dnstap.Dnstap", "-w", &file], listen_args].concat();
     let capture = ChildProcess::start(FSTRM_CAPTURE, &args);
-    wait_until("it reads", || server.log_messages().iter().any(|message| message.ends_with(" is connected")));
+    server.wait_for_log(0, "connected to dnstap reader");
     let socket = connect_udp(server.addresses[0]);
     for _ in 0..2 {
         udp_exchange(&socket, &play_query(SINGAPORE).to_bytes()).unwrap();
     }
-    wait_until("all is sent", || server.metric("steerdns_dnstap_messages_total{outcome=\"sent\"}") == 4.0);
+    wait_until("all messages are sent", || {
+        server.metric("steerdns_dnstap_messages_total{outcome=\"sent\"}") == 4.0
+    });
     assert_eq!(server.stop().code(), Some(0));
     capture.send_signal("TERM");
     let decode = || {
@@ -33,7 +35,7 @@ fn capture_and_verify(fixture: &ServerFixture, setting: &str, listen_args: &[&st
         String::from_utf8(output.stdout).unwrap()
     };
     let count = |output: &str, expected: &str| output.lines().filter(|line| line.trim() == expected).count();
-    wait_until("all is written", || count(&decode(), "type: AUTH_RESPONSE") == 2);
+    wait_until("all messages are written to the file", || count(&decode(), "type: AUTH_RESPONSE") == 2);
     let (output, port) = (decode(), format!("query_port: {}", socket.local_addr().unwrap().port()));
     let common_lines = [
         "identity: \"test\"",

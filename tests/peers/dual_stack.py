@@ -136,7 +136,7 @@ def main(steerdns: str, denial: str, home: Path, cleanup: contextlib.ExitStack) 
 
     run("nft", "add table ip6 uplink; add chain ip6 uplink input { type filter hook input priority 0; policy drop; }")
     wait_until("the nameserver suspects its own network", lambda: "VantageInDoubt" in status())
-    assert run("dig", "@127.0.0.2", "+short", NAMES[0], "AAAA").split() == [IPV6], "IPv6-only viewers are cut off"
+    assert run("dig", "@127.0.0.2", "+short", NAMES[0], "AAAA").split() == [IPV6], "IPv6-only clients get no address"
 
 
 if __name__ == "__main__":

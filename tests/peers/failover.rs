@@ -104,7 +104,7 @@ fn run_failover_test(mode: NetworkMode) {
         let victims = victims.into_iter().map(|node| (node, picker.pick_next(&mut rng))).collect();
         fixture.run_round(victims, failed_cluster, &mut rng);
     }
-    wait_until("enough questions are asked", || fixture.tracker.queries_sent() >= MIN_QUERIES);
+    wait_until("enough queries have been sent", || fixture.tracker.queries_sent() >= MIN_QUERIES);
 
     let counters = fixture.tracker.stop_threads(query_threads);
     let overflowed = receive_buffer_errors() - overflowed;
@@ -112,14 +112,14 @@ fn run_failover_test(mode: NetworkMode) {
     let elapsed = start.elapsed();
     println!("{}", fixture.report);
     println!(
-        "{} queries in {:.0} s: {} wrong, {} lost; RcvbufErrors rose by {overflowed}, SO_RXQ_OVFL says {dropped}; seed {seed}",
+        "{} queries in {:.0}s: {} wrong, {} lost; RcvbufErrors rose by {overflowed}, SO_RXQ_OVFL reports {dropped}; seed {seed}",
         counters.sent,
         elapsed.as_secs_f64(),
         counters.wrong,
         counters.lost,
     );
     assert_eq!(counters.wrong, 0, "{:#?}", counters.messages);
-    assert!(counters.lost <= overflowed.max(dropped), "lost, and the kernel knows nothing of it");
+    assert!(counters.lost <= overflowed.max(dropped), "more queries were lost than the kernel dropped");
     fixture.report.assert_in_time();
     fixture.assert_metrics_match_failures();
     assert_eq!(fixture.server.stop().code(), Some(0));
@@ -193,8 +193,9 @@ impl FailoverFixture {
     /// Waits until no service's answers contain an address of `node`, and records the removal times.
     fn wait_until_removed(&mut self, node: usize, failure: FailureMode, failed_at: Instant) {
         for (service, address) in self.service_addresses(node) {
-            let last = || self.tracker.last_seen(service, address).expect("it was waited for");
-            let description = format!("{address} ({}) is out of {}", failure.label(), SERVICES[service]);
+            let last = || self.tracker.last_seen(service, address).expect("the address was in rotation");
+            let description =
+                format!("{address} ({}) is removed from {}", failure.label(), SERVICES[service]);
             wait_until(&description, || last().max(failed_at).elapsed() >= REMOVED_AFTER);
             let (last, cached) = (
                 last().max(failed_at),
@@ -214,7 +215,7 @@ impl FailoverFixture {
     /// Waits until every service has answered with every address of `nodes` after `since`.
     fn wait_until_restored(&self, nodes: &[usize], since: Instant) {
         for (service, address) in nodes.iter().flat_map(|node| self.service_addresses(*node)) {
-            let description = format!("{address} is in {}", SERVICES[service]);
+            let description = format!("{address} is in rotation for {}", SERVICES[service]);
             wait_until(&description, || {
                 self.tracker.last_seen(service, address).is_some_and(|last| last > since)
             });
@@ -243,15 +244,14 @@ impl FailoverFixture {
         let targets = self.nodes.len() * self.service_addresses(0).len();
         let hours = duration.as_secs_f64() / 3600.0 * targets as f64;
         self.report.notes.push(format!(
-            "{LOSS_PERCENT} % of all packets lost each way for {} s, {hours:.2} address-hours: {suspects} doubts, {failures} false deaths",
+            "{LOSS_PERCENT}% packet loss each way for {}s, {hours:.2} address-hours: {suspects} transitions to suspect, {failures} false positives",
             duration.as_secs(),
         ));
-        assert!(suspects > 0.0, "no packet was lost, or nobody noticed");
+        assert!(suspects > 0.0, "packet loss made no node suspect");
         let log = self.server.log_entries();
-        let last =
-            log.iter().rev().filter(|line| line["message"].as_str().unwrap_or("").ends_with("-> down"));
+        let last = log.iter().rev().filter(|line| line["verdict"] == "down");
         let causes: Vec<_> = last.take(failures as usize).map(|line| line["cause"].to_string()).collect();
-        assert_eq!(failures, 0.0, "false deaths: {causes:?}");
+        assert_eq!(failures, 0.0, "false positives: {causes:?}");
     }
 
     /// Returns the server's count of health transitions to `verdict`.
@@ -262,7 +262,7 @@ impl FailoverFixture {
     /// Asserts that the server's metrics and log match the injected failures.
     fn assert_metrics_match_failures(&self) {
         let failures = self.report.measurements.len() as f64;
-        assert_eq!(self.transitions_to("down"), failures, "deaths, as the server counts them");
+        assert_eq!(self.transitions_to("down"), failures, "failures in the server's metrics");
         assert_eq!(self.server.metric("steerdns_death_to_removal_seconds_count"), failures);
         // The server only knows that a node failed between the last successful probe and the first failed
         // one.
@@ -271,14 +271,14 @@ impl FailoverFixture {
         let (removal, tolerance) = (removal.as_secs_f64() / failures, 0.1);
         let (from, to) = (sum("steerdns_removal_seconds"), sum("steerdns_death_to_removal_seconds"));
         println!(
-            "from death to removal, mean: {removal:.2} s; the server's own measures: {from:.2} s to {to:.2} s"
+            "mean time from failure to removal: {removal:.2}s; the server's metrics: {from:.2}s to {to:.2}s"
         );
         assert!(
             from - tolerance <= removal && removal <= to + tolerance,
-            "the server measures something else"
+            "the server's metrics disagree with the measured removal time"
         );
-        let logged = self.server.log_messages().iter().filter(|message| message.ends_with("-> down")).count();
-        assert_eq!(logged as f64, failures, "deaths, as the server logs them");
+        let logged = self.server.log_entries().iter().filter(|line| line["verdict"] == "down").count();
+        assert_eq!(logged as f64, failures, "failures in the server's log");
     }
 }
 

@@ -28,6 +28,7 @@ use model::{
     CLUSTERS, FleetFault, NODES, PROPAGATION_DEADLINE, REGIONS, SERVERS, StateHistory, TTL, cluster_region,
 };
 use network::FleetNetwork;
+use serde_json::Value;
 use servers::{FleetServer, client_network, start_fleet};
 
 use crate::support::netns::{NetworkMode, run_in_namespaces};
@@ -58,7 +59,7 @@ fn clients_get_working_nodes_and_overrides_propagate_under_network_faults() {
 #[test]
 fn mixed_version_fleet_passes_the_same_fault_scenario() {
     let Some(older) = env::var_os(OLDER_BINARY_VAR) else {
-        return report_skipped(&format!("{OLDER_BINARY_VAR} does not name the binary of an earlier release"));
+        return report_skipped(&format!("{OLDER_BINARY_VAR} is not set to an earlier release's binary"));
     };
     run_in_namespaces(|mode| {
         if mode == NetworkMode::Namespaces {
@@ -105,7 +106,7 @@ fn run_fleet_test(older: Option<PathBuf>) {
     thread::scope(|scope| {
         // Stops the clients even if the scenario panics.
         let _stop_guard = StopGuard(stop);
-        scenario.wait_for_convergence("the start");
+        scenario.wait_for_convergence("startup");
         for server in 0..SERVERS.len() {
             scope.spawn(move || clients.monitor_server(server, stop));
         }
@@ -115,10 +116,10 @@ fn run_fleet_test(older: Option<PathBuf>) {
     propagation_times.sort_unstable();
     println!("{clients}");
     println!(
-        "{} overrides in force everywhere after {:?}, at most {:?}; {} s in all; seed {seed}",
+        "{} overrides propagated in {:?} (median), {:?} (maximum); total time {}s; seed {seed}",
         propagation_times.len(),
         propagation_times[propagation_times.len() / 2],
-        propagation_times.last().expect("there are some"),
+        propagation_times.last().expect("overrides were set"),
         start.elapsed().as_secs()
     );
     let has_errors = [AnswerError::Empty, AnswerError::DownNode, AnswerError::WrongCluster]
@@ -133,6 +134,44 @@ pub(crate) struct StopGuard<'o>(pub(crate) &'o AtomicBool);
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// One nameserver's view of its fleet. It is read from JSON, which unlike the text is stable across releases.
+pub(crate) struct FleetStatus {
+    /// The number of fleet members, including this nameserver.
+    servers: usize,
+    unreachable: usize,
+    /// The number of reachable members that are missing replicated changes.
+    behind: usize,
+    /// Whether this nameserver reaches no other member.
+    is_alone: bool,
+    /// Whether members differ in configuration, GeoIP databases, health status or dynamic records.
+    has_differences: bool,
+}
+
+impl FleetStatus {
+    /// Parses the output of `steerdns status --format json`.
+    pub(crate) fn parse(json: &str) -> FleetStatus {
+        let status: Value = serde_json::from_str(json).unwrap();
+        let fleet = &status["fleet"];
+        let servers = fleet["servers"].as_array().map_or(&[][..], Vec::as_slice);
+        FleetStatus {
+            servers: servers.len(),
+            unreachable: servers.iter().filter(|server| server["heard"] != true).count(),
+            behind: servers.iter().filter(|server| server["heard"] == true && server["lacks"] != 0).count(),
+            is_alone: fleet["alone"] == true,
+            has_differences: fleet["differ"].as_array().is_some_and(|aspects| !aspects.is_empty()),
+        }
+    }
+
+    /// Returns whether the fleet has `size` members, and all are reachable, up to date and consistent.
+    pub(crate) fn is_in_sync(&self, size: usize) -> bool {
+        self.servers == size
+            && self.unreachable == 0
+            && self.behind == 0
+            && !self.is_alone
+            && !self.has_differences
     }
 }
 
@@ -188,9 +227,9 @@ impl FleetScenario<'_> {
         let down = (0..NODES).map(|node| FleetFault::NodeDown(cluster, node));
         self.set_faults(down.chain([FleetFault::ServerDown(killed)]).collect());
         self.servers[killed].kill();
-        self.wait_for_convergence("a dead cluster, and a killed nameserver");
+        self.wait_for_convergence("cluster down and nameserver killed");
         self.servers[killed].start(&self.network, killed);
-        self.clear_faults("a dead cluster, and a killed nameserver");
+        self.clear_faults("cluster down and nameserver killed");
         self.wait_until_in_sync();
     }
 
@@ -199,12 +238,14 @@ impl FleetScenario<'_> {
         let [frozen, other] = self.random_distinct_pair(SERVERS.len());
         self.set_faults(vec![FleetFault::ServerDown(frozen)]);
         self.servers[frozen].send_signal("STOP");
-        self.wait_for_fleet_status(other, "1 of 5 nameservers cannot be reached");
+        self.wait_for_fleet_status(other, "one nameserver is unreachable", |fleet| {
+            fleet.servers == SERVERS.len() && fleet.unreachable == 1 && fleet.behind == 0 && !fleet.is_alone
+        });
         let cluster = self.random_below(CLUSTERS.len());
         self.run_override_command(other, "drain", cluster);
         self.history.lock().unwrap().set_drained(&[frozen], cluster, true, TTL);
         self.servers[frozen].send_signal("CONT");
-        self.clear_faults("a slow nameserver");
+        self.clear_faults("frozen nameserver");
         self.run_override_command(frozen, "clear", cluster);
     }
 
@@ -216,28 +257,28 @@ impl FleetScenario<'_> {
             (0..REGIONS.len()).flat_map(|region| (0..CLUSTERS.len()).map(move |cluster| (region, cluster)));
         let cut = all.filter(|(region, cluster)| (*region == island) != (cluster_region(*cluster) == island));
         self.set_faults(cut.map(|(region, cluster)| FleetFault::LinkCut(region, cluster)).collect());
-        self.wait_for_convergence("an island");
-        self.clear_faults("an island");
+        self.wait_for_convergence("isolated region");
+        self.clear_faults("isolated region");
     }
 
     /// Partitions the fleet into two and three nameservers that reach neither each other nor the other side's
     /// clusters. Each side sets a different override on the same cluster. Returns that cluster.
     fn partition_with_conflicting_overrides(&mut self) -> usize {
         self.set_faults(vec![FleetFault::Partition]);
-        self.wait_for_convergence("parted regions");
+        self.wait_for_convergence("network partition");
         let cluster = self.random_below(CLUSTERS.len());
         let mut origins = [self.random_below(2), 2 + self.random_below(3)];
         self.rng.shuffle(&mut origins);
         self.run_override_command(origins[0], "drain", cluster);
         self.run_override_command(origins[1], "down", cluster);
-        self.clear_faults("parted regions");
+        self.clear_faults("network partition");
         self.wait_until_in_sync();
         for server in &self.servers {
             let overrides = server.run_command(&["overrides"]);
             if !overrides.contains("down") || overrides.contains("drain") {
                 let audit = server.run_command(&["audit"]);
                 self.violations
-                    .push(format!("not the later override at {}: {overrides}{audit}", server.name));
+                    .push(format!("the later override lost at {}: {overrides}{audit}", server.name));
             }
         }
         self.check_conflict_logged(origins, cluster);
@@ -252,11 +293,13 @@ impl FleetScenario<'_> {
         let first = (contested + 1 + self.random_below(CLUSTERS.len() - 2)) % CLUSTERS.len();
         let second = (first + 1) % CLUSTERS.len();
         self.set_faults(vec![FleetFault::ServerIsolated(isolated)]);
-        self.wait_for_fleet_status(isolated, "this nameserver hears no other, and goes on with its own view");
+        self.wait_for_fleet_status(isolated, "the nameserver reaches no other fleet member", |fleet| {
+            fleet.is_alone && fleet.servers > 1
+        });
         self.run_override_command(isolated, "drain", first);
         self.set_faults(vec![FleetFault::ServerIsolated(isolated), FleetFault::ServerDown(isolated)]);
         self.servers[isolated].kill();
-        self.wait_for_convergence("a nameserver without the others");
+        self.wait_for_convergence("isolated nameserver");
         self.run_override_command(other, "down", first);
         self.run_override_command(other, "clear", first);
         self.run_override_command(other, "drain", second);
@@ -266,7 +309,7 @@ impl FleetScenario<'_> {
             history.set_drained(&[isolated], second, true, TTL);
         }
         self.servers[isolated].start(&self.network, isolated);
-        self.clear_faults("a nameserver that comes back");
+        self.clear_faults("restarted nameserver");
         self.wait_until_in_sync();
         self.check_conflict_logged([isolated, other], first);
         self.run_override_command(isolated, "clear", second);
@@ -283,7 +326,7 @@ impl FleetScenario<'_> {
     /// Ends all faults and waits until the answers converge. `phase` names the faults in messages.
     fn clear_faults(&mut self, phase: &str) {
         self.set_faults(Vec::new());
-        self.wait_for_convergence(&format!("the end of {phase}"));
+        self.wait_for_convergence(&format!("recovery from {phase}"));
     }
 
     /// Keeps the current faults for one phase, and records a violation unless all answers are correct within
@@ -301,7 +344,7 @@ impl FleetScenario<'_> {
             }
             thread::sleep(10 * POLL_INTERVAL);
         }
-        println!("{phase}: all answers are right after {:.1} s", last.0.as_secs_f64());
+        println!("{phase}: all answers are correct after {:.1}s", last.0.as_secs_f64());
     }
 
     fn drain_and_clear(&mut self, server: usize) {
@@ -329,7 +372,7 @@ impl FleetScenario<'_> {
         let took = thread::scope(|scope| {
             scope.spawn(|| self.servers[server].run_command(&[verb, key, "--why", "a test"]));
             wait_until_with_details(
-                &format!("{verb} {key} holds"),
+                &format!("`{verb} {key}` is in effect"),
                 || reached.iter().all(has_applied),
                 || self.clients.format_log(),
             );
@@ -342,16 +385,24 @@ impl FleetScenario<'_> {
         self.propagation_times.push(took);
     }
 
-    /// Waits until `status --fleet` on `server` contains `expected`.
-    fn wait_for_fleet_status(&self, server: usize, expected: &str) {
-        let status = || self.servers[server].run_command(&["status", "--fleet"]);
-        wait_until_with_details(expected, || status().contains(expected), status);
+    /// Waits until the fleet status on `server` satisfies `condition`.
+    fn wait_for_fleet_status(
+        &self,
+        server: usize,
+        description: &str,
+        condition: impl Fn(&FleetStatus) -> bool,
+    ) {
+        let server = &self.servers[server];
+        let is_met = || condition(&FleetStatus::parse(&server.run_command(&["status", "--format", "json"])));
+        wait_until_with_details(description, is_met, || server.run_command(&["status", "--fleet"]));
     }
 
     /// Waits until every nameserver reports that the fleet is in sync.
     fn wait_until_in_sync(&self) {
         for server in 0..SERVERS.len() {
-            self.wait_for_fleet_status(server, "all 5 nameservers have all changes, and agree");
+            self.wait_for_fleet_status(server, "the fleet is in sync", |fleet| {
+                fleet.is_in_sync(SERVERS.len())
+            });
         }
     }
 
@@ -369,7 +420,7 @@ impl FleetScenario<'_> {
             if count != 1 {
                 let name = &self.servers[server].name;
                 self.violations
-                    .push(format!("{count} lines on one contradiction in the audit log of {name}:\n{audit}"));
+                    .push(format!("expected 1 conflict in the audit log of {name}, found {count}:\n{audit}"));
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::support::server_process::{run_steerdns, wait_until_with_details};
 /// The time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Substrings of the reports of late probes, which a busy test machine can cause.
-const LATE_PROBE_MARKERS: [&str; 2] = ["ProbesBehind", "probes and verdicts are"];
+const LATE_PROBE_MARKERS: [&str; 2] = ["ProbesBehind", "health checks are running"];
 
 fn is_late_probe_report(problem: &str) -> bool {
     LATE_PROBE_MARKERS.iter().any(|marker| problem.contains(marker))
@@ -56,7 +56,9 @@ impl StatusObserver {
     pub(crate) fn wait_until_healthy(&self) {
         let is_healthy =
             || parse_status(&self.status_text()).0.iter().all(|problem| is_late_probe_report(problem));
-        wait_until_with_details("all is well at first", is_healthy, || self.status_text());
+        wait_until_with_details("the server initially reports no problems", is_healthy, || {
+            self.status_text()
+        });
     }
 
     /// Records one observation of each source, or none if the server is not running.
@@ -100,19 +102,18 @@ impl StatusObserver {
 
 /// Returns the dashboard's headline as text: the first `h2` in its verdict section.
 fn extract_headline(page: &str) -> String {
-    let verdict = page.split_once("class=\"verdict").expect("the page has a verdict").1;
-    let heading = verdict.split_once("<h2>").expect("it has a heading").1;
+    let verdict = page.split_once("class=\"verdict").expect("the dashboard has a status section").1;
+    let heading = verdict.split_once("<h2>").expect("the status section has a heading").1;
     let text = heading.split(['<']).next().unwrap_or_default();
     text.replace("&amp;", "&").trim().to_owned()
 }
 
 /// Returns the problems that a headline names, and whether it indicates more problems than it names.
 fn parse_headline(text: &str) -> (Vec<String>, bool) {
-    if text.contains("All is well") || text.contains("Nothing is wrong") {
+    if text.contains("No problems") {
         return (Vec::new(), false);
     }
-    let count_phrases =
-        ["more thing", "things are wrong", "nodes are down", "nodes down", "clusters are down"];
+    let count_phrases = ["other problem", "problems; most severe", "nodes are down", "clusters are down"];
     (vec![text.to_owned()], count_phrases.iter().any(|phrase| text.contains(phrase)))
 }
 
@@ -120,10 +121,10 @@ fn parse_headline(text: &str) -> (Vec<String>, bool) {
 /// truncated.
 fn parse_status(text: &str) -> (Vec<String>, bool) {
     let (mut problems, _) = parse_headline(text.lines().next().unwrap_or_default());
-    let list = text.lines().skip_while(|line| *line != "what is wrong").skip(1);
-    let list = list.take_while(|line| !line.is_empty()).filter(|line| !line.trim_start().starts_with("over"));
+    let list = text.lines().skip_while(|line| *line != "problems").skip(1);
+    let list = list.take_while(|line| !line.is_empty());
     let list: Vec<String> = list.map(|line| line.trim().to_owned()).collect();
-    let has_more = list.iter().any(|line| line.starts_with("and ") && line.contains(" more: "));
+    let has_more = list.iter().any(|line| line.starts_with("and ") && line.contains(" more ("));
     problems.extend(list.into_iter().filter(|line| !line.starts_with("and ")));
     (problems, has_more)
 }

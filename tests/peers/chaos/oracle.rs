@@ -149,7 +149,7 @@ pub(crate) fn evaluate_reports(
                     let [start, silent] =
                         [problem.from, observation.requested_at - silent_since].map(|time| time.as_secs());
                     let message = format!(
-                        "{} ({}) since {start} s, unsaid for {silent} s: {:?} and so on",
+                        "{} ({}) since {start}s was not reported for {silent}s; first reported problem: {:?}",
                         problem.kind,
                         problem.keywords[0].join(" "),
                         observation.problems.first()
@@ -181,7 +181,7 @@ pub(crate) fn evaluate_reports(
                     evaluation.findings.push(ReportingError {
                         time: observation.requested_at,
                         source,
-                        message: format!("not so: {sentence}"),
+                        message: format!("false report: {sentence}"),
                     });
                 }
             }
@@ -207,7 +207,7 @@ impl ReportEvaluation {
 
 impl fmt::Display for ReportEvaluation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "said first after (the median, and the most):")?;
+        writeln!(f, "time to first report (median, maximum):")?;
         let kinds: BTreeSet<_> = self.first_report_delays.keys().map(|(kind, _)| *kind).collect();
         for kind in kinds {
             write!(f, "  {kind}:")?;
@@ -217,7 +217,7 @@ impl fmt::Display for ReportEvaluation {
                 match times.last() {
                     Some(max) => {
                         let [median, max] = [times[times.len() / 2], *max].map(|time| time.as_secs_f64());
-                        write!(f, "  {source:?} {median:.1} s, {max:.1} s of {}", times.len())?;
+                        write!(f, "  {source:?} {median:.1}s, {max:.1}s (n={})", times.len())?;
                     }
                     None => write!(f, "  {source:?} never")?,
                 }
@@ -227,7 +227,7 @@ impl fmt::Display for ReportEvaluation {
         writeln!(f, "{} findings", self.findings.len())?;
         let mut lines = self.findings.iter().take(MAX_PRINTED_FINDINGS);
         lines.try_for_each(|ReportingError { time, source, message }| {
-            writeln!(f, "  {} s, {source:?}: {message}", time.as_secs())
+            writeln!(f, "  {}s, {source:?}: {message}", time.as_secs())
         })
     }
 }
@@ -252,7 +252,7 @@ mod tests {
     ) -> Vec<ReportingError> {
         let down = ActualProblem {
             linger: secs(3),
-            ..ActualProblem::new("a dead node", secs(10), secs(40), &["sin-1 down"])
+            ..ActualProblem::new("node down", secs(10), secs(40), &["sin-1 down"])
         };
         let observations_at = |second| {
             ReportSource::ALL.map(|source| {
@@ -294,12 +294,12 @@ mod tests {
             times_and_sources(&found),
             [(21, ReportSource::Status), (21, ReportSource::Page), (26, ReportSource::Alerts)]
         );
-        assert!(evaluate_minute(|_, _| None, secs(30)).is_empty(), "the machine stood still");
+        assert!(evaluate_minute(|_, _| None, secs(30)).is_empty(), "a stall extends the deadline");
     }
 
     #[test]
     fn a_response_may_include_a_problem_that_starts_during_the_request() {
-        let down = ActualProblem::new("a dead node", secs(10), secs(11), &["sin-1 down"]);
+        let down = ActualProblem::new("node down", secs(10), secs(11), &["sin-1 down"]);
         let at_nine = |received_at| StatusObservation {
             requested_at: secs(9),
             received_at: secs(received_at),
@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn reporting_a_nonexistent_or_ended_problem_is_a_finding() {
         let down = |second| (12..40).contains(&second);
-        let other = |_, second| if down(second) { Some("sin-1 is down") } else { Some("fra has no node up") };
+        let other = |_, second| if down(second) { Some("sin-1 is down") } else { Some("fra is down") };
         assert_eq!(
             times_and_sources(&evaluate_minute(other, secs(0))),
             [(0, ReportSource::Status), (0, ReportSource::Page), (0, ReportSource::Alerts)]

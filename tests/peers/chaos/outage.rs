@@ -14,7 +14,7 @@ use super::oracle::{
     ActualProblem, REPORT_DEADLINE, ReportEvaluation, ReportSource, ReportingError, evaluate_reports,
 };
 use super::{ALERT_DEADLINE, ALERT_TIMING, ZONE};
-use crate::fleet::StopGuard;
+use crate::fleet::{FleetStatus, StopGuard};
 use crate::support::countries;
 use crate::support::fixture::MockBackend;
 use crate::support::ports::free_port;
@@ -54,12 +54,11 @@ pub(crate) fn run_scenario() -> ReportEvaluation {
     let observers: Vec<StatusObserver> =
         configs.iter().map(|config| StatusObserver::new(config, start)).collect();
     for (server, observer) in servers.iter().zip(&observers) {
-        let fleet = || server.cli_stdout(&["status", "--fleet"]);
-        wait_until_with_details(
-            "all agree",
-            || fleet().contains("all 3 nameservers have all changes, and agree"),
-            fleet,
-        );
+        let status = || server.cli_stdout(&["status", "--format", "json"]);
+        let is_in_sync = || FleetStatus::parse(&status()).is_in_sync(SERVERS);
+        wait_until_with_details("the fleet is in sync", is_in_sync, || {
+            server.cli_stdout(&["status", "--fleet"])
+        });
         observer.wait_until_healthy();
     }
     let stop = AtomicBool::new(false);
@@ -98,22 +97,22 @@ pub(crate) fn run_scenario() -> ReportEvaluation {
         (lone, outage, drain_delay)
     });
     let stalled = |from, to| stall_detector.stall_time(start + from, start + to);
-    println!("while 400 nodes are down, a drain is known everywhere after {drain_delay:.1?}");
+    println!("with 400 nodes down, a drain reached all nameservers in {drain_delay:.1?}");
     let mut evaluation = ReportEvaluation::default();
     if drain_delay > REPORT_DEADLINE + stalled(outage[0], outage[1]) {
-        let message = "a drain has not reached all servers".into();
+        let message = "a drain did not reach all nameservers in time".into();
         evaluation.findings.push(ReportingError { time: outage[0], source: ReportSource::Status, message });
     }
     for (server, observer) in observers.iter().enumerate() {
         let mut problems = vec![ActualProblem::new(
-            "400 dead nodes in a fleet",
+            "400 nodes down in a fleet",
             outage[0],
             outage[1],
-            &["doomed-", "nodes are down", "nodes down"],
+            &["doomed-", "nodes are down or partially down"],
         )];
         // The server without the cluster does not know the node.
         let partial_rollout =
-            ActualProblem::new("a dead node that one server lacks", lone[0], lone[1], &["c05 lone"]);
+            ActualProblem::new("node down during a partial rollout", lone[0], lone[1], &["c05 lone"]);
         problems.push(ActualProblem { is_required: server != 0, ..partial_rollout });
         evaluation.merge(
             &format!("ns{}", server + 1),

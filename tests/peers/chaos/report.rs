@@ -52,7 +52,7 @@ impl ChaosLog<'_> {
             json_array(report, "gaps")
                 .iter()
                 .filter(|gap| gap["why"] != "the server was stopped")
-                .map(|gap| format!("a gap: {gap}")),
+                .map(|gap| format!("unexpected gap in the history: {gap}")),
         );
         let reported =
             json_array(report, "notifications").iter().filter(|entry| entry["alert"] != "ProbesBehind");
@@ -64,7 +64,7 @@ impl ChaosLog<'_> {
             || self.notifications.len() > reported.len() + 1
         {
             errors.push(format!(
-                "notifications: {reported:#?}, but the receiver heard {:#?}",
+                "the report lists the notifications {reported:#?}, but the webhook received {:#?}",
                 self.notifications
             ));
         }
@@ -135,7 +135,7 @@ impl ChaosLog<'_> {
                     .any(|reported| reported.0 < until && reported.1 > from);
                 if !is_reported && until - from > bound + (self.stalled)(from, until) {
                     errors.push(format!(
-                        "c{cluster} n{node} was ill from {from:?} to {until:?}, which is not told"
+                        "c{cluster} n{node} was unhealthy from {from:?} to {until:?}, but the report omits it"
                     ));
                 }
             }
@@ -147,7 +147,9 @@ impl ChaosLog<'_> {
                     false => self.is_near(since, (from, until + PARTIAL_FAILURE_DELAY)),
                 };
                 if !unhealthy.iter().any(is_caused) && self.tolerance_at(since) < 2 * TOLERANCE {
-                    errors.push(format!("c{cluster} n{node} was well at {since:?}: {failure}"));
+                    errors.push(format!(
+                        "c{cluster} n{node} was healthy at {since:?}, but the report has {failure}"
+                    ));
                 }
                 let service =
                     if failure["check"] == "stream" { ViewerService::Stream } else { ViewerService::Play };
@@ -161,11 +163,12 @@ impl ChaosLog<'_> {
                     .iter()
                     .filter(has_node)
                     .find(|answer| self.is_safely_inside(answer.time, (removed_at, until)));
+                errors.extend(answer.map(|answer| {
+                    format!("{answer:?} contains a node reported as removed from rotation: {failure}")
+                }));
                 errors.extend(
-                    answer.map(|answer| format!("{answer:?}, though it had left the answers: {failure}")),
-                );
-                errors.extend(
-                    (failure["stayed"] == true).then(|| format!("it is said to have stayed: {failure}")),
+                    (failure["stayed"] == true)
+                        .then(|| format!("wrongly reported as still in rotation: {failure}")),
                 );
             }
         }
@@ -212,13 +215,13 @@ impl ChaosLog<'_> {
             .iter()
             .filter(is_discrepancy)
             .take(10)
-            .map(|answer| format!("not as the moves say: {answer:?}"))
+            .map(|answer| format!("answer contradicts the reported moves: {answer:?}"))
             .collect();
         errors.extend(
             self.answers
                 .iter()
                 .all(|answer| answer.cluster == answer.home_cluster)
-                .then(|| "no viewer was ever away".into()),
+                .then(|| "no client was ever rerouted".into()),
         );
         errors
     }
@@ -236,7 +239,10 @@ impl ChaosLog<'_> {
             .iter()
             .filter(|entry| entry["from"].as_str().unwrap().starts_with("uid"));
         if !expected.eq(reported.map(|entry| entry["what"].as_str().unwrap())) {
-            errors.push(format!("other commands were given than {:#}", report["changes"]));
+            errors.push(format!(
+                "the reported changes differ from the commands that ran: {:#}",
+                report["changes"]
+            ));
         }
         for cluster in 0..CLUSTERS {
             let drains = collect_intervals(self.events, self.end, |event| match event {
@@ -256,7 +262,7 @@ impl ChaosLog<'_> {
                 || !avoidable.iter().all(|reported| overlaps(&drains, reported))
             {
                 errors.push(format!(
-                    "c{cluster} was drained in {drains:?}, but is said to have been idle in {avoidable:?}"
+                    "c{cluster} was drained during {drains:?}, but is reported as idle during {avoidable:?}"
                 ));
             }
         }

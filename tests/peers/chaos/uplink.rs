@@ -63,13 +63,12 @@ impl UplinkFailure {
 
     /// Returns the problems that a server must or may report for this failure between `from` and `until`.
     fn expected_problems(self, has_canaries: bool, from: Duration, until: Duration) -> Vec<ActualProblem> {
-        let kind =
-            if has_canaries { "a lost uplink, with canaries" } else { "a lost uplink, without canaries" };
-        let keywords = ["cannot reach anything", "doubts its own network"];
+        let kind = if has_canaries { "uplink down, with canaries" } else { "uplink down, without canaries" };
+        let keywords = ["has no connectivity", "isolated from the network", "network fault"];
         let mut problems = vec![ActualProblem::new(kind, from, until, &keywords)];
         if self == UplinkFailure::Packets && !has_canaries {
             // From this server's point of view, all nodes are down.
-            let down_keywords = ["No viewer", "No node", "has no node", "has no IPv4", "is down", "are down"];
+            let down_keywords = ["No healthy nodes", "No node is reachable", "is down", "are down"];
             problems.push(ActualProblem {
                 keywords: split_keywords(&down_keywords),
                 is_required: false,
@@ -135,7 +134,7 @@ pub(crate) fn run_scenario() -> ReportEvaluation {
         let problems = failure.expected_problems(*has_canaries, from, until);
         let canaries = if *has_canaries { "with canaries" } else { "without canaries" };
         evaluation.merge(
-            &format!("{failure:?} lost, {canaries}"),
+            &format!("{failure:?} failure, {canaries}"),
             evaluate_reports(&problems, &observer.observations(), ALERT_DEADLINE, stalled),
         );
     }

@@ -120,8 +120,8 @@ impl SimulatedViewers {
             answers: Vec::new(),
         };
         viewers.socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-        let home_clusters =
-            (0..NETWORKS).map(|viewer| viewers.resolve_viewer(viewer).expect("all is well").0);
+        let home_clusters = (0..NETWORKS)
+            .map(|viewer| viewers.resolve_viewer(viewer).expect("every client gets an address").0);
         viewers.home_clusters = home_clusters.collect();
         let count_viewers =
             |cluster| viewers.home_clusters.iter().filter(|home_cluster| **home_cluster == cluster).count();
@@ -182,11 +182,13 @@ impl SimulatedViewers {
                         })
                     });
                     match (down, healthy) {
-                        (Some(node), _) => Some((AnswerError::DownNode, format!("node {node} of {cluster}"))),
+                        (Some(node), _) => {
+                            Some((AnswerError::DownNode, format!("node {node} of cluster {cluster}")))
+                        }
                         (None, Some(node)) if cluster != home_cluster && !drains.is_drained(home_cluster) => {
                             Some((
                                 AnswerError::WrongCluster,
-                                format!("{cluster}, though node {node} is well"),
+                                format!("got cluster {cluster}, although node {node} is healthy"),
                             ))
                         }
                         _ => None,
@@ -199,7 +201,7 @@ impl SimulatedViewers {
                 seconds.push(self.seconds);
                 if self.messages.len() < MAX_MESSAGES {
                     self.messages.push(format!(
-                        "{} s: {error:?} for a viewer of {home_cluster}: {message}",
+                        "{}s: {error:?} for a client of cluster {home_cluster}: {message}",
                         self.seconds
                     ));
                 }
@@ -220,8 +222,8 @@ impl fmt::Display for SimulatedViewers {
             .map(|error| self.seconds_with_error(error));
         write!(
             f,
-            "{} s, {NETWORKS} client networks, {} answers: in {empty} s one was empty, in {down} s one had a node that had been dead for \
-             longer than a TTL, in {far} s one was far though a near node was well",
+            "{}s, {NETWORKS} client networks, {} answers; seconds with an empty answer: {empty}, with a node \
+             down for longer than the TTL: {down}, with needless rerouting: {far}",
             self.seconds, self.queries_sent
         )?;
         self.messages.iter().try_for_each(|message| write!(f, "\n  {message}"))

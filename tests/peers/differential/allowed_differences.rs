@@ -26,59 +26,61 @@ pub struct AllowedDifference {
 pub const ALLOWED_DIFFERENCES: &[AllowedDifference] = &[
     AllowedDifference {
         name: "types that ask for an act",
-        reason: "RFC 6895 §3.1: 128 to 254 are meta types and no data, and 41 is OPT; we say NOTAUTH or \
-              REFUSED to transfers, NOTIMP or FORMERR, the peers look some up as data",
+        reason: "RFC 6895 §3.1: 128 to 254 are meta types and 41 is OPT; steerdns returns NOTAUTH or \
+              REFUSED for transfers and NOTIMP or FORMERR otherwise, while the peers look up some as data",
         normalize: normalize_meta_types,
     },
     AllowedDifference {
         name: "truncation",
-        reason: "RFC 2181 §9: what a truncated answer still holds is of no use, and RFC 9471 §3 asks for TC where glue is \
-              left out; what counts is that the whole answer over TCP is the same, and that TC stands where it \
-              does not fit",
+        reason: "RFC 2181 §9: the contents of a truncated response are ignored, and RFC 9471 §3 requires TC \
+              if glue is omitted; the TCP responses must match, and TC must be set if the data does not fit",
         normalize: normalize_truncation,
     },
     AllowedDifference {
         name: "CD is copied",
-        reason: "RFC 4035 §3.1.6: CD is copied into the answer; NSD and Knot clear it",
+        reason: "RFC 4035 §3.1.6: CD is copied into the response; NSD and Knot clear it",
         normalize: normalize_cd_flag,
     },
     AllowedDifference {
         name: "where a chain is broken off",
-        reason: "RFC 1034 §4.3.2 and RFC 6672 §3.2: a server follows aliases as far as it holds the data, RFC 1034 §5.3.3: a \
-              resolver goes on by itself; followed to the end, both say the same",
+        reason: "RFC 1034 §4.3.2 and RFC 6672 §3.2: a server follows aliases as far as it has the data, and \
+              the resolver continues from there (RFC 1034 §5.3.3); the complete chains are identical",
         normalize: complete_chains,
     },
     AllowedDifference {
         name: "TTLs that differ within an RRset",
-        reason: "RFC 2181 §5.2: the RRset has one TTL, the lowest; NSD answers each record's own, Knot the last one",
+        reason: "RFC 2181 §5.2: an RRset has one TTL, the lowest; NSD returns each record's own TTL, and \
+              Knot returns the last",
         normalize: normalize_mixed_ttls,
     },
     AllowedDifference {
         name: "a delegated wildcard",
-        reason: "RFC 4592 §4.2: NS at a wildcard are not defined; we take RFC 1034 §4.3.2 to the letter: what a wildcard makes is \
-              data, the NS too, and no cut. NSD does so, too, mostly; Knot refers to the wildcard's own name",
+        reason: "RFC 4592 §4.2: NS records at a wildcard are undefined; steerdns follows RFC 1034 §4.3.2 and \
+              treats them as data, not as a zone cut. NSD mostly does too; Knot returns a referral to the \
+              wildcard name",
         normalize: normalize_delegated_wildcard,
     },
     AllowedDifference {
         name: "DS of a zone that is not delegated",
-        reason: "RFC 4035 §3.1.4.1: the zone above answers for DS, and it does not know the name; NODATA all the same, since \
-              NXDOMAIN would let resolvers take away the zone that stands here (RFC 8020)",
+        reason: "RFC 4035 §3.1.4.1: the parent zone answers for DS but lacks the name; steerdns returns \
+              NODATA because NXDOMAIN would let resolvers deny the whole child zone (RFC 8020)",
         normalize: normalize_undelegated_ds,
     },
     AllowedDifference {
         name: "ANY",
-        reason: "RFC 8482 §4: one RRset of those there, or a synthesised HINFO, is an answer to ANY",
+        reason: "RFC 8482 §4: one existing RRset or a synthesized HINFO record is a valid answer to ANY",
         normalize: normalize_any,
     },
     AllowedDifference {
         name: "NS of the zone beside an answer",
-        reason: "RFC 2181 §6.1, RFC 1034 §6.2.1: the authority section of a positive answer may hold the NS of the zone or nothing",
+        reason: "RFC 2181 §6.1, RFC 1034 §6.2.1: the zone's NS records are optional in the authority section \
+              of a positive answer",
         normalize: normalize_authority,
     },
     AllowedDifference {
         name: "additional records",
-        reason: "RFC 1034 §4.3.2 step 6: addresses that may be useful are added, none of them must be, but for the glue \
-              of a referral (RFC 9471 §3); what we add stands in a master file",
+        reason: "RFC 1034 §4.3.2 step 6: additional addresses are optional, except for the glue of a \
+              referral (RFC 9471 §3); every address that steerdns adds comes from a zone file",
         normalize: normalize_additional,
     },
 ];
@@ -243,7 +245,7 @@ fn normalize_authority(case: &ComparisonCase<'_>, ours: &mut ParsedMessage, thei
 /// shared RRsets, and has all required glue.
 fn normalize_additional(case: &ComparisonCase<'_>, ours: &mut ParsedMessage, theirs: &mut ParsedMessage) {
     let matches_zone_files = ours.additional.iter().all(|rr| {
-        let owner = Name::from_wire(&rr.owner).expect("read before");
+        let owner = Name::from_wire(&rr.owner).expect("the name was already parsed");
         matches!(rr.rtype, rtype::A | rtype::AAAA) && case.model.contains_record(&owner, rr.rtype, &rr.rdata)
     });
     // An RRset must be either complete, with the same TTL, or missing. For a host in another of our zones, a
@@ -275,7 +277,7 @@ fn has_required_glue(ours: &ParsedMessage, theirs: &ParsedMessage) -> bool {
         .filter_map(|rr| Name::from_wire(&rr.owner))
         .collect();
     theirs.additional.iter().all(|rr| {
-        let owner = Name::from_wire(&rr.owner).expect("read before");
+        let owner = Name::from_wire(&rr.owner).expect("the name was already parsed");
         let is_same_rrset = |other: &ParsedRecord| other.owner == rr.owner && other.rtype == rr.rtype;
         !cuts.iter().any(|cut| owner.is_within(cut)) || ours.additional.iter().any(is_same_rrset)
     })

@@ -41,7 +41,7 @@ pub fn compare_responses(
     theirs: &ParsedMessage,
 ) -> Result<Vec<&'static str>, Box<ResponseMismatch>> {
     if !ours.duplicates.is_empty() {
-        let description = format!("ours has a record twice: {:?}", ours.duplicates);
+        let description = format!("our response has duplicate records: {:?}", ours.duplicates);
         return Err(Box::new(ResponseMismatch { description, ours: ours.clone(), theirs: theirs.clone() }));
     }
     let (mut ours, mut theirs) = (ours.clone(), theirs.clone());
@@ -80,16 +80,16 @@ fn describe_difference(ours: &ParsedMessage, theirs: &ParsedMessage) -> String {
         ("additional", &ours.additional, &theirs.additional),
     ];
     if ours.rcode != theirs.rcode {
-        parts.push(format!("rcode {} against {}", ours.rcode, theirs.rcode));
+        parts.push(format!("rcode {} vs. {}", ours.rcode, theirs.rcode));
     }
     if ours.flags != theirs.flags {
-        parts.push(format!("flags {:?} against {:?}", ours.flags, theirs.flags));
+        parts.push(format!("flags {:?} vs. {:?}", ours.flags, theirs.flags));
     }
     if ours.question != theirs.question {
-        parts.push(format!("question {:?} against {:?}", ours.question, theirs.question));
+        parts.push(format!("question {:?} vs. {:?}", ours.question, theirs.question));
     }
     if ours.opt != theirs.opt {
-        parts.push(format!("OPT {:?} against {:?}", ours.opt, theirs.opt));
+        parts.push(format!("OPT {:?} vs. {:?}", ours.opt, theirs.opt));
     }
     for (section, ours, theirs) in pairs {
         let sample = |a: &BTreeSet<ParsedRecord>, b: &BTreeSet<ParsedRecord>| {
@@ -97,7 +97,7 @@ fn describe_difference(ours: &ParsedMessage, theirs: &ParsedMessage) -> String {
         };
         if ours != theirs {
             parts.push(format!(
-                "{section}: ours alone {:?}, theirs alone {:?}",
+                "{section}: only in ours {:?}, only in theirs {:?}",
                 sample(ours, theirs),
                 sample(theirs, ours)
             ));

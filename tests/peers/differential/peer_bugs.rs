@@ -28,8 +28,8 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Nsd,
         name: "names of the zone above exist in the zone below",
-        reason: "RFC 1034 §4.3.2 step 2: the nearest zone alone is looked at; NSD has one table of names for all zones, so what \
-              another zone holds below this one's apex exists",
+        reason: "RFC 1034 §4.3.2 step 2: only the closest zone is searched; NSD has one name table for all \
+              zones, so it treats occluded names in a parent zone as existing",
         applies: |case, ours, theirs| {
             chain_names(case, ours, theirs).iter().any(|name| case.model.is_occluded(name))
         },
@@ -37,7 +37,8 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Nsd,
         name: "RRSIG and NSEC are asked of an alias's target",
-        reason: "RFC 4035 §2.5, RFC 2181 §10.1: the two stand beside a CNAME, so a query for them is not led on",
+        reason: "RFC 4035 §2.5, RFC 2181 §10.1: both types can coexist with a CNAME, so queries for them do \
+              not follow it",
         applies: |case, _, theirs| {
             let is_dnssec_type = matches!(case.question.qtype, rtype::RRSIG | rtype::NSEC);
             is_dnssec_type && theirs.answer.iter().any(|rr| rr.rtype == rtype::CNAME)
@@ -46,8 +47,8 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Bind,
         name: "an alias that leads back to itself is SERVFAIL",
-        reason: "RFC 1034 §3.6.2: loops are signalled as an error, and BIND takes that to be the RCODE; the aliases are true all the \
-              same, NSD, Knot and we give them",
+        reason: "RFC 1034 §3.6.2: loops are signaled as an error, which BIND interprets as the RCODE; the \
+              aliases are still valid, and NSD, Knot and steerdns return them",
         applies: |case, ours, theirs| {
             let is_alias = |rr: &ParsedRecord| rr.rtype == rtype::CNAME || rr.rtype == rtype::DNAME;
             let loops = ours
@@ -60,7 +61,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Bind,
         name: "a chain of more than eleven aliases is SERVFAIL",
-        reason: "RFC 1034 §5.2.2: a chain is no error; NSD, Knot and we give as much of it as each of us follows",
+        reason: "RFC 1034 §5.2.2: a chain is not an error; NSD, Knot and steerdns return the part they follow",
         applies: |_, ours, theirs| {
             let aliases = ours.answer.iter().filter(|rr| rr.rtype == rtype::CNAME).count();
             theirs.rcode == 2 && aliases >= CNAME_CHAIN_MAX
@@ -69,7 +70,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Bind,
         name: "ANY at a name that holds types of DNSSEC alone is empty",
-        reason: "RFC 8482 §4: it is a type as others; BIND hides them in a zone that is not signed",
+        reason: "RFC 8482 §4: DNSSEC types are ordinary types; BIND hides them in an unsigned zone",
         applies: |case, ours, theirs| {
             case.question.qtype == rtype::ANY
                 && theirs.answer.is_empty()
@@ -79,8 +80,8 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "an alias is followed in the zone above the one that holds the target",
-        reason: "RFC 1034 §4.3.2 step 3a goes back to step 1: the nearest zone is looked for again; Knot stays in its zone, and answers \
-              what that one holds below the other's apex",
+        reason: "RFC 1034 §4.3.2 step 3a returns to step 1, which selects the closest zone again; Knot stays \
+              in the parent zone and returns its occluded records",
         applies: |case, _, theirs| {
             let zones = [&case.name, &chain_end(&case.name, theirs)].map(|name| case.model.find_zone(name));
             let is_occluded = |rr: &ParsedRecord| {
@@ -99,7 +100,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "DS of an apex to which an alias of its own zone leads",
-        reason: "RFC 4035 §3.1.4.1: the zone above answers",
+        reason: "RFC 4035 §3.1.4.1: the parent zone answers",
         applies: |case, ours, _| {
             let end = chain_end(&case.name, ours);
             case.question.qtype == rtype::DS && end != case.name && case.model.is_apex(&end)
@@ -108,7 +109,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Bind,
         name: "DS of an apex to which an alias leads",
-        reason: "RFC 4035 §3.1.4.1: the zone above answers",
+        reason: "RFC 4035 §3.1.4.1: the parent zone answers",
         applies: |case, ours, _| {
             let end = chain_end(&case.name, ours);
             case.question.qtype == rtype::DS && end != case.name && case.model.is_apex(&end)
@@ -117,8 +118,8 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "a wildcard makes glue",
-        reason: "RFC 1034 §4.2.1: glue is what the zone holds for the nameserver's own name; a wildcard below the cut is not ours to \
-              apply",
+        reason: "RFC 1034 §4.2.1: glue is the zone's data for the nameserver's exact name; a wildcard below \
+              the zone cut does not apply",
         applies: |case, _, theirs| {
             let is_synthesized = |rr: &ParsedRecord| {
                 Name::from_wire(&rr.owner).is_some_and(|owner| !case.model.has_rrset(&owner, rr.rtype))
@@ -133,7 +134,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "an alias is followed beyond a delegation",
-        reason: "RFC 1034 §4.3.2 step 3b: what is below a cut is referred to, whatever led there",
+        reason: "RFC 1034 §4.3.2 step 3b: a name below a zone cut gets a referral, even after an alias",
         applies: |case, ours, theirs| {
             let is_below_cut = |rr: &ParsedRecord| {
                 Name::from_wire(&rr.owner).is_some_and(|owner| case.model.find_delegation(&owner).is_some())
@@ -145,7 +146,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "a DNAME that leads below itself is applied to its own name",
-        reason: "RFC 6672 §2.3: it is for the names below it",
+        reason: "RFC 6672 §2.3: a DNAME applies only to names below its owner",
         applies: |_, ours, _| {
             let below = |rr: &ParsedRecord| {
                 let names = (Name::from_wire(&rr.rdata), Name::from_wire(&rr.owner));
@@ -158,7 +159,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "a negative answer loses its SOA where it does not fit, without TC",
-        reason: "RFC 2308 §3: the SOA must be there; RFC 2181 §9: what must be there and is not, is told by TC",
+        reason: "RFC 2308 §3: the SOA is required; RFC 2181 §9: TC must be set if required data is omitted",
         applies: |case, _, theirs| {
             let tcp_query = TestQuery { transport: Transport::Tcp, ..case.question.clone() };
             let negative = theirs.authority.is_empty() && !theirs.has_flag("tc");
@@ -168,7 +169,7 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "a payload size of a few octets is FORMERR",
-        reason: "RFC 6891 §6.2.3: less than 512 means 512",
+        reason: "RFC 6891 §6.2.3: values below 512 are treated as 512",
         applies: |case, _, theirs| {
             theirs.rcode == 1 && case.question.edns.is_some_and(|payload| payload < 512)
         },
@@ -176,13 +177,13 @@ pub const PEER_BUGS: &[PeerBug] = &[
     PeerBug {
         program: PeerKind::Knot,
         name: "the search goes on after YXDOMAIN",
-        reason: "RFC 6672 §2.2: a name that gets too long ends it",
+        reason: "RFC 6672 §2.2: the lookup ends when a name becomes too long",
         applies: |_, ours, _| ours.rcode == 6,
     },
     PeerBug {
         program: PeerKind::Knot,
         name: "the DNAME of a name that begins with an asterisk gets the question's name",
-        reason: "RFC 4592 §2.3: asked for as it stands, it is a name as others",
+        reason: "RFC 4592 §2.3: in a query, an asterisk label is an ordinary label",
         applies: |case, _, theirs| {
             let is_synthesized = |rr: &ParsedRecord| {
                 let owner = Name::from_wire(&rr.owner);

@@ -115,7 +115,11 @@ impl RolloverFixture {
     fn advance_until(&mut self, description: &str, mut condition: impl FnMut(&mut RolloverFixture) -> bool) {
         let start = Instant::now();
         while !condition(self) {
-            assert!(start.elapsed() < TEST_TIMEOUT, "after {} hours, not yet: {description}", self.hours);
+            assert!(
+                start.elapsed() < TEST_TIMEOUT,
+                "timed out after {} hours waiting until {description}",
+                self.hours
+            );
             self.advance_hour();
         }
     }
@@ -181,10 +185,12 @@ fn run_rollover(case: &RolloverCase) {
         }
         let listing = setup.run_key_command(&["list", ORIGIN]);
         // The old key's DS record is removed last.
-        let count_in_state =
-            |state: &str| listing.lines().skip(1).filter(|line| line.ends_with(state)).count();
-        is_done = count_in_state(" gone") == removed_keys
-            && count_in_state(" signs") + removed_keys == listing.lines().count() - 1
+        let count_in_state = |state: &str| {
+            // Compare the whole last column, since other states end with the same words.
+            listing.lines().skip(1).filter(|line| line.rsplit("  ").next() == Some(state)).count()
+        };
+        is_done = count_in_state("removed") == removed_keys
+            && count_in_state("active") + removed_keys == listing.lines().count() - 1
             && setup.ds.len() == 1;
         assert!(start.elapsed() < 4 * TEST_TIMEOUT, "{listing}");
         if is_done {
@@ -267,14 +273,14 @@ fn zone_becomes_unsigned_only_after_its_parent_removes_the_ds_record() {
     let output = run_steerdns(&["reload"], &setup.server.config);
     let message =
         String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
-    assert!(!output.status.success() && message.contains("cannot go unsigned yet"), "{message}");
+    assert!(!output.status.success() && message.contains("still has a DS record"), "{message}");
     setup.fixture.write_file(path, &format!("{signed}withdraw = true\n"));
     setup.server.cli_stdout(&["reload"]);
-    setup.advance_until("the registry has removed them", |setup| setup.ds.is_empty());
+    setup.advance_until("the registry has removed the DS records", |setup| setup.ds.is_empty());
     setup.fixture.write_file(path, &zone_toml(""));
     let output = run_steerdns(&["reload"], &setup.server.config);
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(message.contains("until then caches may have its DS record"), "{message}");
+    assert!(message.contains("may have the DS record cached"), "{message}");
     // The DS records have a TTL of one hour, and the server detected their removal slightly later.
     setup.advance_until("the zone is unsigned", |setup| {
         run_steerdns(&["reload"], &setup.server.config).status.success()

@@ -125,7 +125,7 @@ impl ValidatingResolver {
         let is_authentic = self.assert_not_bogus(name, rtype, context);
         assert!(
             is_authentic,
-            "{}, {context}: {name} {rtype} is not authentic\n{}",
+            "{}, {context}: {name} {rtype} is not authenticated\n{}",
             self.name,
             self.daemon.read_log()
         );

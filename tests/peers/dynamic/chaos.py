@@ -65,7 +65,7 @@ class Client:
     def check(self, records: set[str]) -> None:
         texts = {owner.removesuffix(f".{ZONE}"): data for owner, _, _, data in (line.split(maxsplit=3) for line in records)}
         for name, allowed in self.allowed.items():
-            assert texts.get(name) in allowed, f"{name} has {texts.get(name)}, but {self.server} was told {allowed}"
+            assert texts.get(name) in allowed, f"{name} has {texts.get(name)}, but the updates sent to {self.server} allow only {allowed}"
             assert_equal(texts.get(f"twin.{name}"), texts.get(name), f"the twin of {name}")
 
 
@@ -101,7 +101,7 @@ class Fleet:
     def wait_until_confirmed(self, *servers: Steerdns) -> None:
         """Waits until each of these servers has confirmed ten more updates."""
         goals = {client: client.confirmed + 10 for client in self.clients if client.server in servers}
-        wait_until(lambda: assert_equal([client.server for client, goal in goals.items() if client.confirmed < goal], [], "confirming nothing"))
+        wait_until(lambda: assert_equal([client.server for client, goal in goals.items() if client.confirmed < goal], [], "stalled servers"))
 
     def wait_until_converged(self) -> None:
         def check() -> None:
@@ -168,7 +168,7 @@ def crashes(fleet: Fleet) -> None:
     wait_until(lambda: assert_equal(ns3.query_rdata("shared", "TXT"), {'"while-away"', '"when-back"'},
                                     "an RRset that a server added to before it caught up"))
     fleet.wait_until_linked(ns1, ns2, ns3)
-    with fleet.under_load("all are killed, one disk is emptied and one is old"):
+    with fleet.under_load("all servers are killed, one loses its state and one has stale state"):
         fleet.wait_until_confirmed(ns1, ns2, ns3)
         # Kill the server that keeps its disk last, so that it has every update that the others confirmed.
         for server in ns1, ns2, ns3:
@@ -188,7 +188,7 @@ def partition(fleet: Fleet, is_mixed: bool) -> None:
         ns1.write("ci", "minority TXT earlier", "deleted TXT earlier")
         ns3.write("ci", "minority TXT later", "majority TXT earlier", "deleted TXT", "revived TXT")
         ns2.write("ci", "majority TXT later", "revived TXT later")
-        assert_equal([server.query_rdata("minority", "TXT") for server in (ns2, ns3)], [{'"earlier"'}, {'"later"'}], "while apart")
+        assert_equal([server.query_rdata("minority", "TXT") for server in (ns2, ns3)], [{'"earlier"'}, {'"later"'}], "during the partition")
     earlier, later = set() if is_mixed else {'"earlier"'}, {'"later"'}
     for server in fleet.servers:
         texts = [server.query_rdata(name, "TXT") for name in ("minority", "majority", "revived", "deleted")]
@@ -208,7 +208,7 @@ def stale_record(fleet: Fleet) -> None:
     with isolate(ns2, ns3):
         fleet.start(ns2)
         ns2.write("ci", "after-stale TXT kept")
-        wait_until(lambda: assert_equal(ns3.query_rdata("after-stale", "TXT"), {'"kept"'}, "a write without a link to its author"))
+        wait_until(lambda: assert_equal(ns3.query_rdata("after-stale", "TXT"), {'"kept"'}, "a write relayed by a third server"))
         wait_until(lambda: assert_equal([server.query_rdata("stale", "TXT") for server in fleet.servers], [set()] * 3, "a deleted record"))
 
 
@@ -216,7 +216,7 @@ def wait_until_steered(fleet: Fleet, *addresses: str) -> None:
     """Waits until all servers return these addresses to clients in Singapore and Germany."""
     expected = [[{address} for address in addresses]] * 3
     wait_until(lambda: assert_equal([[server.query_rdata("app", "A", viewer=viewer) for viewer in (SINGAPORE, GERMANY)]
-                                     for server in fleet.servers], expected, "viewers"))
+                                     for server in fleet.servers], expected, "steered answers"))
 
 
 def main() -> None:

@@ -85,7 +85,7 @@ def octodns(program: str) -> None:
                                       "zones": {ZONE: {"sources": ["files"], "targets": ["dns"]}}}))
         argv = [program, "--config-file", str(config), "--log-stream-stdout"]
         assert "No changes were planned" not in run(*argv, "--doit", "--force")
-        assert "No changes were planned" in run(*argv), f"octoDNS finds something else at {server} than it left"
+        assert "No changes were planned" in run(*argv), f"octoDNS still plans changes at {server} after a sync"
 
     apex = [{"type": "NS", "ttl": 3600, "values": ["ns1.example.com."]}]
     first = {"": [*apex, {"type": "MX", "values": [{"preference": 10, "exchange": "mail.example.net."}]}],
@@ -147,9 +147,9 @@ def terraform(prefix: str) -> None:
         fra.apply(steerdns)
         sin.assert_empty_plan(steerdns)
         wait_until(lambda: assert_equal([steerdns.query_rdata("app", "A", viewer=viewer) for viewer in (SINGAPORE, GERMANY)],
-                                        [{SIN}, {FRA}], "viewers"))
+                                        [{SIN}, {FRA}], "steered answers"))
         assert_same_zone(both, "sin", sin.destroy, 0)
-        assert_equal(steerdns.query_rdata("app", "A", viewer=SINGAPORE), {FRA}, "viewers after sin has left")
+        assert_equal(steerdns.query_rdata("app", "A", viewer=SINGAPORE), {FRA}, "the answer after sin deleted its records")
 
 
 def terraform_example(prefix: str) -> None:
@@ -212,7 +212,7 @@ def acme() -> None:
 
     with start_both() as both:
         assert_same_zone(both, "ci", issue_certificates, 0)
-        assert_equal(both[0].records("sin"), both[1].records("sin"), "what lego left")
+        assert_equal(both[0].records("sin"), both[1].records("sin"), "the records after lego's cleanup")
 
 
 if __name__ == "__main__":

@@ -86,7 +86,7 @@ def one_cluster(steerdns: Server, bind: Server, has_old_format: bool) -> None:
             assert controller.reconcile(desired) > 0
             assert_equal(controller.reconcile(desired), 0, f"changes after round {number} at {server}")
         assert_equal(steerdns.records("sin"), bind.records("sin"), f"after round {number}")
-    assert_equal(len(steerdns.records("sin")), 1, "the NS record alone")
+    assert_equal(len(steerdns.records("sin")), 1, "only the NS record remains")
 
 
 def two_clusters(steerdns: Server, probe_port: int) -> None:

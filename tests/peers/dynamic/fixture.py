@@ -51,8 +51,8 @@ def free_port() -> int:
 def assert_equal(actual: object, expected: object, description: object) -> None:
     """Asserts equality. For two sets, the message shows only their difference."""
     if isinstance(actual, set) and isinstance(expected, set):
-        assert actual == expected, f"{description}: too much: {sorted(actual - expected)}, missing: {sorted(expected - actual)}"
-    assert actual == expected, f"{description}: {actual!r}, not {expected!r}"
+        assert actual == expected, f"{description}: unexpected: {sorted(actual - expected)}, missing: {sorted(expected - actual)}"
+    assert actual == expected, f"{description}: expected {expected!r}, got {actual!r}"
 
 
 def wait_until(check: Callable[[], object]) -> None:

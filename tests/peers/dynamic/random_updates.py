@@ -95,9 +95,9 @@ def main() -> None:
             delete_all = new_update(key)
             for name in NAMES:
                 delete_all.delete(name)
-            assert_equal([steerdns.send(delete_all), bind.send(delete_all)], ["NOERROR"] * 2, "the deletion of all")
+            assert_equal([steerdns.send(delete_all), bind.send(delete_all)], ["NOERROR"] * 2, "deleting all names")
     print(dict(rcodes))
-    assert_equal(set(rcodes), {"NOERROR", "FORMERR", "NXDOMAIN", "YXDOMAIN", "NXRRSET", "YXRRSET", "NOTZONE"}, "the RCODEs that came up")
+    assert_equal(set(rcodes), {"NOERROR", "FORMERR", "NXDOMAIN", "YXDOMAIN", "NXRRSET", "YXRRSET", "NOTZONE"}, "the RCODEs covered")
 
 
 if __name__ == "__main__":

@@ -98,7 +98,7 @@ def run_steps(denial: str) -> None:
             primary.start()
             primary.wait_until_ready()
             primary.write("ci", *(f"ballast-{number} TXT {number}" for number in range(FILLER_RECORDS)), "mark TXT 0")
-            wait_until(lambda: assert_equal(f'mark.{ZONE} 60 TXT "0"' in primary.records("standby"), True, "the edition with the ballast"))
+            wait_until(lambda: assert_equal(f'mark.{ZONE} 60 TXT "0"' in primary.records("standby"), True, "the zone with filler records"))
             secondary.start()
             secondary.wait_until_ready()
             validator = make_unbound(primary) if denial else None

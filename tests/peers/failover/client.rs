@@ -155,7 +155,7 @@ impl AnswerTracker {
                     Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                         self.lost.fetch_add(1, Ordering::Relaxed);
                     }
-                    Err(error) => panic!("the server is gone: {error}"),
+                    Err(error) => panic!("cannot query the server: {error}"),
                 }
             }
             thread::sleep(PAUSE);
@@ -192,7 +192,7 @@ impl AnswerTracker {
         for record in &answer.message.answers {
             let address = record.data.ip_addr().ok_or("no address")?;
             let own = self.addresses.iter().find(|(own, _)| *own == address);
-            let (_, cluster) = own.ok_or_else(|| format!("{address} is no node's"))?;
+            let (_, cluster) = own.ok_or_else(|| format!("{address} is not a node's address"))?;
             clusters.push(*cluster);
             addresses.push(address);
             let has_query_name = record.name.to_string() == case.question.name;
@@ -209,7 +209,7 @@ impl AnswerTracker {
             return Err(format!("{addresses:?} for a client of {}", CLUSTERS[case.cluster].0));
         }
         if addresses.iter().collect::<BTreeSet<_>>().len() != addresses.len() {
-            return Err(format!("twice the same: {addresses:?}"));
+            return Err(format!("duplicate addresses: {addresses:?}"));
         }
         let ttl = Duration::from_secs(answer.message.answers[0].ttl.into());
         self.record_addresses(case.service, &addresses, ttl);

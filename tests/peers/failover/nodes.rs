@@ -39,8 +39,8 @@ impl FailureMode {
     /// Returns the label used in tables.
     pub(crate) fn label(self) -> &'static str {
         match self {
-            FailureMode::Killed => "killed with -9",
-            FailureMode::Frozen => "held with -STOP",
+            FailureMode::Killed => "killed (SIGKILL)",
+            FailureMode::Frozen => "frozen (SIGSTOP)",
             FailureMode::Dropped => "all packets dropped",
             FailureMode::Unplugged => "cable unplugged",
         }
@@ -130,7 +130,7 @@ impl NginxNode {
 
     /// Returns the node's network namespace. Panics if the node runs on loopback.
     pub(crate) fn netns(&self) -> &NetNamespace {
-        self.netns.as_ref().expect("only nodes in namespaces have cables")
+        self.netns.as_ref().expect("the node runs in a network namespace")
     }
 }
 

@@ -58,8 +58,8 @@ impl FailoverReport {
     pub(crate) fn assert_in_time(&self) {
         let late = self.measurements.iter().filter(|measurement| !measurement.is_in_time());
         let late: Vec<_> = late.map(ToString::to_string).collect();
-        assert!(late.is_empty(), "left too late:\n{}", late.join("\n"));
-        assert!(self.measurements.len() >= 20, "only {} deaths", self.measurements.len());
+        assert!(late.is_empty(), "removed too late:\n{}", late.join("\n"));
+        assert!(self.measurements.len() >= 20, "only {} failures were measured", self.measurements.len());
     }
 }
 
@@ -78,7 +78,7 @@ impl fmt::Display for FailoverReport {
         }
         writeln!(
             f,
-            "| dies | check | deaths | out of the answers after: median | worst | out of caches after: worst |\n\
+            "| failure | check | samples | time to removal (median) | maximum | time to cache expiry (maximum) |\n\
              | --- | --- | --- | --- | --- | --- |"
         )?;
         for ((failure, check), mut row) in rows {
@@ -97,7 +97,7 @@ impl fmt::Display for FailoverReport {
         }
         let stalled =
             self.measurements.iter().map(|measurement| measurement.stalled).max().unwrap_or_default();
-        writeln!(f, "the machine's own stalls within a death: at most {:.2} s", stalled.as_secs_f64())?;
+        writeln!(f, "longest machine stall during a failure: {:.2} s", stalled.as_secs_f64())?;
         self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
     }
 }

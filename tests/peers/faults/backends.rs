@@ -182,7 +182,7 @@ fn create_memory_dir() -> TempDir {
 fn wait_until_listening(addr: SocketAddr) {
     let start = Instant::now();
     while TcpStream::connect(addr).is_err() {
-        assert!(start.elapsed() < STARTUP_TIMEOUT, "nobody listens on {addr}");
+        assert!(start.elapsed() < STARTUP_TIMEOUT, "nothing is listening on {addr}");
         thread::sleep(Duration::from_millis(5));
     }
 }

@@ -54,14 +54,14 @@ impl FaultKind {
     /// Returns the label used in tables.
     pub(crate) fn label(self) -> &'static str {
         match self {
-            FaultKind::Killed => "killed with -9",
-            FaultKind::Frozen => "held with -STOP",
+            FaultKind::Killed => "killed (SIGKILL)",
+            FaultKind::Frozen => "frozen (SIGSTOP)",
             FaultKind::Dropped => "all packets dropped",
-            FaultKind::Hung => "accepts and says nothing",
-            FaultKind::HungWithLatency => "says nothing, 40 to 80 ms away",
-            FaultKind::ErrorResponse => "answers an error",
-            FaultKind::PublisherFrozen => "publisher held with -STOP",
-            FaultKind::PublisherKilled => "publisher killed with -9",
+            FaultKind::Hung => "accepts but never responds",
+            FaultKind::HungWithLatency => "never responds, RTT 40 to 80 ms",
+            FaultKind::ErrorResponse => "returns an error",
+            FaultKind::PublisherFrozen => "publisher frozen (SIGSTOP)",
+            FaultKind::PublisherKilled => "publisher killed (SIGKILL)",
         }
     }
 

@@ -141,7 +141,7 @@ impl FaultInjector {
         self.relays.iter().for_each(|relay| relay.set_mode(HIGH_LATENCY));
         thread::sleep(LATENCY_SETTLE_TIME);
         let note = format!(
-            "40 to 80 ms further away from one moment to the next, {} targets for {} s: {} doubts",
+            "sudden RTT increase of 40 to 80 ms, {} targets for {}s: {} transitions to suspect",
             self.cases.len(),
             LATENCY_SETTLE_TIME.as_secs(),
             count_suspects() - before,
@@ -192,7 +192,7 @@ impl FaultInjector {
             }
             (_, FaultSite::Relay(relay)) => self.relays[relay].set_mode(RelayMode::Silent),
             (_, FaultSite::Link | FaultSite::Process(_)) => {
-                self.backends.netns.as_ref().expect("a cable is cut where there is one").drop_all_packets();
+                self.backends.netns.as_ref().expect("link faults require a namespace").drop_all_packets();
             }
         }
     }
@@ -210,7 +210,7 @@ impl FaultInjector {
             }
             (_, FaultSite::Relay(relay)) => self.relays[relay].set_mode(RelayMode::Forward),
             (_, FaultSite::Link | FaultSite::Process(_)) => {
-                self.backends.netns.as_ref().expect("a cable is mended where there is one").stop_dropping();
+                self.backends.netns.as_ref().expect("link faults require a namespace").stop_dropping();
             }
         }
     }
@@ -247,7 +247,7 @@ impl FaultInjector {
             let describe = || {
                 format!("{fault:?}, {}: {}", self.target_label(target), self.observer.describe_target(target))
             };
-            assert!(repaired.elapsed() < VERDICT_TIMEOUT, "not back: {}", describe());
+            assert!(repaired.elapsed() < VERDICT_TIMEOUT, "not recovered: {}", describe());
             thread::sleep(Duration::from_millis(5));
         };
         let count = self.cases.len();
@@ -292,7 +292,7 @@ impl FaultInjector {
                 continue;
             }
             let message = format!(
-                "{} fell by {fault:?}: {}",
+                "{} went down unexpectedly during {fault:?}: {}",
                 self.target_label(target),
                 self.observer.describe_target(target)
             );

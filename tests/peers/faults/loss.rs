@@ -89,7 +89,7 @@ pub(crate) fn measure_false_positives(long: bool) {
     let after = read_counts();
 
     println!(
-        "| check | loss each way | address-hours | doubts an hour | false deaths | an hour |\n| --- | --- | --- | --- | --- | --- |"
+        "| check | loss each way | address-hours | suspect per hour | false positives | per hour |\n| --- | --- | --- | --- | --- | --- |"
     );
     let per_group = usize::from(size.addresses);
     let hours = size.lossy_duration.as_secs_f64() / 3600.0 * per_group as f64;
@@ -100,16 +100,16 @@ pub(crate) fn measure_false_positives(long: bool) {
         let (suspects, false_positives) = (sum(|counts| counts.suspect), sum(|counts| counts.down));
         let (label, loss_percent) = (&group[0].0.key, LOSS_PERCENTAGES[offset / (per_group * checks.len())]);
         println!(
-            "| {label} | {loss_percent} % | {hours:.1} | {:.0} | {false_positives} | {:.3} |",
+            "| {label} | {loss_percent}% | {hours:.1} | {:.0} | {false_positives} | {:.3} |",
             suspects as f64 / hours,
             false_positives as f64 / hours
         );
-        assert!(suspects > 0, "no packet was lost, or nobody noticed");
+        assert!(suspects > 0, "packet loss made no address suspect");
         if loss_percent <= 5 {
             // Fewer than 0.01 per hour are expected, plus those caused by machine stalls.
             assert!(
                 false_positives as f64 <= (hours * 0.1).max(1.0),
-                "{false_positives} false deaths in {hours:.1} h"
+                "{false_positives} false positives in {hours:.1} address-hours"
             );
         }
     }

@@ -36,7 +36,7 @@ pub(crate) fn record_loss_patterns(directory: &Path) {
 /// Writes `bits` to the file `name` and prints the loss rate.
 fn save_pattern(directory: &Path, name: &str, bits: &[u8]) {
     let arrived: u32 = bits.iter().map(|byte| byte.count_ones()).sum();
-    println!("{name}: {:.2} % lost", 100.0 - f64::from(arrived) / PACKETS as f64 * 100.0);
+    println!("{name}: {:.2}% lost", 100.0 - f64::from(arrived) / PACKETS as f64 * 100.0);
     fs::write(directory.join(name), bits).unwrap();
 }
 

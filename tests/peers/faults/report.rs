@@ -110,12 +110,12 @@ impl DetectionReport {
 
 impl fmt::Display for DetectionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write_table(f, "from fault to removal, s", |measurement| measurement.removal)?;
-        self.write_table(f, "from repair to return, s", |measurement| measurement.recovery)?;
+        self.write_table(f, "time to removal (s)", |measurement| measurement.removal)?;
+        self.write_table(f, "time to recovery (s)", |measurement| measurement.recovery)?;
         let stalls = self.measurements.iter().flat_map(|measurement| measurement.stalled);
         writeln!(
             f,
-            "the machine's own stalls within one of these: at most {:.2} s",
+            "longest machine stall during a measurement: {:.2} s",
             stalls.max().unwrap_or_default().as_secs_f64()
         )?;
         let mut causes: Vec<_> = self

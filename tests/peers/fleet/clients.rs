@@ -76,7 +76,7 @@ pub(crate) fn query_as_clients(server: SocketAddr, clients: Range<usize>) -> Vec
         let Ok(len) = socket.recv(&mut buf) else { break };
         let answer = TestResponse::parse(&buf[..len], None);
         let node = |address: IpAddr| match address {
-            IpAddr::V4(v4) => find_node(v4).expect("it is a node's"),
+            IpAddr::V4(v4) => find_node(v4).expect("the address belongs to a node"),
             IpAddr::V6(_) => panic!("{address} in an answer for A"),
         };
         let mut nodes: NodeList = answer.addresses().into_iter().map(node).collect();
@@ -142,7 +142,7 @@ impl<'t> SimulatedClients<'t> {
         let now = history.current();
         let expected = now.expected_answer(server, client, &self.ranked[client]);
         let message = format!(
-            "{error:?}: ns{} to {}: {}; right: {} {:?}; {:?}",
+            "{error:?}: ns{} to {}: {}; expected: {} {:?}; {:?}",
             server + 1,
             CLUSTERS[client].1,
             format_nodes(answer),
@@ -217,7 +217,7 @@ impl<'t> SimulatedClients<'t> {
                 if answer.as_ref() != Some(&nodes) {
                     let (actual, wanted) = (format_nodes(answer.as_ref()), format_nodes(Some(&nodes)));
                     mismatches.push(format!(
-                        "ns{} to {}: {actual}, not {wanted}",
+                        "ns{} to {}: got {actual}, expected {wanted}",
                         server + 1,
                         CLUSTERS[client].1
                     ));
@@ -244,8 +244,8 @@ impl fmt::Display for SimulatedClients<'_> {
             .map(|error| self.seconds_with_error(error));
         write!(
             f,
-            "{} answers in {} s: in {empty} s one was missing or empty, in {down} s one had a node that did not work, in {moved} s a \
-             client was moved without a cause",
+            "{} answers in {}s; seconds with a missing or empty answer: {empty}, with an unusable node: \
+             {down}, with needless rerouting: {moved}",
             self.queries_sent.load(Ordering::Relaxed),
             self.start.elapsed().as_secs(),
         )?;
