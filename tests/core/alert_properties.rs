@@ -194,7 +194,7 @@ fn failures_across_a_region_are_grouped_in_one_notification() {
     sim.run_for(100, &[]);
     assert_eq!(
         sim.summaries(),
-        [(40, "north: 2 of 3 clusters down"), (160, "resolved: north: 2 clusters recovered, 0 of 3 still down")]
+        [(40, "north: 2 of 3 clusters down"), (160, "resolved: north: 2 clusters recovered")]
     );
     let mut sim = AlertSimulation::new();
     sim.run_for(100, &[node_down("a", 1), node_down("b", 1), node_down("b", 2), node_down("c", 4)]);
@@ -292,7 +292,7 @@ fn group_summary_uses_the_wording_of_the_alert_kind() {
     sim.run_for(100, &[]);
     let expected = [
         (40, "north: 2 of 3 clusters below the minimum number of healthy nodes"),
-        (160, "resolved: north: 2 clusters recovered, 0 of 3 still below the minimum number of healthy nodes"),
+        (160, "resolved: north: 2 clusters recovered"),
     ];
     assert_eq!(sim.summaries(), expected);
 }
@@ -314,7 +314,10 @@ fn restart_neither_repeats_nor_loses_alerts() {
     assert_eq!(sim.summaries(), [(40, "north: 2 of 12 nodes down")]);
     sim.restart(20);
     sim.run_for(200, &[node_down("a", 1)]);
-    assert_eq!(sim.summaries()[1..], [(120 + 60 + 10, "resolved: north: 1 node recovered, 1 of 12 still down")]);
+    assert_eq!(
+        sim.summaries()[1..],
+        [(120 + 60 + 10, "resolved: north: 1 node recovered, 1 of 12 still down")]
+    );
     assert_eq!(sim.notifications[0].1.group, sim.notifications[1].1.group, "same incident as before");
 }
 

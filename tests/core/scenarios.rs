@@ -72,10 +72,10 @@ fn extra_missing_or_duplicate_record_is_a_mismatch() {
 #[test]
 fn invalid_command_is_reported_with_its_line_number() {
     let error_for = |text: &str| run_scenario(text, &scenario_dir().join("fixtures")).unwrap_err();
-    assert_eq!(error_for("\nbreak fra\n"), "line 2: `break fra`: no such thing can be said here");
+    assert_eq!(error_for("\nbreak fra\n"), "line 2: `break fra`: unknown command");
     assert_eq!(
         error_for("with small\nload zones/\ndown fra/fra-9\n"),
-        "line 3: `down fra/fra-9`: `fra/fra-9` is no target"
+        "line 3: `down fra/fra-9`: no target matches `fra/fra-9`"
     );
     assert!(
         error_for("with small\nappend zones/clusters.toml\n    [cluster.x]\nload zones/\n").contains("place")

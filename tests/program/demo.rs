@@ -146,8 +146,9 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     assert!(demo.greeting.contains(&format!("alias steerdns='{}'", program.display())), "{}", demo.greeting);
 
     let status = || host.run_ok(&["status", "--format", "text"]);
-    let first =
-        wait_for_output("clients are served", status, |output| output.starts_with("Clients are being served. "));
+    let first = wait_for_output("clients are served", status, |output| {
+        output.starts_with("Clients are being served. ")
+    });
     assert!(first.contains("\nclusters\n"), "{first}");
     assert_eq!(serde_json::from_str::<Value>(&host.run_ok(&["status"])).unwrap()["server"], "demo-ns1");
     assert!(host.run_ok(&["nodes"]).lines().count() > 100, "a pipe gets every address under every check");
@@ -169,14 +170,15 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
         host.run_ok(&["drain", "sin-1", "--why", "new disk"]),
         "sin/sin-1 (1 node): drain until cleared\nclients move to the remaining nodes of sin\n"
     );
-    assert!(
-        host.run_ok(&["overrides"]).starts_with("sin/sin-1  drain  until cleared, 1 node, set by ana")
-    );
+    assert!(host.run_ok(&["overrides"]).starts_with("sin/sin-1  drain  until cleared, 1 node, set by ana"));
     // On a busy machine, nodes become suspect for a moment, and each time is an event.
     assert!(host.run_ok(&["events", "--last", "1000"]).contains("override applied: sin/sin-1 drain"));
     assert!(host.run_ok(&["audit"]).contains("new disk"));
-    assert_eq!(host.run_ok(&["undrain", "sin-1"]), "sin/sin-1: override cleared; health checks apply again\n");
-    let no_match = "no node matches `snn`. Did you mean `sin`?";
+    assert_eq!(
+        host.run_ok(&["undrain", "sin-1"]),
+        "sin/sin-1: override cleared; health checks apply again\n"
+    );
+    let no_match = "no node matches `snn`; did you mean `sin`?";
     for args in [
         &["drain", "snn", "--why", "x"][..],
         &["nodes", "snn"],
@@ -208,9 +210,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     fs::write(&clusters, text.replace("\nsin-1 =", "\nsin-9 =")).unwrap();
     host.run_ok(&["reload"]);
     let renamed = || host.run_ok(&["nodes", "sin/sin-9"]);
-    wait_for_output("the new node gets its own mock server", renamed, |output| {
-        output.contains("  up  ")
-    });
+    wait_for_output("the new node gets its own mock server", renamed, |output| output.contains("  up  "));
     let directory = demo.config_path().parent().unwrap().to_owned();
     demo.quit();
     assert!(!directory.exists(), "the demo removes its directory");

@@ -161,10 +161,7 @@ impl ScenarioRunner<'_> {
                     [] => (None, None),
                     _ => return Err("expected `[in DELAY] [for DURATION]` after the target".into()),
                 };
-                self.sim
-                    .as_mut()
-                    .ok_or(NOT_STARTED)?
-                    .schedule_override(action, target, delay, lifetime)?;
+                self.sim.as_mut().ok_or(NOT_STARTED)?.schedule_override(action, target, delay, lifetime)?;
             }
             ["canaries", state @ ("fail" | "answer")] => {
                 self.sim.as_mut().ok_or(NOT_STARTED)?.set_canaries_up(state == "answer");
@@ -172,7 +169,7 @@ impl ScenarioRunner<'_> {
             [action @ ("up" | "down" | "fail" | "succeed" | "suspect"), ref args @ ..] => {
                 self.run_health_command(action, args)?
             }
-            _ => return Err("no such thing can be said here".into()),
+            _ => return Err("unknown command".into()),
         }
         Ok(())
     }
@@ -202,7 +199,7 @@ impl ScenarioRunner<'_> {
         for selector in selectors {
             let targets = sim.select_targets(selector, check);
             if targets.is_empty() {
-                return Err(format!("`{selector}` is no target"));
+                return Err(format!("no target matches `{selector}`"));
             }
             for target in targets {
                 for _ in 0..times {
@@ -211,7 +208,10 @@ impl ScenarioRunner<'_> {
                         "down" => sim.bring_down(&target),
                         "fail" => sim.record_failure(&target),
                         "succeed" => sim.record_success(&target),
-                        _ => sim.record_late_probe(&target, parse_duration(time.ok_or("missing `for DURATION`")?)?),
+                        _ => sim.record_late_probe(
+                            &target,
+                            parse_duration(time.ok_or("missing `for DURATION`")?)?,
+                        ),
                     }
                 }
             }

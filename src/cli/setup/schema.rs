@@ -17,7 +17,7 @@ pub(crate) struct SchemaArgs {
     /// does not have to exist
     #[arg(value_name = "FILE", required_unless_present = "words")]
     file: Option<PathBuf>,
-    /// Print a human-readable reference of all keys in all files, as in docs/keys.md
+    /// Print a human-readable reference of all keys in all files, as in docs/configuration.md
     #[arg(long, visible_alias = "markdown", conflicts_with = "file")]
     words: bool,
     /// Output format: `json` prints a JSON Schema (the default with FILE), and `text` prints a reference

@@ -99,7 +99,7 @@ impl fmt::Display for SelectorError {
         let message = self.message();
         match (self, self.hint()) {
             (SelectorError::NoMatch { suggestion: Some(suggestion), .. }, _) => {
-                write!(f, "{message}. Did you mean `{suggestion}`?")
+                write!(f, "{message}; did you mean `{suggestion}`?")
             }
             (SelectorError::Ambiguous { .. }, Some(hint)) => write!(f, "{message}; {hint}"),
             _ => f.write_str(&message),
@@ -233,7 +233,7 @@ mod tests {
         ] {
             assert_eq!(
                 resolve_to_string(selector),
-                format!("no node matches `{selector}`. Did you mean `{suggestion}`?")
+                format!("no node matches `{selector}`; did you mean `{suggestion}`?")
             );
         }
         assert_eq!(resolve_to_string("elsewhere"), "no node matches `elsewhere`");

@@ -12,7 +12,7 @@ use steerdns_core::dns::wire::name::Name;
 pub(super) const SECONDARY_HINT: &str = "steerdns runs only as a primary; it serves the zone as currently stored in the file and does not \
      transfer it from another server";
 /// The hint for secondaries and their keys.
-pub(super) const TRANSFERS_HINT: &str = "configure the secondaries in steerdns.toml; see docs/secondaries.md";
+pub(super) const TRANSFERS_HINT: &str = "configure the secondaries in steerdns.toml; see docs/zones.md";
 /// The hint for a zone that only some clients were allowed to query.
 pub(super) const QUERY_ACL_HINT: &str =
     "steerdns answers queries from any client; delete the files of zones that must not be public";

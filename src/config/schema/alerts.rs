@@ -74,7 +74,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
             "exec",
             "email",
         ]),
-        "Receiver type. See [Receivers](receivers.md).",
+        "Receiver type. See [Receivers](alerts.md).",
     ),
     optional_key("severity", Enum(&enum_keywords(&AlertSeverity::ALL)), "info", "Minimum severity to send."),
     optional_key(
@@ -190,7 +190,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         BODY,
         "",
         "Request body template. Form-encoded if `headers` sets that `Content-Type`. See \
-         [Receivers](receivers.md).",
+         [Receivers](alerts.md).",
     )
     .for_kinds(&["webhook"]),
     optional_key("body", BODY, "", "Template for the program's standard input. Default: the webhook body.")

@@ -18,7 +18,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "policy",
         Map("everywhere", &ValueType::Table(&POLICY)),
         "",
-        "Policies that select and rank clusters for each client, by name. See [Steering](steering.md).",
+        "Policies that select and rank clusters for each client, by name. See [Routing](routing.md).",
     ),
     optional_key(
         "balance",
@@ -55,7 +55,7 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         Text("hostname", "play.cdn-a.example.net"),
         "",
         "CDN hostname to use instead of nodes. Services that can select this cluster return a CNAME. See \
-         [CDNs](cdn.md).",
+         [CDNs](routing.md).",
     ),
     optional_key(
         "region",
@@ -100,7 +100,7 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "override",
         ValueType::Table(&OVERRIDE),
         "",
-        "Override for all nodes of the cluster. See [Overrides](overrides.md).",
+        "Override for all nodes of the cluster. See [Overrides](maintenance.md).",
     ),
     optional_key(
         "node",

@@ -35,11 +35,11 @@ pub(crate) const ZONE: FileSchema = FileSchema {
 /// The schema of a zone's expectations file.
 pub(crate) const EXPECTATIONS: FileSchema = FileSchema {
     name: "zones/<origin>.expect.toml",
-    description: "Routing tests that run on every configuration load. See [Expectations](expectations.md).",
+    description: "Routing tests that run on every configuration load. See [Expectations](testing.md).",
     root: &expect::ROOT,
 };
 
-/// All file schemas, in the order of docs/keys.md.
+/// All file schemas, in the order of docs/configuration.md.
 pub const FILES: [FileSchema; 4] = [SERVER, CLUSTERS, ZONE, EXPECTATIONS];
 
 /// Returns the schema for a file name. Any unrecognized name is treated as a zone's TOML file.

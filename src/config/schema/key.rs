@@ -1,10 +1,10 @@
-//! The types that define the schema. Parsers, the JSON Schema and docs/keys.md all take a key's range,
+//! The types that define the schema. Parsers, the JSON Schema and docs/configuration.md all take a key's range,
 //! default and example from here.
 
 /// The keys allowed in a TOML table.
 #[derive(Debug)]
 pub struct TableSchema {
-    /// The table's own keys, in the order of docs/keys.md. A key that depends on `kind` has one entry per
+    /// The table's own keys, in the order of docs/configuration.md. A key that depends on `kind` has one entry per
     /// variation.
     pub keys: &'static [KeySchema],
     /// Another table whose keys are also allowed here.

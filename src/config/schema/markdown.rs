@@ -1,4 +1,4 @@
-//! Generates docs/keys.md, the Markdown reference of all configuration keys.
+//! Generates docs/configuration.md, the Markdown reference of all configuration keys.
 
 use std::fmt::Write;
 

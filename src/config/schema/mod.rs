@@ -1,7 +1,7 @@
 //! The configuration schema: the range, default and description of every TOML key, each defined once.
 //!
 //! `document` takes ranges and defaults from these tables, so parsers do not repeat them. The JSON Schema for
-//! editors and docs/keys.md are generated from the same tables. To add a key, add one line to its table's
+//! editors and docs/configuration.md are generated from the same tables. To add a key, add one line to its table's
 //! parser and one line here:
 //!
 //! ```text

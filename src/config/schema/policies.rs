@@ -44,7 +44,7 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         "rtt",
         Text("path", "../geoip/rtt.csv"),
         "",
-        "CSV table of measured RTTs, for networks where distance is misleading. See [Steering](steering.md).",
+        "CSV table of measured RTTs, for networks where distance is misleading. See [Routing](routing.md).",
     ),
     optional_key(
         "rtt_margin",

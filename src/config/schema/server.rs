@@ -47,7 +47,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "log",
         AnyOf(&[LEVEL, ValueType::Table(&LOG)]),
         "info",
-        "Log level, or a table of log settings. See [Logs](logs.md).",
+        "Log level, or a table of log settings. See [Logs](monitoring.md).",
     ),
     optional_key(
         "dnstap",
@@ -74,7 +74,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
     optional_key("ecs", ValueType::Table(&ECS), "", "EDNS Client Subnet (RFC 7871)."),
     optional_key("geoip", ValueType::Table(&GEOIP), "", "Client geolocation. See [GeoIP](geoip.md)."),
     optional_key("explain", ValueType::Table(&EXPLAIN), "", "Access control for `dig TXT _why.<service>`."),
-    optional_key("rrl", ValueType::Table(&RRL), "", "Response rate limiting. See [Limits](limits.md)."),
+    optional_key("rrl", ValueType::Table(&RRL), "", "Response rate limiting. See [Security](security.md)."),
     optional_key("cookies", ValueType::Table(&COOKIES), "", "DNS cookies (RFC 7873)."),
     optional_key(
         "key",
@@ -86,7 +86,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "transfer",
         ValueType::Table(&TRANSFER),
         "",
-        "Default transfer settings for all zones. See [Secondaries](secondaries.md).",
+        "Default transfer settings for all zones. See [Secondaries](zones.md).",
     ),
     optional_key(
         "admin",
@@ -104,7 +104,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "reload",
         ValueType::Table(&RELOAD),
         "",
-        "Automatic reloads and removal protection. See [Changes](changes.md).",
+        "Automatic reloads and removal protection. See [Reloads](reloads.md).",
     ),
     optional_key("git", ValueType::Table(&GIT), "", "Git repository to load zones from."),
     optional_key(
@@ -180,7 +180,7 @@ static UDP: TableSchema = TableSchema::new(&[
         "auto",
         "UDP I/O engine. `mmsg` batches system calls (Linux only), `portable` makes one per datagram, and \
          `hickory` uses hickory-server. `auto` prefers `mmsg`. `xdp` bypasses kernel sockets on `interface` \
-         (Linux only) and uses `auto` for the remaining traffic. See [Installation](install.md).",
+         (Linux only) and uses `auto` for the remaining traffic. See [Sizing](sizing.md).",
     ),
     optional_key(
         "interface",

@@ -22,7 +22,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "expose",
         AnyOf(&[EXPOSED_NAMES, ValueType::Table(&EXPOSE)]),
         "",
-        "Publish DNS names for clusters, or for clusters and nodes. See [Names](names.md).",
+        "Publish DNS names for clusters, or for clusters and nodes. See [Zones](zones.md).",
     ),
     optional_key(
         "export",
@@ -36,7 +36,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "challenge",
         Map("play", &ValueType::Table(&CHALLENGE)),
         "",
-        "Names that accept ACME DNS-01 challenges. See [Certificates](certificates.md).",
+        "Names that accept ACME DNS-01 challenges. See [Dynamic updates](dynamic.md).",
     ),
     optional_key(
         "transfer",

@@ -422,10 +422,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         let responder = &mut *self.responder.borrow_mut();
         let (prefix, message) = responder.output.split_at_mut(PREFIX_LEN);
         let _guard = HandlerPanicGuard::enter();
-        let next = || {
-            let _guard = HandlerPanicGuard::enter();
-            transfer.write_next_message(&mut message[..MAX_MESSAGE_LEN], responder.clock.now().unix_secs)
-        };
+        let next =
+            || transfer.write_next_message(&mut message[..MAX_MESSAGE_LEN], responder.clock.now().unix_secs);
         let Ok(next) = catch_unwind(AssertUnwindSafe(next)) else {
             self.counters.record_panic();
             responder.handler.panic_log.log_transfer_panic();

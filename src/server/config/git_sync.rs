@@ -295,7 +295,7 @@ impl GitSync {
             (_, _, Some(_)) => Ok(format!("commit {active_id} is pinned")),
             // The reload of this machine's files succeeded all the same.
             (Some(fetch_failure), ..) => {
-                Ok(format!("cannot fetch the git repository: {}", fetch_failure.message))
+                Ok(format!("cannot fetch the Git repository: {}", fetch_failure.message))
             }
             (_, Some(rejected), _) => Err(AdminError {
                 kind: self.rejection_kind,
@@ -335,7 +335,7 @@ impl GitSync {
                 if previous.as_ref().is_none_or(|previous| previous.message != message) {
                     tracing::warn!(
                         target: "steerdns::server::following",
-                        "failed to fetch the git repository: {message}"
+                        "failed to fetch the Git repository: {message}"
                     );
                 }
                 self.status.fetch_failure = Some(FetchFailure {

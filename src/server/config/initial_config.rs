@@ -218,7 +218,7 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
     }
     tracing::info!(
         target: "steerdns::server::first",
-        "no commit is checked out yet; fetching the git repository"
+        "no commit is checked out yet; fetching the Git repository"
     );
     let pin = restore_commits(&server_config.state, &mirror).pin;
     let result = fetch_and_activate(&mirror, pin.as_ref(), None, loader, limit);
@@ -274,7 +274,7 @@ fn fetch_and_activate(
     loader: &ConfigLoadFn,
     limit: GitLimits<'_>,
 ) -> Result<(), String> {
-    let newest = mirror.fetch(limit).map_err(|error| format!("cannot fetch the git repository: {error}"))?;
+    let newest = mirror.fetch(limit).map_err(|error| format!("cannot fetch the Git repository: {error}"))?;
     let id = pin.and_then(|pin| mirror.resolve_commit(&pin.id, limit).ok()).unwrap_or(newest);
     active
         .map_or(Ok(()), |active| check_ancestry(mirror, &id, active, limit))

@@ -287,7 +287,7 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
             "override | ana | uid {uid} | - | sin/sin-1 (1 node): drain until cleared\n\
              clients move to the remaining nodes of sin"
         ),
-        format!("override | ana | uid {uid} | - | no node matches `sni`. Did you mean `sin`?"),
+        format!("override | ana | uid {uid} | - | no node matches `sni`; did you mean `sin`?"),
         "override | bob (token ana) | 127.0.0.1 | ana | fra (1 node): up until cleared".into(),
         "token | unknown | 127.0.0.1 | - | rejected an invalid admin token (required role `operate`)".into(),
         "reload | steerdns | signal | - | reloaded".into(),

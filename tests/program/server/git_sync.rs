@@ -212,7 +212,7 @@ fn first_startup_without_a_fetchable_commit_fails_with_a_clear_error() {
     let (fixture, repository) = git_fixture();
     let try_start = || run_steerdns(&["serve"], &fixture.config_path());
     let message = combined_output(&try_start());
-    let prefix = "steerdns: no commit is checked out yet; cannot fetch the git repository: ";
+    let prefix = "steerdns: no commit is checked out yet; cannot fetch the Git repository: ";
     assert!(message.contains(prefix) && message.contains("refs/heads/main"), "{message}");
     let check = combined_output(&run_steerdns(&["check"], &fixture.config_path()));
     assert!(check.contains("has not been fetched yet"), "{check}");

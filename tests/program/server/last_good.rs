@@ -124,13 +124,19 @@ fn the_state_directory_is_found_in_a_broken_steerdns_toml() {
         fixture.write_file("steerdns.toml", &broken);
         let server = fixture.start_server();
         assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"], "{broken}");
-        assert!(server.run_cli(&["overrides"]).status.success(), "commands also find the state directory: {broken}");
+        assert!(
+            server.run_cli(&["overrides"]).status.success(),
+            "commands also find the state directory: {broken}"
+        );
         server.stop();
     }
     fixture.write_file("steerdns.toml", "");
     let output = run_steerdns(&["serve"], &fixture.config_path());
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(message.contains("no last known good configuration found") && message.contains("/var/lib/steerdns"), "{message}");
+    assert!(
+        message.contains("no last known good configuration found") && message.contains("/var/lib/steerdns"),
+        "{message}"
+    );
 }
 
 #[test]

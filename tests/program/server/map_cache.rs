@@ -211,7 +211,10 @@ fn a_database_is_read_again_only_if_the_cache_is_stale_or_corrupt() {
     let mut bytes = fs::read(map).unwrap();
     bytes[1000] ^= 1;
     fs::write(map, &bytes).unwrap();
-    assert!(!has_read_databases(&load_with_cache(&fixture.config_path(), &cache)), "the map is still in memory");
+    assert!(
+        !has_read_databases(&load_with_cache(&fixture.config_path(), &cache)),
+        "the map is still in memory"
+    );
     let damaged = load_with_cache(&fixture.config_path(), &Arc::default());
     assert!(!has_read_databases(&damaged), "the map is compiled from the location table");
     damaged.cache_update.unwrap().run().unwrap();

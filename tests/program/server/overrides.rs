@@ -49,7 +49,10 @@ fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared()
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
     assert_eq!(first_override(&server), entry);
     let listing = server.cli_stdout(&["overrides"]);
-    assert!(listing.starts_with("sin/sin-1  drain  expires in ") && listing.lines().count() == 1, "{listing}");
+    assert!(
+        listing.starts_with("sin/sin-1  drain  expires in ") && listing.lines().count() == 1,
+        "{listing}"
+    );
     assert!(listing.ends_with(", 1 node, set by ana: disk replaced\n"), "{listing}");
     let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
     assert!(explanation.contains("drain by ana: disk replaced"), "{explanation}");
@@ -167,7 +170,10 @@ fn overrides_are_accepted_while_the_configuration_is_invalid() {
         run_for_stdout(&[&["drain", "sin-2"], &BY_ANA[..]].concat()),
         "sin/sin-2 (1 node): drain until cleared\nclients move to fra\n"
     );
-    assert_eq!(run_for_stdout(&["undrain", "sin-2"]), "sin/sin-2: override cleared; health checks apply again\n");
+    assert_eq!(
+        run_for_stdout(&["undrain", "sin-2"]),
+        "sin/sin-2: override cleared; health checks apply again\n"
+    );
 }
 
 #[test]
@@ -269,18 +275,33 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     assert!(lines[0].starts_with("sin/sin-1  drain  expires in 59m"), "{listing}");
     assert_eq!(
         lines[1..],
-        [format!("sin  drain  starts at {formatted} (in 1 day 1 h), for 1h, 2 nodes, set by ana: disk replaced")]
+        [format!(
+            "sin  drain  starts at {formatted} (in 1 day 1 h), for 1h, 2 nodes, set by ana: disk replaced"
+        )]
     );
     let exported = server.cli_stdout(&["overrides", "--format", "toml"]);
-    assert!(exported.starts_with(&format!("# skipped `drain sin`, which starts at {formatted}: ")), "{exported}");
-    assert_eq!(server.cli_stdout(&["clear", "sin"]), format!("sin: canceled the `drain` override scheduled for {formatted}\n"));
-    assert_eq!(server.cli_stdout(&["clear", "sin-1"]), "sin/sin-1: override cleared; health checks apply again\n");
+    assert!(
+        exported.starts_with(&format!("# skipped `drain sin`, which starts at {formatted}: ")),
+        "{exported}"
+    );
+    assert_eq!(
+        server.cli_stdout(&["clear", "sin"]),
+        format!("sin: canceled the `drain` override scheduled for {formatted}\n")
+    );
+    assert_eq!(
+        server.cli_stdout(&["clear", "sin-1"]),
+        "sin/sin-1: override cleared; health checks apply again\n"
+    );
     assert_eq!(
         (resolve_play(&server, SINGAPORE), &*server.cli_stdout(&["overrides"])),
         (SINGAPORE_ADDRESSES.map(String::from).into(), "no overrides\n")
     );
     let invalid = server.run_cli(&["drain", "sin", "--at", "tomorrow", "--why", "a test"]);
-    assert!(stderr(&invalid).contains("invalid time `tomorrow`: use a time such as `20"), "{}", stderr(&invalid));
+    assert!(
+        stderr(&invalid).contains("invalid time `tomorrow`: use a time such as `20"),
+        "{}",
+        stderr(&invalid)
+    );
 }
 
 #[test]
@@ -322,7 +343,9 @@ fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
     let server = fixture.start_warm_server();
     fixture.backends[0].close();
     wait_for_verdict(&server, "sin-1", "down");
-    wait_until("the node is out of rotation", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]);
+    wait_until("the node is out of rotation", || {
+        resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]
+    });
     let reply = server.cli_stdout(&["up", "sin/sin-1", "--why", "the check is wrong"]);
     assert_eq!(reply, "sin/sin-1 (1 node): up until cleared\n");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
@@ -477,10 +500,10 @@ fn invalid_commands_are_reported_and_change_nothing() {
         let expected = (Some(1), format!("steerdns: {error}\n"));
         assert_eq!(run_failing(args), expected, "{args:?}");
     };
-    assert_error(&["drain", "sni", "--why", "a test"], "no node matches `sni`. Did you mean `sin`?");
+    assert_error(&["drain", "sni", "--why", "a test"], "no node matches `sni`; did you mean `sin`?");
     assert_error(
         &["drain", "sin/sin-9", "--why", "a test"],
-        "no node matches `sin/sin-9`. Did you mean `sin/sin-1`?",
+        "no node matches `sin/sin-9`; did you mean `sin/sin-1`?",
     );
     assert_error(&["down", "region:asia", "--why", "a test"], "no node matches `region:asia`");
     assert_error(
@@ -489,8 +512,9 @@ fn invalid_commands_are_reported_and_change_nothing() {
          address (`*` in a name matches any characters)",
     );
     assert_error(&["drain", "sin", "--why", " "], "a reason is required, such as --why \"disk replaced\"");
-    let duration_error =
-        |text: &str| format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year");
+    let duration_error = |text: &str| {
+        format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year")
+    };
     for text in ["2", "0s", "400d", "soon"] {
         assert_error(&[&["drain", "sin", "--for", text], &reason_args[..]].concat(), &duration_error(text));
     }

@@ -1,4 +1,4 @@
-//! Tests each kind of alert receiver, configured as in docs/receivers.md, against mocks that reject what the
+//! Tests each kind of alert receiver, configured as in docs/alerts.md, against mocks that reject what the
 //! real services reject.
 
 mod exec;
@@ -12,7 +12,7 @@ use crate::support::mock_webhook::{MockWebhook, RecordedRequest};
 use crate::support::server_process::{run_steerdns, wait_until};
 
 const TIMING: &str = "[alert]\nhold = \"300ms\"\nresolve_after = \"1s\"\ngroup_wait = \"500ms\"\n";
-/// The receivers in docs/receivers.md that have a mock, in the order that `alert test` prints them.
+/// The receivers in docs/alerts.md that have a mock, in the order that `alert test` prints them.
 const MOCKED_RECEIVERS: [&str; 10] = [
     "ana-call",
     "ana-sms",
@@ -26,15 +26,15 @@ const MOCKED_RECEIVERS: [&str; 10] = [
     "wecom",
 ];
 
-/// Returns a receiver's TOML table from docs/receivers.md.
+/// Returns a receiver's TOML table from docs/alerts.md.
 fn documented_receiver(name: &str) -> String {
     let header = format!("[alert.to.{name}]\n");
-    let (_, rest) = include_str!("../../../docs/receivers.md").split_once(&header).unwrap();
+    let (_, rest) = include_str!("../../../docs/alerts.md").split_once(&header).unwrap();
     let lines = rest.lines().take_while(|line| !["", "```"].contains(line));
     lines.fold(header, |table, line| table + line + "\n")
 }
 
-/// Returns a receiver's table from docs/receivers.md, with its URL redirected to the mock `services`.
+/// Returns a receiver's table from docs/alerts.md, with its URL redirected to the mock `services`.
 fn mocked_receiver(name: &str, services: &MockWebhook) -> String {
     documented_receiver(name).replace("\"https://", &format!("\"http://{}/", services.address))
 }

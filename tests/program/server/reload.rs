@@ -107,7 +107,10 @@ fn an_invalid_configuration_is_rejected_with_all_errors_and_the_old_one_stays_ac
     for expected in ["clusters.toml:", "`sni`", "live.example.com.zone:11:", "live.example.com.zone:12:"] {
         assert!(message.contains(expected), "{expected} is not in {message}");
     }
-    assert!(message.ends_with("reload failed; the server is still running the last known good configuration\n"), "{message}");
+    assert!(
+        message.ends_with("reload failed; the server is still running the last known good configuration\n"),
+        "{message}"
+    );
     let log_start = server.log_line_count();
     server.send_signal("HUP");
     let logged = server.wait_for_log(log_start, "reload failed");
@@ -261,10 +264,7 @@ fn pipes_and_devices_are_rejected_without_blocking_the_reload() {
     );
     let message = combined_output(&server.run_cli(&["reload"]));
     for path in ["zones/pipe", "/dev/zero"] {
-        assert!(
-            message.contains(&format!("{path}`: not a regular file")),
-            "{path}: {message}"
-        );
+        assert!(message.contains(&format!("{path}`: not a regular file")), "{path}: {message}");
     }
     fixture.write_file("zones/live.example.com.zone", ZONE_TEXT);
     fixture.write_file("zones/clusters.toml", &clusters);

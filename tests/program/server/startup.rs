@@ -148,7 +148,10 @@ fn a_port_in_use_prints_one_line_and_exits_with_1() {
     let output = run_steerdns(&["serve"], &fixture.config_path());
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message, format!("steerdns: cannot bind `{address}`: address already in use by another process\n"));
+    assert_eq!(
+        message,
+        format!("steerdns: cannot bind `{address}`: address already in use by another process\n")
+    );
 }
 
 #[test]
@@ -159,7 +162,10 @@ fn a_state_directory_in_use_prints_one_line_and_exits_with_1() {
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8(output.stderr).unwrap();
     let state = fixture.path("state");
-    assert_eq!(message, format!("steerdns: another server is already running with `state = \"{}\"`\n", state.display()));
+    assert_eq!(
+        message,
+        format!("steerdns: another server is already running with `state = \"{}\"`\n", state.display())
+    );
 }
 
 #[test]

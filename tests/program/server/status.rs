@@ -119,7 +119,7 @@ fn explain_errors_are_reported_with_exit_status_1() {
         (&["explain", "play.live.example.com", "MX"], "unsupported record type `MX`: expected A or AAAA"),
         (
             &["explain", "play.live.example.com", "--down", "sni"],
-            "no node matches `sni`. Did you mean `sin`?",
+            "no node matches `sni`; did you mean `sin`?",
         ),
     ] {
         let output = run_steerdns(&[args, &["--offline"]].concat(), &fixture.config_path());
@@ -148,7 +148,10 @@ fn explain_uses_the_loaded_data_even_if_the_files_changed() {
     std::fs::write(&countries, build_database("SG", "DE")).unwrap();
     let newer = location_line(&server);
     assert!(newer.starts_with("place    unknown (`"), "{newer}");
-    assert!(newer.ends_with("countries.mmdb` has changed since it was loaded; run `steerdns reload`)"), "{newer}");
+    assert!(
+        newer.ends_with("countries.mmdb` has changed since it was loaded; run `steerdns reload`)"),
+        "{newer}"
+    );
     assert_eq!(parse_explanation(&server.run_cli(&EXPLAIN))["rule"], "");
     std::fs::remove_file(&countries).unwrap();
     let gone = location_line(&server);
@@ -298,7 +301,10 @@ fn the_configured_log_level_is_applied() {
     );
     let output = run_steerdns(&["serve"], &fixture.config_path());
     let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(message, "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine\n");
+    assert_eq!(
+        message,
+        "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine\n"
+    );
 }
 
 #[test]

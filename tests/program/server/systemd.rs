@@ -37,7 +37,10 @@ fn systemd_is_notified_of_readiness_status_reloads_and_shutdown() {
 
     for (zone, status) in [
         (format!("{ZONE_TEXT}new TXT \"\"\n"), "serving 1 zone"),
-        ("bad".into(), "reload failed; still running the last known good configuration (run `steerdns check` for details)"),
+        (
+            "bad".into(),
+            "reload failed; still running the last known good configuration (run `steerdns check` for details)",
+        ),
     ] {
         fixture.write_file("zones/live.example.com.zone", &zone);
         server.send_signal("HUP");

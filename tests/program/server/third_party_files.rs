@@ -43,7 +43,11 @@ fn a_broken_geofeed_falls_back_to_its_last_good_version_and_the_reload_succeeds(
             output.status.success() && message.contains("using the last known good version"),
             "{broken:?}: {message}"
         );
-        assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "{broken:?}: Singapore is out of rotation");
+        assert_eq!(
+            resolve_play(&server, SINGAPORE),
+            ["203.0.113.11"],
+            "{broken:?}: Singapore is out of rotation"
+        );
         assert_eq!(unusable_files(&server).len(), 1);
         wait_until("the alert is active", || {
             fetch_status(&server)["alerts"].to_string().contains("SourceUnusable")
@@ -66,7 +70,9 @@ fn a_broken_geofeed_falls_back_to_its_last_good_version_and_the_reload_succeeds(
         let server = fixture.start_warm_server();
         assert_eq!((resolve_play(&server, SINGAPORE).len(), unusable_files(&server).len()), (2, 1));
         assert!(!fetch_status(&server)["alerts"].to_string().contains("ReloadRefused"));
-        wait_until("the configuration is saved", || fs::read(fixture.path("state/last-good.tar")).unwrap() != before);
+        wait_until("the configuration is saved", || {
+            fs::read(fixture.path("state/last-good.tar")).unwrap() != before
+        });
     }
     let server = fixture.start_warm_server();
     fixture.write_file("own.csv", &good);

@@ -390,7 +390,7 @@ fn all_down_condition(
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let effect = match impact {
         ViewerImpact::Rerouted => "; traffic has failed over to the fallback cluster",
-        ViewerImpact::DownNodes => "; failing open (serving unhealthy nodes)",
+        ViewerImpact::DownNodes => "; serving unhealthy nodes (fail open)",
         ViewerImpact::Unanswered => "; no addresses are served",
         ViewerImpact::Ipv4Only => "; clients must fall back to IPv4",
         ViewerImpact::Ipv6Only => "; clients must fall back to IPv6",

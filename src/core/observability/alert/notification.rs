@@ -161,9 +161,12 @@ fn format_count_summary(
             subjects.len(),
             if subjects.len() == 1 { &plural_noun[..plural_noun.len() - 1] } else { plural_noun },
         );
-        return format!(
-            "{scope}: {count} {noun} {resolved_state}, {affected} of {total} still {firing_state}"
-        );
+        return match affected {
+            0 => format!("{scope}: {count} {noun} {resolved_state}"),
+            _ => format!(
+                "{scope}: {count} {noun} {resolved_state}, {affected} of {total} still {firing_state}"
+            ),
+        };
     }
     // A node may be down at several addresses and under several checks.
     let alert_count = if conditions.len() > subjects.len() {
