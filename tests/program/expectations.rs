@@ -150,7 +150,7 @@ fn pre_commit_hook_rejects_a_commit_that_breaks_an_expectation() {
     let repository = TestRepository::new(dir.path());
     let hook = dir.path().join(".git/hooks/pre-commit");
     fs::create_dir_all(hook.parent().unwrap()).unwrap();
-    fs::write(&hook, doc_snippet_after("in the repository of the files:\n\n```sh\n")).unwrap();
+    fs::write(&hook, doc_snippet_after("make it executable:\n\n```sh\n")).unwrap();
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
     repository.run_git(&["add", "--all"]);
     let good = run_git(dir.path(), &["commit", "--message", "The example"]);
@@ -165,7 +165,8 @@ fn pre_commit_hook_rejects_a_commit_that_breaks_an_expectation() {
     fs::write(&clusters, &before).unwrap();
     let bad = run_git(dir.path(), &["commit", "--message", "Malaysia to Bangkok"]);
     assert!(
-        !bad.status.success() && combined_output(&bad).contains("expected `sin`, but 175.139.142.0/24 gets `bkk`"),
+        !bad.status.success()
+            && combined_output(&bad).contains("expected `sin`, but 175.139.142.0/24 gets `bkk`"),
         "{}",
         combined_output(&bad)
     );
