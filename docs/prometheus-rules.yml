@@ -1,5 +1,5 @@
 # Prometheus alerting rules for problems that steerdns cannot report itself (such as being down, unreachable or out of sync with other
-# nameservers), plus reminders. steerdns sends all other alerts directly (see alerts.md). The job name must be `steerdns` (see metrics.md).
+# nameservers), plus reminders. steerdns sends all other alerts directly (see alerts.md). The job name must be `steerdns` (see monitoring.md).
 groups:
   - name: steerdns
     rules:
@@ -77,7 +77,7 @@ groups:
           summary: "{{ $labels.instance }} is dropping more than 0.1% of queries"
           runbook: >-
             Queries are arriving faster than the server can answer them, and the kernel's receive queue is full. If the query rate is
-            higher than usual, check `steerdns_rate_limited_total` for signs of a flood (see limits.md). Otherwise, check whether
+            higher than usual, check `steerdns_rate_limited_total` for signs of a flood (see security.md). Otherwise, check whether
             another process is using the CPU. To add capacity, add CPU cores and increase `[udp] threads`, or add a nameserver.
 
       - alert: SteerdnsReloadRefused
