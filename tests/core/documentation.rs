@@ -1,6 +1,7 @@
 //! Tests the pages in docs/: example files and commands are valid, link targets and referenced tests exist,
 //! and every alert and known difference from other servers is documented.
 
+use crate::support::generated_page::assert_page_is_current;
 use crate::support::report_missing;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,10 @@ use steerdns_config::schema::{self, FILES, FileSchema};
 use steerdns_config::server;
 use steerdns_config::zone_config;
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
+use steerdns_core::observability::alert::condition::AlertKind;
+
+/// The page that maps RFCs, limits and security properties to their tests.
+const TEST_INDEX: &str = "tests/README.md";
 
 fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -48,7 +52,7 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
 /// Returns the entries in the last column of a page's test tables: the file, and the test if one is named.
 fn referenced_tests(page: &str) -> Vec<(String, Option<String>)> {
     let text = read_repo_file(page);
-    let tables = text.split("\n## ").filter(|part| part.contains(" test |") || part.contains(" tests |"));
+    let tables = text.split("\n## ").filter(|part| part.contains(" Test |") || part.contains(" Tests |"));
     let rows = tables.flat_map(str::lines).filter(|line| line.starts_with("| "));
     let cells = rows.filter_map(|row| row.trim_end_matches([' ', '|']).rsplit('|').next());
     let split = |name: &str| match name.split_once("::") {
@@ -61,23 +65,21 @@ fn referenced_tests(page: &str) -> Vec<(String, Option<String>)> {
 #[test]
 fn referenced_tests_exist() {
     let sources = test_source_files();
-    for (page, min_count) in [("docs/conformance.md", 20), ("docs/limits.md", 20), ("docs/security.md", 9)] {
-        let references = referenced_tests(page);
-        assert!(references.len() >= min_count, "{page}: {references:?}");
-        for (file, test) in references {
-            let mut files = sources.iter().filter(|path| path.file_stem().is_some_and(|stem| *stem == *file));
-            let has_test = |path: &PathBuf| {
-                let text = fs::read_to_string(path).unwrap();
-                test.as_ref().is_none_or(|test| text.contains(&format!("fn {test}()")))
-            };
-            assert!(files.any(has_test), "{page}: there is no `{file}::{}`", test.as_deref().unwrap_or("*"));
-        }
+    let references = referenced_tests(TEST_INDEX);
+    assert!(references.len() >= 49, "{references:?}");
+    for (file, test) in references {
+        let mut files = sources.iter().filter(|path| path.file_stem().is_some_and(|stem| *stem == *file));
+        let has_test = |path: &PathBuf| {
+            let text = fs::read_to_string(path).unwrap();
+            test.as_ref().is_none_or(|test| text.contains(&format!("fn {test}()")))
+        };
+        assert!(files.any(has_test), "{TEST_INDEX}: `{file}::{}` not found", test.as_deref().unwrap_or("*"));
     }
 }
 
 #[test]
 fn every_conformance_module_is_documented() {
-    let page = read_repo_file("docs/conformance.md") + &read_repo_file("docs/limits.md");
+    let page = read_repo_file(TEST_INDEX);
     for path in test_source_files().iter().filter(|path| path.parent().unwrap().ends_with("conformance")) {
         let module = path.file_stem().unwrap().to_str().unwrap();
         assert!(page.contains(&format!("`{module}")), "{module}");
@@ -86,7 +88,7 @@ fn every_conformance_module_is_documented() {
 
 #[test]
 fn every_known_difference_is_documented() {
-    let page = read_repo_file("docs/conformance.md");
+    let page = read_repo_file(TEST_INDEX);
     let mut documented = 0;
     for file in ["tests/peers/differential/allowed_differences.rs", "tests/peers/differential/peer_bugs.rs"] {
         let source = read_repo_file(file);
@@ -137,11 +139,12 @@ fn split_code_blocks(page: &str) -> (Vec<CodeBlock<'_>>, String) {
                 is_open = true;
             }
             (Some(_), _) => is_open = false,
-            (None, Some(block)) if is_open => block.text += &format!("{text}\n"),
+            // A block in a list item is indented.
+            (None, Some(block)) if is_open => block.text += &format!("{}\n", text.trim_start()),
             (None, _) => prose += &format!("{text}\n"),
         }
     }
-    assert!(!is_open, "a block has no end");
+    assert!(!is_open, "a code block is not closed");
     (blocks, prose)
 }
 
@@ -169,7 +172,7 @@ fn infer_file_kind(text: &str) -> Option<&'static FileSchema> {
 
 /// Returns whether an error is only about a missing part. Those are expected, because pages show excerpts.
 fn is_missing_part_error(message: &str) -> bool {
-    message.contains(" is missing") || message.contains(" has no `")
+    ["missing required key", " is missing", " has no `"].iter().any(|phrase| message.contains(phrase))
 }
 
 /// Parses `text` as the given kind of file and returns the error messages.
@@ -199,8 +202,9 @@ fn config_snippets() -> Vec<(String, &'static FileSchema, String)> {
                 } else {
                     Some(schema::schema_for_file_name(base))
                 };
-                let kind =
-                    kind.unwrap_or_else(|| panic!("docs/{name}:{}: of which file is this?", block.line));
+                let kind = kind.unwrap_or_else(|| {
+                    panic!("docs/{name}:{}: cannot tell which file this snippet belongs to", block.line)
+                });
                 all.push((format!("docs/{name}:{}", block.line), kind, text));
             }
         }
@@ -223,10 +227,7 @@ fn config_snippets_parse_without_errors() {
 
 #[test]
 fn key_reference_page_is_up_to_date() {
-    assert!(
-        schema::render_reference() == read_repo_file("docs/keys.md"),
-        "renew it: cargo run -- schema --words >docs/keys.md"
-    );
+    assert_page_is_current("docs/configuration.md", &schema::render_reference());
 }
 
 /// Validates `files` against the JSON schemas with taplo, as editors do. Returns taplo's error output, or
@@ -386,46 +387,30 @@ fn summary_lists_every_page_once() {
 
 #[test]
 fn every_alert_has_a_runbook_section() {
-    let parts = ["- **It means** ", "- **See** ", "- **Do**", "- **It ends** "];
-    assert_alerts_documented("docs", |name| format!("`{name}`"), parts, "| all others |");
+    let items = ["- **Meaning:** ", "- **Diagnosis:** ", "- **Action:** ", "- **Resolution:** "];
+    assert_alerts_documented("docs/runbook.md", "Severity: ", items);
 }
 
 #[test]
 fn every_alert_has_a_chinese_runbook_section() {
-    let cell = |name: &str| format!("[`{name}`](runbook.md#{})", name.to_lowercase());
-    assert_alerts_documented(
-        "docs/zh",
-        cell,
-        ["- **含义**", "- **排查**", "- **处理**", "- **恢复**"],
-        "| 其余告警 |",
-    );
+    let items = ["- **含义**", "- **排查**", "- **处理**", "- **恢复**"];
+    assert_alerts_documented("docs/zh/runbook.md", "级别：", items);
 }
 
-/// Asserts that alerts.md and runbook.md in `directory` cover every alert.
-///
-/// `cell` formats an alert's first table cell in alerts.md. Each runbook section must have all `parts`. The
-/// runbook's table row that lists the paging alerts ends with `row_suffix`.
-fn assert_alerts_documented(directory: &str, cell: fn(&str) -> String, parts: [&str; 4], row_suffix: &str) {
-    let runbook = read_repo_file(&format!("{directory}/runbook.md"));
-    let alerts = read_repo_file(&format!("{directory}/alerts.md"));
+/// Asserts that the runbook at `path` has one section for each alert, which starts with `severity_prefix` and
+/// the alert's severity, and has each of `items`. Notifications link to these sections.
+fn assert_alerts_documented(path: &str, severity_prefix: &str, items: [&str; 4]) {
+    let runbook = read_repo_file(path);
     for kind in AlertKind::ALL {
         let name = kind.name();
-        let row = format!("| {} | {} |", cell(name), kind.severity().name());
-        assert!(alerts.contains(&row), "{directory}/alerts.md: {name}");
         let section = runbook.split("\n### ").find_map(|part| part.strip_prefix(&format!("{name}\n")));
-        let section =
-            section.unwrap_or_else(|| panic!("{directory}/runbook.md does not say what to do about {name}"));
-        for part in parts {
-            assert_eq!(section.matches(part).count(), 1, "{directory}/runbook.md, {name}: {part}");
+        let section = section.unwrap_or_else(|| panic!("{path} has no section for {name}"));
+        let severity = format!("{severity_prefix}{}", kind.severity().name());
+        assert!(section.trim_start().starts_with(&severity), "{path}, {name}: expected `{severity}`");
+        for item in items {
+            assert_eq!(section.matches(item).count(), 1, "{path}, {name}: {item}");
         }
-        let paging_row = runbook.lines().find(|line| line.ends_with(row_suffix)).unwrap();
-        let is_critical = kind.severity() == AlertSeverity::Critical;
-        assert_eq!(
-            paging_row.contains(&format!("[{name}]")),
-            is_critical,
-            "{directory}/runbook.md: who rings for {name}?"
-        );
     }
     let sections = runbook.lines().filter(|line| line.starts_with("### ")).count();
-    assert_eq!(sections, AlertKind::ALL.len(), "{directory}/runbook.md has an alert that does not exist");
+    assert_eq!(sections, AlertKind::ALL.len(), "{path} has a section for an alert that does not exist");
 }

@@ -26,6 +26,7 @@ mod balance;
 mod builtin_geoip;
 mod cdn_properties;
 mod certificates;
+mod cli_reference;
 mod conformance;
 mod content_steering;
 mod diagnostics;

@@ -1,4 +1,5 @@
-//! Runs each quick start guide verbatim, and compares the output of each command with the guide.
+//! Runs each quick start guide and the recipes verbatim, and compares the output of each command with the
+//! page.
 #![cfg(unix)]
 
 use crate::support::report_missing;
@@ -116,13 +117,8 @@ impl Drop for BashSession {
 
 /// Collapses whitespace and masks percentages, which change with each new country table.
 fn normalize_line(line: &str) -> String {
-    let mut tokens: Vec<&str> = line.split_whitespace().collect();
-    for i in 1..tokens.len() {
-        if tokens[i].starts_with('%') {
-            tokens[i - 1] = "some";
-        }
-    }
-    tokens.join(" ")
+    let tokens = line.split_whitespace().map(|token| if token.contains('%') { "N%" } else { token });
+    tokens.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether `actual` matches `expected`, which may contain wildcards.
@@ -168,6 +164,11 @@ fn chinese_quick_start_output_matches_the_guide() {
     run_guide("docs/zh/quickstart.md");
 }
 
+#[test]
+fn recipes_work_as_printed() {
+    run_guide("docs/recipes.md");
+}
+
 /// Runs every step of the guide at the repository path `guide`, and asserts that the output matches.
 fn run_guide(guide: &str) {
     for program in ["dig", "git", "python3"] {
@@ -179,7 +180,6 @@ fn run_guide(guide: &str) {
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join(guide);
     let mut guide = fs::read_to_string(guide).unwrap();
     for port in GUIDE_PORTS {
-        assert!(guide.contains(port), "{port}");
         guide = guide.replace(port, &free_port().port().to_string());
     }
     let home = tempfile::tempdir().unwrap();

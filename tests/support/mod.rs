@@ -10,6 +10,7 @@ pub mod encrypted;
 pub mod fixture;
 pub mod frames;
 pub mod full_stats;
+pub mod generated_page;
 pub mod git;
 pub mod media;
 pub mod message;

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::support::full_stats::{send_varied_queries, start_busy_server};
+use crate::support::generated_page::assert_page_is_current;
 use crate::support::server_process::wait_until_with_details;
 
 /// Maps a metric name to its type and label names. The labels are `None` if the metric has no samples yet.
@@ -52,13 +53,27 @@ fn parse_exposition(text: &str) -> MetricSchemas {
     metrics
 }
 
+/// Returns docs/metrics.md with the help text from `exposition` as the description of each metric.
+fn page_with_exported_help(exposition: &str) -> String {
+    let help: BTreeMap<&str, &str> =
+        exposition.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' ')).collect();
+    let update_row = |line: &str| match line.strip_prefix("| `").and_then(|row| row.split_once('`')) {
+        Some((name, _)) => {
+            let (description_start, _) = line.match_indices('|').nth(3).unwrap();
+            format!("{}| {} |\n", &line[..description_start], help[name])
+        }
+        None => format!("{line}\n"),
+    };
+    read_repo_file("docs/metrics.md").lines().map(update_row).collect()
+}
+
 /// Strips the histogram suffix from a series name. Other names are returned unchanged.
 fn metric_family(name: &str) -> &str {
     ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
 }
 
 #[test]
-fn documented_metrics_and_labels_match_the_exported_ones() {
+fn metrics_page_is_up_to_date() {
     let (_fixture, server) = start_busy_server();
     send_varied_queries(&server);
     let documented = documented_metrics();
@@ -66,10 +81,14 @@ fn documented_metrics_and_labels_match_the_exported_ones() {
     let all = names(&documented);
     // Load metrics appear only after the first balancing step.
     let scrape = || parse_exposition(&server.admin_get("/metrics"));
-    let describe_difference =
-        || format!("only one knows: {:?}", names(&scrape()).symmetric_difference(&all).collect::<Vec<_>>());
+    let describe_difference = || {
+        format!(
+            "only documented or only exported: {:?}",
+            names(&scrape()).symmetric_difference(&all).collect::<Vec<_>>()
+        )
+    };
     wait_until_with_details(
-        "page and server know the same metrics",
+        "the page lists the exported metrics",
         || names(&scrape()) == all,
         describe_difference,
     );
@@ -93,6 +112,7 @@ fn documented_metrics_and_labels_match_the_exported_ones() {
         "steerdns_way_rise_seconds",
     ];
     assert!(without_samples.iter().all(|name| may_be_empty.contains(&&**name)), "{without_samples:?}");
+    assert_page_is_current("docs/metrics.md", &page_with_exported_help(&server.admin_get("/metrics")));
 }
 
 #[test]
@@ -129,7 +149,7 @@ fn answers_are_counted_by_zone_service_cluster_and_reason() {
 #[test]
 fn dashboard_and_rules_use_only_documented_metrics() {
     let documented = documented_metrics();
-    for file in ["docs/grafana.json", "docs/prometheus-rules.yml", "docs/alerts.md", "docs/limits.md"] {
+    for file in ["docs/grafana.json", "docs/prometheus-rules.yml", "docs/alerts.md", "docs/security.md"] {
         let text = read_repo_file(file);
         let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let named: BTreeSet<&str> = tokens.filter(|token| token.starts_with("steerdns_")).collect();
