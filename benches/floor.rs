@@ -106,9 +106,7 @@ mod linux {
         println!("  steerdns ns per query    {}", format_quartiles(&mut cpu_ns_per_query[1], 0));
         println!("  echo / echo              {}", format_quartiles(&mut ratios[0], 3));
         println!("  steerdns / echo          {}", format_quartiles(&mut ratios[1], 3));
-        println!(
-            "thread CPU time per full batch of {BATCH_SIZE}, in µs: median, p90, p99, p99.9, max"
-        );
+        println!("thread CPU time per full batch of {BATCH_SIZE}, in µs: median, p90, p99, p99.9, max");
         for (server, mut batches) in ["echo", "steerdns", "echo"].into_iter().zip(batches) {
             batches.sort_unstable();
             let quantile =

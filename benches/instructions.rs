@@ -36,7 +36,9 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let result = match args.as_slice() {
         [CHILD_FLAG, label] => {
-            run_queries(QUERY_CASES.into_iter().find(|kind| kind.label == *label).expect("unknown query kind"));
+            run_queries(
+                QUERY_CASES.into_iter().find(|kind| kind.label == *label).expect("unknown query kind"),
+            );
             Ok(())
         }
         ["--check"] => check_against_baseline(),
@@ -86,7 +88,9 @@ fn check_against_baseline() -> Result<(), String> {
     }
     let compiler_note = match rustc_version() {
         current if current == compiler => String::new(),
-        current => format!(" (the baseline was recorded with {compiler}, but the current compiler is {current})"),
+        current => {
+            format!(" (the baseline was recorded with {compiler}, but the current compiler is {current})")
+        }
     };
     if !improved.is_empty() {
         println!(
@@ -149,7 +153,8 @@ fn run_under_callgrind(kind: QueryCase) -> Result<u64, String> {
     let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/callgrind");
     std::fs::create_dir_all(&out).map_err(|error| format!("{}: {error}", out.display()))?;
     let out = out.join(kind.label.replace([' ', ','], "_"));
-    let exe = std::env::current_exe().map_err(|error| format!("cannot find the path of this executable: {error}"))?;
+    let exe = std::env::current_exe()
+        .map_err(|error| format!("cannot find the path of this executable: {error}"))?;
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--collect-atstart=no", "--toggle-collect=*instructions::answer*"])
         .arg(format!("--callgrind-out-file={}", out.display()))

@@ -71,7 +71,8 @@ fn main() -> ExitCode {
 fn prepare_cached_config(database: &Path) -> TempDir {
     let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let config = directory.path().join("steerdns.toml");
-    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("cannot write file");
+    let write =
+        |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("cannot write file");
     for name in ["zones", "geoip"] {
         fs::create_dir(directory.path().join(name)).expect("cannot create directory");
     }

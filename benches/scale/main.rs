@@ -87,8 +87,8 @@ fn main() -> ExitCode {
 /// Writes the configuration of the given size for the first axis whose label contains `filter`.
 fn write_config(directory: &Path, filter: &str, size: &str) -> io::Result<()> {
     let found = AXES.iter().find(|(_, label, _)| label.contains(filter)).zip(size.parse().ok());
-    let ((axis, ..), size) =
-        found.ok_or_else(|| io::Error::other(format!("no configuration matches `{filter}` with size {size}")))?;
+    let ((axis, ..), size) = found
+        .ok_or_else(|| io::Error::other(format!("no configuration matches `{filter}` with size {size}")))?;
     ConfigSizes::new(*axis, size).write_config(directory)
 }
 
@@ -150,8 +150,7 @@ fn measure_in_child(label: &str, size: usize) -> io::Result<[f64; 7]> {
 }
 
 fn find_axis(label: &str) -> ScaleAxis {
-    let (axis, ..) =
-        AXES.into_iter().find(|(_, axis_label, _)| *axis_label == label).expect("unknown axis");
+    let (axis, ..) = AXES.into_iter().find(|(_, axis_label, _)| *axis_label == label).expect("unknown axis");
     axis
 }
 
@@ -325,7 +324,8 @@ fn measure_propagation_ms(plan: Arc<Plan>, queries: Vec<Vec<u8>>) -> [f64; 2] {
             let batch_end = reader.wait_for_switch(generation);
             set_verdict(&mut publisher, target, Verdict::Up);
             old_snapshots.push(
-                snapshot_cell.replace(Arc::new(publisher.publish(Instant::now()).0.expect("no new snapshot"))),
+                snapshot_cell
+                    .replace(Arc::new(publisher.publish(Instant::now()).0.expect("no new snapshot"))),
             );
             batch_end.saturating_duration_since(start).as_secs_f64() * 1e3
         })

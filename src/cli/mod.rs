@@ -36,7 +36,7 @@ Getting started:
 
 Monitoring:
   status     Show the status of the running server and any active problems
-  nodes      List unhealthy nodes and their health check results
+  nodes      List nodes and their health check results
   explain    Show which answer a client gets, and why
   events     List recent events, or stream them with --follow
   top        Show a live view of the running server
@@ -76,7 +76,7 @@ Other:
 Options:
 {options}
 
-Set STEERDNS_FORMAT to `text` or `json` to change the default of --format.
+Set STEERDNS_FORMAT to `text` or `json` to change the default output format.
 ";
 
 /// A nameserver that routes each client to the nearest healthy cluster.
@@ -118,7 +118,7 @@ enum CliSubcommand {
     Report(monitor::report::ReportArgs),
     /// Remove nodes from rotation without affecting connected clients.
     ///
-    /// The nodes are left out of new DNS responses. Their health checks continue, and clients that already
+    /// The nodes are omitted from new DNS responses. Their health checks continue, and clients that already
     /// use them stay connected.
     Drain(control::overrides::SetOverrideArgs),
     /// Force nodes down, regardless of health checks.
@@ -148,8 +148,9 @@ struct ConfigArgs {
     #[arg(
         long = "config",
         value_name = "FILE",
-        help = "Path to steerdns.toml. Relative paths in a configuration file are relative to that file \
-                [default: ./steerdns.toml, or else /etc/steerdns/steerdns.toml]"
+        help = "Path to steerdns.toml [default: ./steerdns.toml if it exists, otherwise \
+                /etc/steerdns/steerdns.toml]. Relative paths in a configuration file are resolved from that \
+                file's directory"
     )]
     explicit_path: Option<PathBuf>,
 }

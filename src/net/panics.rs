@@ -95,8 +95,8 @@ impl HandlerPanicLog {
             let packet = packet.reconstruct_hex(buf);
             tracing::error!(
                 target: "steerdns::net::panics",
-                %packet, "the query handler panicked at {description}; this is a bug; responded with \
-                          SERVFAIL to packet {packet}"
+                %packet, "the query handler panicked at {description} (this is a bug); sent SERVFAIL in \
+                          response to packet {packet}"
             );
         }
     }
@@ -107,7 +107,7 @@ impl HandlerPanicLog {
         if let Some(description) = self.take_new_panic() {
             tracing::error!(
                 target: "steerdns::net::panics",
-                "a zone transfer panicked at {description}; this is a bug; closed the connection"
+                "a zone transfer panicked at {description} (this is a bug); the connection was closed"
             );
         }
     }

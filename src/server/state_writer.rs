@@ -209,7 +209,8 @@ fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStat
             if stats.write_errors().record_failure(name, error, unix_now()) {
                 tracing::error!(
                     target: "steerdns::server::keeping",
-                    "failed to write `{name}`: {error}; retrying (a restart would lose the unsaved changes)"
+                    "failed to write `{name}`: {error}; will retry (a restart before then would lose the \
+                     changes)"
                 );
             }
         }

@@ -231,8 +231,8 @@ fn cluster_below_min_nodes_is_reported_with_its_node_count() {
         condition_keys(&conditions),
         [(AlertKind::ClusterShort, "ipv4", false), (AlertKind::NodeDown, "192.0.2.11", true)]
     );
-    let summary = "cluster sin has too few healthy nodes over IPv4: 1 available, 2 required (health check \
-                   \"edge\", connect: refused); traffic fails over where possible; unavailable: sin-1";
+    let summary = "cluster sin has too few healthy nodes for IPv4: 1 available, 2 required (health check \
+                   \"edge\", connect: refused); unavailable: sin-1; traffic fails over where possible";
     assert_eq!((&*conditions[0].summary, conditions[0].since), (summary, NOW - Duration::from_secs(100)));
     // When the last node fails, the cluster is down instead of short.
     let conditions =
@@ -256,7 +256,7 @@ fn check_that_cannot_probe_reports_the_number_of_unknown_targets() {
         .iter()
         .map(|condition| (condition.identity.kind, &*condition.summary, condition.since))
         .collect();
-    let summary = "this nameserver cannot probe 2 of 6 targets (health check \"edge\"), including fra/fra-1 \
+    let summary = "this nameserver cannot probe 2 of 6 targets for health check \"edge\", including fra/fra-1 \
                    at 192.0.2.21";
     assert_eq!(actual, [(AlertKind::CheckBlind, summary, NOW - Duration::from_secs(61))]);
     sim.record_success(&fra);
@@ -375,7 +375,7 @@ fn isolated_server_reports_isolation_instead_of_node_failures() {
     assert_eq!(condition_keys(&conditions), [(AlertKind::VantageInDoubt, "", false)]);
     assert_eq!(
         conditions[0].summary,
-        "this nameserver may be isolated from the network: 6 of 6 targets and most canaries are failing; \
+        "this nameserver may be isolated from the network: most canaries and 6 of 6 targets are failing; \
          DNS responses use the last known health status"
     );
     assert_eq!(conditions[0].since, NOW - Duration::from_secs(3));

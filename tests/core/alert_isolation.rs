@@ -75,7 +75,7 @@ fn isolation_in_one_address_family_names_that_family() {
     sim.bring_all_up();
     cut_network(&mut sim, |is_v4| !is_v4);
     let conditions = active_conditions(&sim);
-    assert!(isolation_summaries(&conditions)[0].contains("no connectivity over IPv6"), "{conditions:?}");
+    assert!(isolation_summaries(&conditions)[0].contains("no IPv6 connectivity"), "{conditions:?}");
 }
 
 #[test]
@@ -104,10 +104,8 @@ fn simultaneous_failure_without_canaries_reports_both_possible_causes() {
     let conditions = active_conditions(&sim);
     assert_eq!(
         isolation_summaries(&conditions),
-        [
-            "all nodes are failing (2 clusters within 3s): either a network fault at this nameserver or a \
-             global outage, such as a bad release (no canaries configured)"
-        ]
+        ["all nodes are failing (2 clusters within 3s); without canaries, this nameserver cannot \
+          distinguish a local network fault from a global outage, such as a bad release"]
     );
     let down = conditions.iter().filter(|condition| condition.identity.kind == AlertKind::AllDown);
     assert_eq!(down.count(), 2, "health status still applies, so AllDown fires for both families");

@@ -111,12 +111,12 @@ fn headline_states_viewer_impact_and_what_is_down() {
     let ipv4_targets = ["sin/sin-1/192.0.2.11", "sin/sin-2/192.0.2.12"];
     assert_eq!(
         headline_after_failure(&ipv4_targets),
-        "Clients are being served. 1 problem: cluster sin is down over IPv4: 0/2 nodes healthy (health check \
+        "Clients are being served. 1 problem: cluster sin is down for IPv4: 0/2 nodes healthy (health check \
          \"edge\", connect: refused); traffic has failed over to fra"
     );
     let expected = "Clients of play.live.example.com are routed to unhealthy nodes. All nodes are failing \
-                    (2 clusters within 1s): either a network fault at this nameserver or a global outage, \
-                    such as a bad release (no canaries configured)";
+                    (2 clusters within 1s); without canaries, this nameserver cannot distinguish a local \
+                    network fault from a global outage, such as a bad release";
     assert_eq!(headline_after_failure(&["sin", "fra"]), expected);
     let ipv4_targets = [&ipv4_targets[..], &["fra/fra-1/192.0.2.21"]].concat();
     let expected = "Clients of play.live.example.com can connect only over IPv6. No healthy nodes for \

@@ -1,4 +1,4 @@
-//! RFC conformance tests: one for each rule, named after its section. docs/conformance.md lists them.
+//! RFC conformance tests: one for each rule, named after its section. tests/README.md lists them.
 //!
 //! Tests that use sockets are in `tests/program`. Tests that use other programs are in `tests/peers`.
 

@@ -319,11 +319,7 @@ fn policy_change_is_reported_consistently() {
     let by_rule = capture_views(&mut sim);
     by_rule.assert_choice("sin", "first", &["192.0.2.11"], 20);
     assert_eq!(by_rule.explanation.rule, "rule 1 of `near`: prefer sin");
-    assert!(
-        by_rule.explain_text.contains("rule     rule 1 of `near`: prefer sin"),
-        "{}",
-        by_rule.explain_text
-    );
+    assert!(by_rule.explain_text.contains("rule     #1 of `near`: prefer sin"), "{}", by_rule.explain_text);
     assert!(by_rule.why_lines.iter().any(|line| line.starts_with("policy near: sin ")));
 
     let mut drain_config = config_files();

@@ -1,6 +1,6 @@
 //! Simulates a fleet in virtual time, and measures how fast state reaches all nameservers and how much
-//! bandwidth that uses. To reproduce the figures in docs/fleet.md, run: `STEERDNS_LONG=1 cargo test --test
-//! core fleet:: -- --nocapture`
+//! bandwidth that uses. To reproduce the figures in docs/performance.md, "Fleet convergence", run:
+//! `STEERDNS_LONG=1 cargo test --test core fleet:: -- --nocapture`
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

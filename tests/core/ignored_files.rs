@@ -105,7 +105,7 @@ fn dangling_symlink_is_reported() {
     symlink("gone", config.path("zones/example.org.zone")).unwrap();
     config.assert_diagnostic(
         Note,
-        "`zones/example.org.zone` is ignored because it is a directory or a broken symlink",
+        "`zones/example.org.zone` is ignored because it is a directory, is a broken symlink",
     );
 }
 

@@ -32,8 +32,9 @@ fn location_far_from_geoip_gets_a_note_unless_a_geofeed_confirms_it() {
     assert_eq!(load_diagnostics("\"Mumbai\"", INDIA, ""), "");
     assert_eq!(
         load_diagnostics(SINGAPORE, INDIA, ""),
-        "small/clusters.toml:2:9: note: cluster `own` is far from IN, where GeoIP locates its addresses (fix \
-         `place`, or if it is correct, locate the addresses with a geofeed; see docs/geoip.md)\n"
+        "small/clusters.toml:2:9: note: cluster `own` is far from where GeoIP locates its addresses \
+         (country: IN) (check `place`; if it is correct, add a geofeed for the cluster's addresses, as \
+         described in docs/geoip.md)\n"
     );
     assert_eq!(load_diagnostics(SINGAPORE, INDIA, "117.192.0.0/24,SG,,,\n"), "");
 }

@@ -98,22 +98,48 @@ fn format_diagnostic(diagnostic: &Diagnostic) -> String {
 
 /// Faulty lines to append to the zone header, each with its expected diagnostics.
 const LINE_CASES: &[(&str, &[&str])] = &[
-    ("a A 192.0.2.300", &["4:5: invalid IPv4 address `192.0.2.300` | the syntax for an A record is `address`"]),
-    ("a A 2001:db8::1", &["4:5: invalid IPv4 address `2001:db8::1` | use an AAAA record for an IPv6 address"]),
+    (
+        "a A 192.0.2.300",
+        &["4:5: invalid IPv4 address `192.0.2.300` | the syntax for an A record is `address`"],
+    ),
+    (
+        "a A 2001:db8::1",
+        &["4:5: invalid IPv4 address `2001:db8::1` | use an AAAA record for an IPv6 address"],
+    ),
     ("a AAAA 192.0.2.1", &["4:8: invalid IPv6 address `192.0.2.1` | use an A record for an IPv4 address"]),
-    ("a AAAA 2001:db8::g", &["4:8: invalid IPv6 address `2001:db8::g` | the syntax for an AAAA record is `address`"]),
-    ("a", &["4:1: incomplete record: missing record type | the syntax for a record is `owner [ttl] [class] type data`"]),
-    ("a 60 IN", &["4:6: incomplete record: missing record type | the syntax for a record is `owner [ttl] [class] type data`"]),
+    (
+        "a AAAA 2001:db8::g",
+        &["4:8: invalid IPv6 address `2001:db8::g` | the syntax for an AAAA record is `address`"],
+    ),
+    (
+        "a",
+        &[
+            "4:1: incomplete record: missing record type | the syntax for a record is `owner [ttl] [class] type data`",
+        ],
+    ),
+    (
+        "a 60 IN",
+        &[
+            "4:6: incomplete record: missing record type | the syntax for a record is `owner [ttl] [class] type data`",
+        ],
+    ),
     ("a A", &["4:3: incomplete record: missing address | the syntax for an A record is `address`"]),
-    ("a A 192.0.2.1 192.0.2.2", &["4:15: unexpected `192.0.2.2` at the end of an A record | the syntax for an A record is `address`"]),
+    (
+        "a A 192.0.2.1 192.0.2.2",
+        &["4:15: unexpected `192.0.2.2` at the end of an A record | the syntax for an A record is `address`"],
+    ),
     ("a AA 192.0.2.1", &["4:3: unknown record type `AA` | did you mean `A`?"]),
     (
         "a FOO bar",
-        &["4:3: unknown record type `FOO` | specify other record types by number, such as `TYPE123` (RFC 3597)"],
+        &[
+            "4:3: unknown record type `FOO` | specify other record types by number, such as `TYPE123` (RFC 3597)",
+        ],
     ),
     (
         "a 1x A 192.0.2.1",
-        &["4:3: invalid TTL `1x`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"],
+        &[
+            "4:3: invalid TTL `1x`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`",
+        ],
     ),
     (
         "a 2147483648 A 192.0.2.1",
@@ -140,9 +166,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a TXT xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
-        &[
-            "4:7: string is too long (256 bytes, maximum 255) | split the text into several quoted strings",
-        ],
+        &["4:7: string is too long (256 bytes, maximum 255) | split the text into several quoted strings"],
     ),
     (
         "a TXT \"x",
@@ -156,12 +180,22 @@ const LINE_CASES: &[(&str, &[&str])] = &[
         &["4:8: nested parentheses are not allowed | close the previous `(`, or escape this one as `\\(`"],
     ),
     ("a TXT )", &["4:7: unmatched `)` | for a literal parenthesis, use `\\)`"]),
-    ("a TXT x\\300", &["4:8: invalid escape sequence: `\\` must be followed by a non-digit or by three digits (000 to 255)"]),
+    (
+        "a TXT x\\300",
+        &[
+            "4:8: invalid escape sequence: `\\` must be followed by a non-digit or by three digits (000 to 255)",
+        ],
+    ),
     (
         "a TXT x\\",
-        &["4:8: unexpected `\\` at the end of the line | use parentheses to continue a record on the next line, or `\\\\` for a literal backslash"],
+        &[
+            "4:8: unexpected `\\` at the end of the line | use parentheses to continue a record on the next line, or `\\\\` for a literal backslash",
+        ],
     ),
-    ("a TXT x\0y", &["4:8: unexpected NUL byte | check that this is a text file, or escape the byte as `\\000`"]),
+    (
+        "a TXT x\0y",
+        &["4:8: unexpected NUL byte | check that this is a text file, or escape the byte as `\\000`"],
+    ),
     ("a TXT", &["4:3: incomplete record: missing string | the syntax for a TXT record is `string …`"]),
     (
         "a MX ten mail",
@@ -171,7 +205,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a MX 65536 mail",
-        &["4:6: preference `65536` is too large for an MX record (maximum 65535) | the syntax for an MX record is `preference exchange`"],
+        &[
+            "4:6: preference `65536` is too large for an MX record (maximum 65535) | the syntax for an MX record is `preference exchange`",
+        ],
     ),
     (
         "a MX 10",
@@ -179,9 +215,16 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a MX 10 \"mail\"",
-        &["4:9: invalid exchange `\"mail\"`: names must not be quoted | the syntax for an MX record is `preference exchange`"],
+        &[
+            "4:9: invalid exchange `\"mail\"`: names must not be quoted | the syntax for an MX record is `preference exchange`",
+        ],
     ),
-    ("a CNAME b..c", &["4:9: invalid target `b..c`: the name contains an empty label | the syntax for a CNAME record is `target`"]),
+    (
+        "a CNAME b..c",
+        &[
+            "4:9: invalid target `b..c`: the name contains an empty label | the syntax for a CNAME record is `target`",
+        ],
+    ),
     (
         "www.example.org. A 192.0.2.1\n  A 192.0.2.2\na A 192.0.2.3",
         &[
@@ -227,7 +270,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "a HTTPS 1 . no-default-alpn port=8443",
         &[
-            "warning 4:3: HTTPS record has `no-default-alpn` but no `alpn`, so it offers no protocols | add a protocol, such as `alpn=h2`, or clients will ignore the record (RFC 9460 §7.1.1)",
+            "warning 4:3: HTTPS record has `no-default-alpn` but no `alpn`, so it offers no protocols | add a protocol, such as `alpn=h2`; clients ignore records without one (RFC 9460 §7.1.1)",
         ],
     ),
     (
@@ -238,7 +281,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a SOA ns1 host 1 2 3 4 5",
-        &["4:1: SOA record for `a.example.com.` is not at the apex of zone `example.com.` | use `@` as the owner of the SOA record"],
+        &[
+            "4:1: SOA record for `a.example.com.` is not at the apex of zone `example.com.` | use `@` as the owner of the SOA record",
+        ],
     ),
     ("@ SOA ns1 host 2 2 3 4 5", &["4:1: zone has more than one SOA record | 2:1: first defined here"]),
     (
@@ -248,7 +293,12 @@ const LINE_CASES: &[(&str, &[&str])] = &[
         ],
     ),
     ("$TTL", &["4:1: `$TTL` requires a TTL, such as `3600` or `1h30m`"]),
-    ("$TTL 1y", &["4:6: invalid TTL `1y`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"]),
+    (
+        "$TTL 1y",
+        &[
+            "4:6: invalid TTL `1y`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`",
+        ],
+    ),
     ("$TTL 1h 2h", &["4:9: unexpected argument `2h` for `$TTL`"]),
     ("$ORIGIN", &["4:1: `$ORIGIN` requires a domain name"]),
     ("$ORIGIN a..b.", &["4:9: invalid name `a..b.`: the name contains an empty label"]),
@@ -280,7 +330,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "$GENERATE 1-3 a$ A 192.0.2.${0,x}",
-        &["4:20: invalid modifier `${0,x}`: expected `${offset,width,base}`, where the base is `d`, `o`, `x`, `X`, `n` or `N`"],
+        &[
+            "4:20: invalid modifier `${0,x}`: expected `${offset,width,base}`, where the base is `d`, `o`, `x`, `X`, `n` or `N`",
+        ],
     ),
     ("$GENERATE 1-3 a$ A 192.0.2.${0", &["4:20: unclosed `${`: expected `}`"]),
     (
@@ -295,10 +347,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
             "4:1: in `$GENERATE` output `a256 A 192.0.2.256`: invalid IPv4 address `192.0.2.256` | the syntax for an A record is `address`",
         ],
     ),
-    (
-        "$GENERATE 1-3 a$ A 192.0.2.${-2}",
-        &["4:1: index 1 with offset -2 is out of range (0 to 2147483647)"],
-    ),
+    ("$GENERATE 1-3 a$ A 192.0.2.${-2}", &["4:1: index 1 with offset -2 is out of range (0 to 2147483647)"]),
     (
         "a CNAME b\na A 192.0.2.1",
         &[
@@ -313,7 +362,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a CNAME b\na CNAME c",
-        &["5:1: `a.example.com.` has more than one CNAME record | remove one of the records; an alias can have only one target | 4:1: first defined here"],
+        &[
+            "5:1: `a.example.com.` has more than one CNAME record | remove one of the records; an alias can have only one target | 4:1: first defined here",
+        ],
     ),
     (
         "a DNAME b\na DNAME c",
@@ -342,7 +393,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "a 60 A 192.0.2.1\na 30 A 192.0.2.2",
         &[
-            "warning 5:1: A records for `a.example.com.` have different TTLs (60 and 30); using the lowest (30) for all | use the same TTL for all records in an RRset | 4:1: first record defined here",
+            "warning 5:1: A records for `a.example.com.` have different TTLs (60 and 30); using the lowest TTL (30) | use the same TTL for all records in an RRset | 4:1: first record defined here",
         ],
     ),
     (
@@ -380,7 +431,7 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     (
         "@ ALIAS elsewhere.example.",
         &[
-            "4:3: `ALIAS` records are not supported because steerdns does not resolve names in other zones | use a CNAME record; where a CNAME is not allowed, such as at the apex, define a service with its own clusters",
+            "4:3: `ALIAS` records are not supported because steerdns does not resolve names in other zones | use a CNAME record, or define a service if the name cannot have a CNAME (for example, at the zone apex)",
         ],
     ),
     ("a TYPE41 \\# 0", &["4:3: record type `TYPE41` is valid only in DNS messages, not in zone files"]),
@@ -390,13 +441,20 @@ const LINE_CASES: &[(&str, &[&str])] = &[
             "4:3: cannot parse TYPE999 records in text format | use the generic format `\\# length hex-data` (RFC 3597)",
         ],
     ),
-    ("a TYPE999 \\# 3 0102", &["4:14: data length mismatch: declared 3, found 2"]),
+    ("a TYPE999 \\# 3 0102", &["4:14: declared data length is 3, but the actual length is 2"]),
     ("a TYPE999 \\# 1 0", &["4:16: hexadecimal data has an odd number of digits"]),
     ("a TYPE999 \\# x 00", &["4:14: invalid length `x`: expected an integer from 0 to 65535"]),
-    ("a A \\# 3 010203", &["4:5: hexadecimal data is not valid for an A record | use the record type's standard syntax: `address`"]),
+    (
+        "a A \\# 3 010203",
+        &[
+            "4:5: hexadecimal data is not valid for an A record | use the record type's standard syntax: `address`",
+        ],
+    ),
     (
         "a MX \\# 4 000ac000",
-        &["4:6: hexadecimal data is not valid for an MX record | use the record type's standard syntax: `preference exchange`"],
+        &[
+            "4:6: hexadecimal data is not valid for an MX record | use the record type's standard syntax: `preference exchange`",
+        ],
     ),
     ("a HINFO one", &["4:9: incomplete record: missing os | the syntax for an HINFO record is `cpu os`"]),
     (
@@ -413,7 +471,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a CAA 256 issue x",
-        &["4:7: flags `256` is too large for a CAA record (maximum 255) | the syntax for a CAA record is `flags tag value`"],
+        &[
+            "4:7: flags `256` is too large for a CAA record (maximum 255) | the syntax for a CAA record is `flags tag value`",
+        ],
     ),
     (
         "a CAA 0 is-sue x",
@@ -423,7 +483,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a DS 1 FOO 2 abcd",
-        &["4:8: invalid algorithm `FOO` in a DS record | the syntax for a DS record is `key-tag algorithm digest-type digest`"],
+        &[
+            "4:8: invalid algorithm `FOO` in a DS record | the syntax for a DS record is `key-tag algorithm digest-type digest`",
+        ],
     ),
     (
         "a DS 1 13 2 abc",
@@ -433,15 +495,21 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a DS 1 13 2 wxyz",
-        &["4:13: invalid hexadecimal data `wxyz` | the syntax for a DS record is `key-tag algorithm digest-type digest`"],
+        &[
+            "4:13: invalid hexadecimal data `wxyz` | the syntax for a DS record is `key-tag algorithm digest-type digest`",
+        ],
     ),
     (
         "a DNSKEY 257 3 13 AwEAA",
-        &["4:19: base64 data is truncated | the syntax for a DNSKEY record is `flags protocol algorithm key`"],
+        &[
+            "4:19: base64 data is truncated | the syntax for a DNSKEY record is `flags protocol algorithm key`",
+        ],
     ),
     (
         "a DNSKEY 257 3 13 Aw*A",
-        &["4:19: invalid base64 data `Aw*A` | the syntax for a DNSKEY record is `flags protocol algorithm key`"],
+        &[
+            "4:19: invalid base64 data `Aw*A` | the syntax for a DNSKEY record is `flags protocol algorithm key`",
+        ],
     ),
     (
         "a TLSA 3 1 1",
@@ -451,7 +519,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a SSHFP 4 2 12 3",
-        &["4:16: hexadecimal data has an odd number of digits | the syntax for an SSHFP record is `algorithm type fingerprint`"],
+        &[
+            "4:16: hexadecimal data has an odd number of digits | the syntax for an SSHFP record is `algorithm type fingerprint`",
+        ],
     ),
     (
         "a HTTPS 1 . foo=bar",
@@ -493,7 +563,9 @@ const LINE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a LOC 42 21 54 71 E 0",
-        &["4:16: expected `N` or `S`, found `71` | the syntax for a LOC record is `latitude longitude altitude`"],
+        &[
+            "4:16: expected `N` or `S`, found `71` | the syntax for a LOC record is `latitude longitude altitude`",
+        ],
     ),
     (
         "a LOC 42 N 71 W 1km",
@@ -521,7 +593,10 @@ const LINE_CASES: &[(&str, &[&str])] = &[
         "a APL 192.0.2.0/24",
         &["4:7: invalid address prefix `192.0.2.0/24` | use the form `1:192.0.2.0/24` or `!2:2001:db8::/32`"],
     ),
-    ("a CSYNC 1 1 FOO", &["4:13: unknown record type `FOO` | the syntax for a CSYNC record is `serial flags type`"]),
+    (
+        "a CSYNC 1 1 FOO",
+        &["4:13: unknown record type `FOO` | the syntax for a CSYNC record is `serial flags type`"],
+    ),
     (
         "a CERT FOO 1 1 AAAA",
         &[
@@ -579,7 +654,9 @@ const FILE_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "$TTL 1y\n@ SOA a b 1 2 3 4 5\n@ NS a.example.net.\na A 192.0.2.1\n",
-        &["1:6: invalid TTL `1y`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`"],
+        &[
+            "1:6: invalid TTL `1y`: expected a duration | use seconds, or the units `w`, `d`, `h`, `m` and `s`, as in `1h30m`",
+        ],
     ),
     (
         "@ SOA a b 1 2 3 4\n@ NS a.example.net.\na A 192.0.2.1\n",
@@ -632,13 +709,13 @@ const TARGET_CASES: &[(&str, &[&str])] = &[
     (
         "@ NS ns2",
         &[
-            "warning 4:1: nameserver `ns2.example.com.` has no address records | add an A or AAAA record, or a trailing dot if the name is outside this zone",
+            "warning 4:1: nameserver `ns2.example.com.` has no address records | add an A or AAAA record; if the name is outside this zone, add a trailing dot",
         ],
     ),
     (
         "@ MX 10 mail",
         &[
-            "warning 4:1: mail exchanger `mail.example.com.` has no address records | add an A or AAAA record, or a trailing dot if the name is outside this zone",
+            "warning 4:1: mail exchanger `mail.example.com.` has no address records | add an A or AAAA record; if the name is outside this zone, add a trailing dot",
         ],
     ),
     (
@@ -650,7 +727,7 @@ const TARGET_CASES: &[(&str, &[&str])] = &[
     (
         "a MX 10 b\nb TXT x",
         &[
-            "warning 4:1: mail exchanger `b.example.com.` has no address records | add an A or AAAA record, or a trailing dot if the name is outside this zone",
+            "warning 4:1: mail exchanger `b.example.com.` has no address records | add an A or AAAA record; if the name is outside this zone, add a trailing dot",
         ],
     ),
     (
@@ -669,15 +746,21 @@ const TARGET_CASES: &[(&str, &[&str])] = &[
     ),
     (
         "a CNAME b\nb CNAME c\nc CNAME a",
-        &["warning 4:1: CNAME loop detected at `a.example.com.` | remove one of the CNAME records in the loop"],
+        &[
+            "warning 4:1: CNAME loop detected at `a.example.com.` | remove one of the CNAME records in the loop",
+        ],
     ),
     (
         "a CNAME a",
-        &["warning 4:1: CNAME loop detected at `a.example.com.` | remove one of the CNAME records in the loop"],
+        &[
+            "warning 4:1: CNAME loop detected at `a.example.com.` | remove one of the CNAME records in the loop",
+        ],
     ),
     (
         "a CNAME w.x\n*.x CNAME v.x",
-        &["warning 5:1: CNAME loop detected at `*.x.example.com.` | remove one of the CNAME records in the loop"],
+        &[
+            "warning 5:1: CNAME loop detected at `*.x.example.com.` | remove one of the CNAME records in the loop",
+        ],
     ),
     ("a CNAME b\nx.b TXT ent", &[]),
     ("a CNAME x.t\nt DNAME example.net.", &[]),
@@ -726,7 +809,8 @@ fn dangling_targets_are_reported_unless_they_are_services() {
 fn every_record_type_is_parsed() {
     for text in [include_str!("../data/zones/types.zone"), include_str!("../data/zones/types_rare.zone")] {
         let (_, mut diagnostics) = parse_zone(text);
-        diagnostics.retain(|diagnostic| !diagnostic.message.contains("concatenate the strings as `plainwords`"));
+        diagnostics
+            .retain(|diagnostic| !diagnostic.message.contains("concatenate the strings as `plainwords`"));
         assert!(
             diagnostics.is_empty(),
             "{:?}",
@@ -831,8 +915,7 @@ fn file_truncated_within_a_line_gets_a_warning() {
     let (zone, diagnostics) = parse_zone_verbatim(&format!("{ZONE_HEADER}www A 192.0.2.8"));
     assert_eq!(zone.records.len(), 3);
     let messages: Vec<String> = diagnostics.iter().map(format_diagnostic).collect();
-    let expected =
-        "warning 4:1: no newline at end of file; the file may be truncated | if the file is complete, add a final newline";
+    let expected = "warning 4:1: no newline at end of file; the file may be truncated | if the file is complete, add a final newline";
     assert_eq!(messages, [expected]);
 }
 
@@ -845,10 +928,7 @@ fn rrset_too_large_for_a_message_is_reported_once() {
     let (_, diagnostics) = parse_zone(&format!("{ZONE_HEADER}{}", addresses(60_000)));
     let messages: Vec<String> = diagnostics.iter().map(format_diagnostic).collect();
     assert_eq!(messages.len(), 1, "{messages:?}");
-    assert!(
-        messages[0].contains("A records for `x.example.com.` are too large"),
-        "{messages:?}"
-    );
+    assert!(messages[0].contains("A records for `x.example.com.` exceed the maximum"), "{messages:?}");
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn partially_failing_node_is_replaced_by_the_rest_of_its_cluster() {
     let conditions = active_conditions(&sim);
     let summary = "node sin-2 (192.0.2.12) in cluster sin is failing intermittently and was removed from \
                    rotation (health check \"edge\", http port 80): 5 of the last 20 regular probes failed \
-                   intermittently (last error: status: 503)";
+                   (last error: status: 503)";
     assert_eq!(kinds_and_summaries(&conditions), [(AlertKind::NodeDown, summary)]);
 }
 
@@ -67,10 +67,7 @@ fn partially_failing_nodes_stay_and_alert_if_too_few_would_remain() {
     let conditions = active_conditions(&sim);
     let kinds: Vec<AlertKind> = conditions.iter().map(|condition| condition.identity.kind).collect();
     assert_eq!(kinds, [AlertKind::NodePartlyFailing; 2]);
-    assert!(
-        conditions[0].summary.contains("remains in rotation because too few"),
-        "{conditions:?}"
-    );
+    assert!(conditions[0].summary.contains("remains in rotation because too few"), "{conditions:?}");
 }
 
 #[test]

@@ -135,7 +135,8 @@ fn nearby_timeouts_are_detected_within_three_seconds_and_refused_ports_within_tw
             (0..60).for_each(|server| sim.kill_at_random_time(server, failure_mode));
             sim.run_for(Duration::from_secs(10));
             for server in 0..60 {
-                let undetected = sim.detection_time(server).expect("the failure is detected") + MAX_PUBLICATION_DELAY;
+                let undetected =
+                    sim.detection_time(server).expect("the failure is detected") + MAX_PUBLICATION_DELAY;
                 assert!(undetected.as_secs_f64() <= limit, "{failure_mode:?} at {rtt_ms} ms: {undetected:?}");
             }
         }

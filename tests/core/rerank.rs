@@ -291,7 +291,10 @@ fn clients_of_a_failed_region_are_split_so_that_no_neighbor_is_overloaded() {
         shares[index].assigned / shares[index].capacity
     };
     let used = ["sin", "bkk", "fra"].map(utilization);
-    assert!(used.iter().all(|used| *used <= 0.96), "a cluster is overloaded while another has spare capacity: {used:?}");
+    assert!(
+        used.iter().all(|used| *used <= 0.96),
+        "a cluster is overloaded while another has spare capacity: {used:?}"
+    );
     assert!(used[0] > 0.7 && used[1] > 0.7, "the two nearest clusters get most of the load: {used:?}");
 }
 
@@ -580,7 +583,10 @@ fn without_load_reports_clients_get_the_nearest_cluster_that_is_up() {
             }
             rerank_for(&mut sim, &mut reranker, &degraded_jakarta_path(rise_ms), 120);
             observed.push([16, 64, 128, 192].map(|first_byte| count_by_cluster(&sim, first_byte)));
-            assert_eq!(sim.snapshot.rank_adjustments.shortage, 0.0, "there is no shortage without load reports");
+            assert_eq!(
+                sim.snapshot.rank_adjustments.shortage, 0.0,
+                "there is no shortage without load reports"
+            );
         }
         observed
     });

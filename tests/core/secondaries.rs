@@ -134,8 +134,8 @@ fn secondary_that_ignores_a_decreased_serial_is_reported() {
     let problem = primary.run_for(360, reply_with_serial(7)).unwrap();
     assert_eq!(
         problem,
-        "192.0.2.53:53 has serial 7 for live.example.com., ahead of the current serial 5, and will ignore \
-         changes until the serial exceeds 7"
+        "192.0.2.53:53 has serial 7 for live.example.com., which is ahead of the current serial 5, and will \
+         ignore changes until the zone's serial exceeds 7"
     );
 }
 
@@ -148,7 +148,7 @@ fn secondary_with_stale_records_under_the_same_serial_is_reported_until_it_trans
         primary
             .run_for(300, reply_with_serial(7))
             .unwrap()
-            .contains("stale records for live.example.com. under the current serial 7")
+            .contains("stale records for live.example.com. despite having the current serial 7")
     );
     primary.record_transfer();
     primary.run_for(1, reply_with_serial(7));
@@ -161,7 +161,12 @@ fn unreachable_secondary_is_reported_once_it_misses_a_change() {
     primary.run_for(300, reply_with_serial(7));
     assert_eq!(primary.run_for(3600, |_| SoaQueryResult::NoResponse), None, "the secondary is up to date");
     primary.reload_zone(8, "b");
-    assert!(primary.run_for(300, |_| SoaQueryResult::NoResponse).unwrap().contains("7 for live.example.com., but the current serial is 8"));
+    assert!(
+        primary
+            .run_for(300, |_| SoaQueryResult::NoResponse)
+            .unwrap()
+            .contains("7 for live.example.com., but the current serial is 8")
+    );
     let mut primary = PrimaryFixture::new("");
     assert!(
         primary
@@ -185,7 +190,12 @@ fn secondary_that_refuses_soa_queries_is_evaluated_by_its_transfers() {
     primary.record_transfer();
     assert_eq!(primary.run_for(3600, refuses), None);
     primary.reload_zone(8, "b");
-    assert!(primary.run_for(300, refuses).unwrap().contains("7 for live.example.com., but the current serial is 8"));
+    assert!(
+        primary
+            .run_for(300, refuses)
+            .unwrap()
+            .contains("7 for live.example.com., but the current serial is 8")
+    );
     primary.record_transfer();
     primary.run_for(1, refuses);
     assert_eq!(primary.run_for(3600, refuses), None);
@@ -221,7 +231,10 @@ fn constantly_changing_serial_causes_no_alert() {
         SoaQueryResult::Serial(serials[serials.len().saturating_sub(10)])
     };
     assert_eq!(primary.run_for(450, lagging), None);
-    assert!(primary.run_for(300, reply_with_serial(1_800_000_001)).is_some(), "the secondary stopped updating");
+    assert!(
+        primary.run_for(300, reply_with_serial(1_800_000_001)).is_some(),
+        "the secondary stopped updating"
+    );
 }
 
 /// Each server in a fleet assigns its own serials to a zone that follows health.
@@ -270,7 +283,7 @@ fn old_tls_alert_survives_a_restart_and_ends_on_an_upgrade_or_after_idle_days() 
     primary.sim.now += 7 * DAY;
     fetch(&primary, true);
     let conditions = alerts(&primary);
-    let summary = "secondary 192.0.2.53 transfers live.example.com. over TLS without the required TLS 1.3 or ALPN `dot`";
+    let summary = "secondary 192.0.2.53 transfers live.example.com. over TLS, but does not use both TLS 1.3 and ALPN `dot`";
     assert_eq!((conditions.len(), &*conditions[0].summary, conditions[0].since), (1, summary, unix_time));
     primary.sim.now += 9 * DAY;
     assert_eq!(alerts(&primary), [], "an idle secondary may have been removed");

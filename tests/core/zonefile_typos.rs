@@ -48,7 +48,10 @@ fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
         &[
             ("_sip._tcp SRV 1 1 5060 sip.example.net", "(add a trailing dot: `sip.example.net.`)"),
             ("_sip._tcp SRV 1 1 5060 sip.example.com", "(add a trailing dot: `sip.example.com.`)"),
-            ("_sip._tcp SRV 1 1 5060 sip.example.de", "outside this zone, add a trailing dot: `sip.example.de.`"),
+            (
+                "_sip._tcp SRV 1 1 5060 sip.example.de",
+                "outside this zone, add a trailing dot: `sip.example.de.`",
+            ),
             ("_sip._tcp SRV 1 1 5060 sip", "`sip.example.com.` does not exist"),
             ("$ORIGIN lab\nx SRV 1 1 1 SIP.Example.NET", "`sip.example.net.`)"),
             ("@ HTTPS 1 cdn.example.net alpn=h2", "`cdn.example.net.`)"),
@@ -63,7 +66,10 @@ fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
     assert_cases_in_zone(
         IPV4_REVERSE_ZONE,
         Note,
-        &[("10 PTR host.example.de", "trailing dot: `host.example.de.`"), ("10 PTR host", "with a trailing dot")],
+        &[
+            ("10 PTR host.example.de", "trailing dot: `host.example.de.`"),
+            ("10 PTR host", "with a trailing dot"),
+        ],
     );
     assert_cases_in_zone(
         IPV6_REVERSE_ZONE,
@@ -71,9 +77,7 @@ fn a_target_without_its_final_dot_gets_the_name_of_the_zone_appended() {
         &[(&format!("1{} PTR a.example.com", ".0".repeat(23)), "`a.example.com.`)")],
     );
     let soa = ZONE_HEADER.replace("SOA ns1.example.net.", "SOA ns1.example.net");
-    ConfigDir::new("")
-        .write_file("zones/example.com.zone", soa)
-        .assert_diagnostic(Note, "SOA mname");
+    ConfigDir::new("").write_file("zones/example.com.zone", soa).assert_diagnostic(Note, "SOA mname");
 }
 
 #[test]
@@ -111,7 +115,10 @@ fn ptr_with_a_literal_address_as_its_owner_gets_a_note() {
         IPV6_REVERSE_ZONE,
         Note,
         &[
-            ("2001:db8::1 PTR a.example.", &format!("did you mean `1{}.{IPV6_REVERSE_ZONE}.`?", ".0".repeat(23))),
+            (
+                "2001:db8::1 PTR a.example.",
+                &format!("did you mean `1{}.{IPV6_REVERSE_ZONE}.`?", ".0".repeat(23)),
+            ),
             ("1.0.0 PTR a.example.", "has 11 labels"),
         ],
     );
@@ -162,7 +169,10 @@ fn unquoted_text_ends_at_a_semicolon_and_loses_its_spaces() {
             ("@ CAA 0 issue ca.example; account=1", "truncated after `ca.example`"),
             ("@ TXT v=spf1 mx -all", "concatenate the strings as `v=spf1mx`"),
             ("@ SPF v=spf1 -all", "concatenate the strings as `v=spf1-all`"),
-            ("@ TXT \"v=spf1 mx\" \"include:a.example -all\"", "concatenate the strings as `mxinclude:a.example`"),
+            (
+                "@ TXT \"v=spf1 mx\" \"include:a.example -all\"",
+                "concatenate the strings as `mxinclude:a.example`",
+            ),
             ("@ TXT 'v=spf1 -all'", "the quotes around this text are served as part of the value"),
         ],
     );
@@ -260,12 +270,18 @@ fn root_origin_in_an_exported_zone_is_diagnosed() {
     let config = ConfigDir::new("");
     let rest = "example.com. 60 NS ns1.example.net.\n";
     config.write_file("zones/example.com.zone", format!("$ORIGIN .\n@ 60 SOA a. b. 1 2 3 4 5\n{rest}"));
-    config.assert_diagnostic(Error, "2:1: error: `@` refers to the DNS root because of `$ORIGIN .`, so the zone has no SOA record (use \
-         `example.com.` instead)");
+    config.assert_diagnostic(
+        Error,
+        "2:1: error: `@` refers to the DNS root because of `$ORIGIN .`, so the zone has no SOA record (use \
+         `example.com.` instead)",
+    );
     config
         .write_file("zones/example.com.zone", format!("example.org. 60 SOA a. b. 1 2 3 4 5\n{rest}"))
         .assert_diagnostic(Error, "use `@` for the zone apex");
-    assert_cases(Warning, &[("$ORIGIN .\nwww A 192.0.2.1", "`www` expands to `www.` because of `$ORIGIN .`")]);
+    assert_cases(
+        Warning,
+        &[("$ORIGIN .\nwww A 192.0.2.1", "`www` expands to `www.` because of `$ORIGIN .`")],
+    );
 }
 
 #[test]

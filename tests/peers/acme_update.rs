@@ -86,7 +86,10 @@ fn nsupdate_adds_and_deletes_texts_over_udp_and_tcp() {
     let has_line =
         |needles: [&str; 2]| audit.lines().any(|line| needles.iter().all(|needle| line.contains(needle)));
     assert!(
-        has_line(["key certbot.example.com. from 127.0.0.1", &format!("added ACME challenge `one` at {CHALLENGE_NAME}.")]),
+        has_line([
+            "key certbot.example.com. from 127.0.0.1",
+            &format!("added ACME challenge `one` at {CHALLENGE_NAME}.")
+        ]),
         "{audit}"
     );
     assert!(

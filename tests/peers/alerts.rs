@@ -231,8 +231,9 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
         let output = run_steerdns(&["alert", "test"], &fixture.config_path());
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
-    let expected = ["a", "b"]
-        .map(|recipient| format!("mail ({recipient}@example.com): delivered the test alert and the resolved notification\n"));
+    let expected = ["a", "b"].map(|recipient| {
+        format!("mail ({recipient}@example.com): delivered the test alert and the resolved notification\n")
+    });
     assert_eq!(run_alert_test(&config), (true, expected.concat()));
     let implicit = config.replace(&format!(":{port}\"\n"), &format!(":{implicit_port}\"\ntls = \"tls\"\n"));
     assert_eq!(run_alert_test(&implicit), (true, expected.concat()));

@@ -157,7 +157,10 @@ fn viewers_fail_over_from_a_cdn_that_is_down_slow_or_unresolvable() {
     });
     fixture.wait_for_failover(&viewer, CDN_A);
     let nodes = fixture.server.cli_stdout(&["nodes", "cdn-a"]);
-    assert!(nodes.contains("resolve: lookup of `a.cdn.example.net.` failed (Non-Existent Domain)"), "{nodes}");
+    assert!(
+        nodes.contains("resolve: lookup of `a.cdn.example.net.` failed (Non-Existent Domain)"),
+        "{nodes}"
+    );
 }
 
 #[test]

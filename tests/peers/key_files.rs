@@ -50,7 +50,7 @@ fn transfers_use_the_algorithm_named_in_the_key_file() {
     }
     tsig_config("algorithm = \"hmac-sha256\"\n")
         .write_file("xfr.key", &bind)
-        .assert_diagnostic(Note, "`hmac-sha512`, but the key is used with `hmac-sha256`");
+        .assert_diagnostic(Note, "`hmac-sha512`, but this key is configured to use `hmac-sha256`");
     tsig_config("")
         .write_file("xfr.key", run_tool("tsig-keygen", &["-a", "hmac-sha1", "xfr"]).unwrap())
         .assert_diagnostic(Note, "generate a new key");
@@ -92,7 +92,11 @@ fn dnssec_keys_are_imported_from_knot() {
             "none of the files contains the private key",
         );
         assert_output(&["ds"], false, "has no keys yet");
-        assert_output(&["import", "--dnskey", &dnskey, &ksk, &zsk, &foreign], true, "skipped 1 of 3 key files");
+        assert_output(
+            &["import", "--dnskey", &dnskey, &ksk, &zsk, &foreign],
+            true,
+            "skipped 1 of 3 key files",
+        );
         let ds = keymgr(&["example.com", "ds"]).unwrap().to_ascii_uppercase();
         let sha256_ds = ds.lines().find(|line| line.split(' ').nth(4) == Some("2")).unwrap();
         assert_output(&["ds"], true, sha256_ds.split_once(" DS ").unwrap().1);

@@ -250,7 +250,10 @@ async fn whip_probe_completes_ice_with_aiortc_and_leaves_no_session() {
     // the session.
     let at_loopback = TestProber::new(whip(true), addr).with_timeout(Duration::from_secs(10));
     let result = at_loopback.probe_result().await;
-    assert!(result.starts_with("ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: "), "{result}");
+    assert!(
+        result.starts_with("ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: "),
+        "{result}"
+    );
     probe_until(&sessions(0.0), is_success).await;
     // If the node's published address is such an address but the node is probed on loopback, ICE reaches it
     // at the published address.

@@ -55,11 +55,17 @@ async fn dns_probe_classifies_all_nsd_responses() {
         let cases = [
             (dns_check("www.example.com"), "succeeded"),
             (DnsCheck { min_answers: 2, ..dns_check("www.example.com") }, "succeeded"),
-            (DnsCheck { min_answers: 3, ..dns_check("www.example.com") }, "answer: too few records (expected at least 3, got 2)"),
+            (
+                DnsCheck { min_answers: 3, ..dns_check("www.example.com") },
+                "answer: too few records (expected at least 3, got 2)",
+            ),
             (dns_check("alias.example.com"), "succeeded"),
             (dns_check("nope.example.com"), "answer: expected NOERROR, got NXDOMAIN"),
             (DnsCheck { rcode: 3, min_answers: 0, ..dns_check("nope.example.com") }, "succeeded"),
-            (DnsCheck { rtype: 28, ..dns_check("www.example.com") }, "answer: too few records (expected at least 1, got 0)"),
+            (
+                DnsCheck { rtype: 28, ..dns_check("www.example.com") },
+                "answer: too few records (expected at least 1, got 0)",
+            ),
             (dns_check("www.example.org"), "answer: expected NOERROR, got REFUSED"),
         ];
         for (check, expected) in cases {
@@ -101,13 +107,21 @@ async fn probes_classify_all_nginx_responses() {
         (CheckKind::Tcp, nginx.http, "succeeded"),
         (CheckKind::Http(body("alive")), nginx.http, "succeeded"),
         (CheckKind::Http(body("dead")), nginx.http, "body: does not contain `dead`"),
-        (CheckKind::Http(get("/broken", (200, 299))), nginx.http, "status: 503 for `/broken` (expected 200-299)"),
+        (
+            CheckKind::Http(get("/broken", (200, 299))),
+            nginx.http,
+            "status: 503 for `/broken` (expected 200-299)",
+        ),
         (CheckKind::Http(get("/broken", (503, 503))), nginx.http, "succeeded"),
         (CheckKind::Https(body("alive"), tls(true)), nginx.https, "succeeded"),
         (CheckKind::Https(default_http_check(), tls(false)), nginx.https, "succeeded"),
         (CheckKind::Http(default_http_check()), nginx.https, "status: 400 for `/` (expected 200-299)"),
         (app("live"), nginx.rtmp, "succeeded"),
-        (app("nope"), nginx.rtmp, "application: connection closed after `connect`; check that the application exists"),
+        (
+            app("nope"),
+            nginx.rtmp,
+            "application: connection closed after `connect`; check that the application exists",
+        ),
     ];
     for (kind, addr, expected) in cases {
         assert_eq!(probe_once(kind, addr, LONG_TIMEOUT).await, expected);
@@ -176,7 +190,10 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     let start = Instant::now();
     let plain = || probe_once(CheckKind::Rtmp(rtmp_play_check("show")), nginx.rtmp, LONG_TIMEOUT);
     while plain().await != "succeeded" {
-        assert!(!publisher.has_exited() && start.elapsed() < 2 * LONG_TIMEOUT, "the published stream cannot be played");
+        assert!(
+            !publisher.has_exited() && start.elapsed() < 2 * LONG_TIMEOUT,
+            "the published stream cannot be played"
+        );
     }
     assert_eq!(
         probe_once(CheckKind::Rtmps(rtmp_play_check("show"), tls.clone()), tls_addr, LONG_TIMEOUT).await,

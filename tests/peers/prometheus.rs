@@ -43,7 +43,7 @@ struct PrometheusProcess {
 }
 
 impl PrometheusProcess {
-    /// Starts a Prometheus that scrapes `server` as docs/metrics.md describes, but more often.
+    /// Starts a Prometheus that scrapes `server` as docs/monitoring.md describes, but more often.
     fn start(server: &ServerProcess) -> PrometheusProcess {
         let (addr, dir) = (free_port(), tempfile::tempdir().unwrap());
         let path = |name: &str| dir.path().join(name);
@@ -130,7 +130,9 @@ fn promtool_accepts_the_metrics_and_the_rule_tests_pass() {
     assert_success(&run_promtool(&["test", "rules", "tests/data/prometheus/rules.test.yml"], ""));
     let (_fixture, server) = start_busy_server();
     send_varied_queries(&server);
-    wait_until("load metrics are exported", || server.admin_get("/metrics").contains("steerdns_load_assigned{"));
+    wait_until("load metrics are exported", || {
+        server.admin_get("/metrics").contains("steerdns_load_assigned{")
+    });
     assert_success(&run_promtool(&["check", "metrics"], &server.admin_get("/metrics")));
 }
 

@@ -262,7 +262,10 @@ fn health_export_removes_a_failed_node_from_secondaries() {
         };
         let before = soa_serial(&query_secondary(&peer, &soa_query())).unwrap();
         let unix_time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as u32;
-        assert!(before.abs_diff(unix_time) < 60, "serial {before} is not close to the current time {unix_time}");
+        assert!(
+            before.abs_diff(unix_time) < 60,
+            "serial {before} is not close to the current time {unix_time}"
+        );
         let all = addresses();
         assert!(all.contains(&[203, 0, 113, 11][..]) || all.contains(&[192, 0, 2, 11][..]), "{all:?}");
         // Fail a node of the cluster that serves unknown clients.
@@ -399,10 +402,7 @@ fn reused_serial_is_repaired_by_the_next_serial() {
         wait_for_serial(2);
         write(2, "added TXT \"two\"\n");
         let output = server.run_cli(&["reload"]);
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains("serial 2 is not higher"),
-            "{output:?}"
-        );
+        assert!(String::from_utf8_lossy(&output.stdout).contains("serial 2 is not higher"), "{output:?}");
         write(3, "added TXT \"two\"\n");
         assert!(server.run_cli(&["reload"]).status.success());
         wait_for_serial(3);

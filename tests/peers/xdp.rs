@@ -86,7 +86,7 @@ fn assert_engines_agree(veth: &VethPair, listen: &[&str], size: u16) -> (ServerF
     let dnssec = "[dnssec]\nsign = true\nalgorithm = \"ed25519\"\nparent = [\"127.0.0.1:9\"]\n";
     fixture.write_file("zones/live.example.com.toml", &format!("{SERVICES_TOML}{dnssec}"));
     let served = fixture.start_warm_server();
-    assert_eq!(engine_status(&served)["xdp"], "on `near`: 1 queue, native mode, copy mode");
+    assert_eq!(engine_status(&served)["xdp"], "on `near`: 1 queue, native mode, no zero-copy");
     let (xdp_queries, mut longest) = (Cell::new(0.0), 0);
     for server in [SERVER_V4, SERVER_V6, ANYCAST[0], ANYCAST[1]] {
         let (by_xdp, by_socket) = (veth.connect_client(server), bypass_xdp(veth.connect_client(server)));
@@ -183,7 +183,7 @@ fn all_queues_recycle_their_frames_and_count_overflows() {
     run_with_veth(3, |veth| {
         let fixture = xdp_fixture(&[SERVER_V4, SERVER_V6], "[rrl]\nrate = 0\n");
         let (served, query) = (fixture.start_warm_server(), zone_query("ns1.", "A").to_bytes());
-        assert_eq!(engine_status(&served)["xdp"], "on `near`: 3 queues, native mode, copy mode");
+        assert_eq!(engine_status(&served)["xdp"], "on `near`: 3 queues, native mode, no zero-copy");
         // A hash of the ports selects the queue. All clients send at once, so that batches contain both
         // address families.
         let clients: Vec<_> = [SERVER_V4, SERVER_V6]

@@ -66,10 +66,7 @@ fn assert_responsive(process: &ServerProcess) {
     );
     // Extend the deadline by the time that the machine was starved of CPU.
     let (elapsed, stalled) = (started.elapsed(), detector.stall_time(started, Instant::now()));
-    assert!(
-        elapsed < RESPONSE_DEADLINE + stalled,
-        "{elapsed:?}, including {stalled:?} of machine stalls"
-    );
+    assert!(elapsed < RESPONSE_DEADLINE + stalled, "{elapsed:?}, including {stalled:?} of machine stalls");
 }
 
 /// Opens a TCP connection from `source` to `server`.
@@ -244,7 +241,7 @@ fn rrl_limits_only_the_network_that_exceeds_the_rate() {
         .iter()
         .map(|answer| ParsedMessage::parse(answer).unwrap())
         .partition(|response| response.answer.is_empty());
-    // Each thread allows its share of the rate, with some random deviation (docs/limits.md).
+    // Each thread allows its share of the rate, with some random deviation (docs/design.md).
     assert!((25..=100 * seconds).contains(&full.len()), "{} full answers in {seconds} s", full.len());
     assert!(empty.iter().all(|response| response.has_flag("tc") && response.rcode == 0));
     // Every second excess query slips. Count only those that arrived, because a flood also overflows the

@@ -46,7 +46,10 @@ fn piped_status_is_one_json_line_unless_the_environment_selects_text() {
         [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
     };
     let [json, _] = run(&["status"], "");
-    assert!(json.starts_with("{\"summary\":\"Clients are being served") && json.lines().count() == 1, "{json}");
+    assert!(
+        json.starts_with("{\"summary\":\"Clients are being served") && json.lines().count() == 1,
+        "{json}"
+    );
     let status: Value = serde_json::from_str(&json).unwrap();
     let [viewers, headline] = ["viewers", "headline"].map(|key| status[key].as_str().unwrap());
     assert_eq!(status["summary"], format!("{viewers}. {headline}"));

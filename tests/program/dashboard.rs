@@ -329,7 +329,11 @@ fn healthy_cluster_without_clients_shows_the_reason() {
     let page = render_with_status(json!({ "clusters": [cluster("sin"), cluster("pdx")] }), Ok(map));
     let summary_html =
         |key: &str| text_between(&page, &format!("<details id=\"cluster-{key}\""), "</summary>");
-    assert!(summary_html("pdx").contains("No clients: other clusters rank higher"), "{}", summary_html("pdx"));
+    assert!(
+        summary_html("pdx").contains("No clients: other clusters rank higher"),
+        "{}",
+        summary_html("pdx")
+    );
     assert!(!summary_html("sin").contains("No clients"), "{}", summary_html("sin"));
     assert!(text_between(&page, "<div class=\"columns\"", "</div>").contains("<span>Load</span>"));
 }
@@ -424,9 +428,7 @@ fn map_reflects_failover_and_shows_query_origins() {
     wait_until("Singapore is down", || resolve_play(&server, SINGAPORE) == ["203.0.113.11"]);
     assert_eq!(dominant_cluster("SG"), ("fra".into(), true));
     assert!(
-        get_with_headers(&server, "/map?name=nobody.example.", "")
-            .1
-            .contains("no service `nobody.example.`")
+        get_with_headers(&server, "/map?name=nobody.example.", "").1.contains("no service `nobody.example.`")
     );
 }
 
@@ -460,7 +462,9 @@ fn clients_of_down_nodes_are_distinguished_from_unanswered_clients() {
     wait_until("all nodes are down", || approx_eq(shares("play"), [1.0, 0.0]));
     wait_until("no client gets an answer", || approx_eq(shares("strict"), [0.0, 1.0]));
     let page = |service: &str| server.admin_get(&format!("/?map={service}.live.example.com.+A"));
-    assert!(page("play").contains("100% of clients for play.live.example.com A are sent to nodes that are down"));
+    assert!(
+        page("play").contains("100% of clients for play.live.example.com A are sent to nodes that are down")
+    );
     assert!(page("strict").contains("100% of clients for strict.live.example.com A get no answer"));
 }
 

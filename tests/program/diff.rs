@@ -112,7 +112,10 @@ fn dnssec_changes_are_reported() {
     let unsigned = fs::read_to_string(&services).unwrap();
     fs::write(&services, format!("{unsigned}\n[dnssec]\nsign = true\n")).unwrap();
     let report = stdout_text(&run_diff(repo.path(), &[]));
-    assert!(report.starts_with("no clients move to another cluster; 1 zone with DNSSEC changes\n"), "{report}");
+    assert!(
+        report.starts_with("no clients move to another cluster; 1 zone with DNSSEC changes\n"),
+        "{report}"
+    );
     assert!(
         report.contains("~ live.example.com.: signed, algorithm ecdsa-p256, keys one, proof nsec\n"),
         "{report}"
@@ -185,7 +188,7 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
         stderr.contains(
-            "ingest.live.example.com. and 1 more move to another cluster, exceeding the limit of 0.1%"
+            "ingest.live.example.com. and 1 other service move to another cluster, exceeding the limit of 0.1%"
         ),
         "{stderr}"
     );
@@ -257,7 +260,7 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
                 (SERVICES_FILE, Some(services_with("all_down = \"servfail\""))),
                 (EXPECTATIONS_FILE, None),
             ],
-            "100.0% of the clients of ingest.live.example.com. and 1 more get NO USABLE ANSWER",
+            "100.0% of the clients of ingest.live.example.com. and 1 other service get NO USABLE ANSWER",
         ),
         (
             &[(SERVICES_FILE, Some(without_play)), (EXPECTATIONS_FILE, None)],
@@ -265,7 +268,7 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
         ),
         (
             &[(SERVICES_FILE, Some(services_with("ipv6 = \"off\"")))],
-            "ingest.live.example.com. AAAA and 1 more are NO LONGER SERVED",
+            "ingest.live.example.com. AAAA and 1 other name are NO LONGER SERVED",
         ),
         (&[(OTHER_ZONE_FILE, None)], "zone other.example.com. is NO LONGER SERVED"),
         (&[(EXPECTATIONS_FILE, None)], "no clients move to another cluster; 2 guarantees BROKEN"),
@@ -340,7 +343,7 @@ fn added_latency_is_relative_to_the_previous_cost() {
     replace_in_file(dir, CLUSTERS_FILE, "place = [50.11, 8.68]", "place = [1.35, 103.83]");
     let report = stdout_text(&run_diff(dir, &[]));
     assert!(!report.contains("+-") && !report.contains("  <0.1%"), "{report}");
-    assert!(report.contains(" more below 0.1%"), "{report}");
+    assert!(report.contains(" more, each below 0.1%"), "{report}");
     let json: Value = serde_json::from_slice(&run_diff(dir, &["--format", "json"]).stdout).unwrap();
     let moves = json["moves"][0]["moves"].as_array().unwrap();
     let from_fra = moves.iter().find(|entry| entry["from"] == "fra").unwrap();
@@ -433,16 +436,17 @@ fn config_that_fails_to_load_is_reported_with_its_errors() {
         assert_eq!(output.status.code(), Some(1), "{args:?}");
         String::from_utf8(output.stderr).unwrap()
     };
-    assert!(
-        expect_failure(&["nothing-such"]).contains("`nothing-such` is neither a directory nor a commit")
-    );
+    assert!(expect_failure(&["nothing-such"]).contains("`nothing-such` is neither a directory nor a commit"));
     replace_in_file(dir, SERVICES_FILE, "policy = \"everywhere\"", "policy = \"nowhere\"");
     let stderr = expect_failure(&[]);
     assert!(stderr.contains("nowhere") && stderr.contains("live.example.com.toml"), "{stderr}");
     run_git(dir, &["commit", "--quiet", "-am", "a mistake"]);
     run_git(dir, &["checkout", "--quiet", "HEAD~1", "--", "."]);
     let stderr = expect_failure(&["HEAD"]);
-    assert!(stderr.contains("cannot load the configuration at commit ") && stderr.contains("nowhere"), "{stderr}");
+    assert!(
+        stderr.contains("cannot load the configuration at commit ") && stderr.contains("nowhere"),
+        "{stderr}"
+    );
     // Files that Git ignores are read from disk.
     fs::write(dir.join(".gitignore"), "geoip/rtt.csv\n").unwrap();
     run_git(dir, &["rm", "--quiet", "--cached", "geoip/rtt.csv"]);

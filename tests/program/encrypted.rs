@@ -143,9 +143,8 @@ fn transfer_over_noncompliant_tls_raises_an_alert_or_is_refused() {
         let (answer, _open) = send_query(config.clone(), "AXFR");
         assert_eq!(answer, (0, false));
         wait_until("the alert is raised", || {
-            alert_summary().is_some_and(|summary| {
-                summary.contains("127.0.0.1 transfers live.example.com. over TLS")
-            })
+            alert_summary()
+                .is_some_and(|summary| summary.contains("127.0.0.1 transfers live.example.com. over TLS"))
         });
         let (answer, _open) = send_query(compliant(), "AXFR");
         assert_eq!(answer, (0, false));
@@ -293,7 +292,8 @@ fn only_trusted_proxies_can_set_the_client_address() {
         "an untrusted `Forwarded` header is ignored"
     );
     let mut stream = clients.start_tls(connect_proxied(clients.dot), "dot");
-    let error = stream.conn.complete_io(&mut stream.sock).expect_err("an untrusted PROXY header fails the handshake");
+    let error =
+        stream.conn.complete_io(&mut stream.sock).expect_err("an untrusted PROXY header fails the handshake");
     assert!(!matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
 }
 

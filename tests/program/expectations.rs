@@ -102,9 +102,9 @@ fn expectation_covers_all_matching_clients_unless_a_share_is_set() {
     let expected = [
         "8:8: warning: cannot evaluate this expectation: no matching clients in any geolocation source",
         "12:8: error: `play.live.example.com.` A: expected all matching clients to get `region:europe`, \
-         but 50% do (175.136.192.0/24 gets `sin`)",
+         but 50% do; for example, 175.136.192.0/24 gets `sin`",
         "21:8: error: `play.live.example.com.` A: expected at least 60% of matching clients to get \
-         `region:europe`, but 50% do (175.136.192.0/24 gets `sin`)",
+         `region:europe`, but 50% do; for example, 175.136.192.0/24 gets `sin`",
     ];
     assert_eq!(lines[..3], expected, "{lines:#?}");
     assert!(

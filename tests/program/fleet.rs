@@ -162,7 +162,8 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     assert_eq!(list_overrides(&fleet.servers[1]), both, "after a restart");
     let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
     assert!(
-        output.contains("sin: canceled the `drain` override") && output.ends_with("all 2 nameservers in the fleet\n"),
+        output.contains("sin: canceled the `drain` override")
+            && output.ends_with("all 2 nameservers in the fleet\n"),
         "{output}"
     );
     assert_eq!(fleet.servers.iter().map(list_overrides).collect::<Vec<_>>(), [[], []]);
@@ -178,7 +179,9 @@ fn corrupt_key_is_replaced_with_a_peers_copy() {
     let question =
         TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new("live.example.com.", "DNSKEY") };
     let keys = |server: &ServerProcess| server.query(&question).answers();
-    wait_until("both nameservers sign the zone", || fleet.servers.iter().all(|server| keys(server).len() == 2));
+    wait_until("both nameservers sign the zone", || {
+        fleet.servers.iter().all(|server| keys(server).len() == 2)
+    });
     let before = keys(&fleet.servers[0])[0].clone();
     assert!(fleet.servers.pop().unwrap().stop().success());
     let directory = fleet.fixture.path("ns2/state/keys");
@@ -202,8 +205,7 @@ fn nameserver_that_lost_its_certificate_alerts_until_it_rejoins() {
     std::fs::write(fleet.fixture.path("ns2/state/fleet.json"), "{ \"name\": \"ns").unwrap();
     fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
     let detached = &fleet.servers[1];
-    let is_alone =
-        || fetch_status(detached)["alerts"].to_string().contains("is running standalone");
+    let is_alone = || fetch_status(detached)["alerts"].to_string().contains("is running standalone");
     wait_until("the alert is raised", is_alone);
     assert!(detached.cli_stdout(&["status", "--fleet"]).starts_with("ns2 has been running standalone"));
     let output = detached.cli_stdout(&["drain", "sin-1", "--why", "disk"]);
@@ -463,8 +465,7 @@ fn untrusted_connections_are_rejected_with_one_log_line() {
     let config = config.replace("[fleet]\n", &format!("[fleet]\npeers = [\"{}\"]\n", fleet.fleet_addrs[0]));
     other.fixture.write_file("ns1/steerdns.toml", &config);
     let foreign = ServerProcess::start(&other.fixture.path("ns1/steerdns.toml"));
-    foreign
-        .wait_for_log(0, &format!("cannot connect to fleet peer {}: ", fleet.fleet_addrs[0]));
+    foreign.wait_for_log(0, &format!("cannot connect to fleet peer {}: ", fleet.fleet_addrs[0]));
     assert_eq!(fetch_status(&foreign)["fleet"]["servers"].as_array().unwrap().len(), 1);
     wait_until("the fleet is still connected", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
 }

@@ -241,7 +241,9 @@ fn gdnsd_maps_and_resources_become_clusters_rules_and_checks() {
     let cdn = answer_shares(&sim, "cdn.example.com", "A");
     assert!(cdn["cdn.example.net"] > 80 && cdn["cdn.example.org"] > 2, "{cdn:?}");
     assert!(
-        diagnostics.contains("gdnsd/config:7:11: warning: worst-case failure detection for health check `rtmp` is 1m45s"),
+        diagnostics.contains(
+            "gdnsd/config:7:11: warning: health check `rtmp` can take up to 1m45s to detect a failure"
+        ),
         "{diagnostics}"
     );
 }

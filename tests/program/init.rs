@@ -231,10 +231,7 @@ fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
     assert!(!dir.join("steerdns.toml").exists());
 
     let (code, output) = run_init(dir, &format!("{flags} --force"));
-    assert!(
-        code == 0 && output.contains("saved as zones/live.example.com.zone.2.bak"),
-        "{output}"
-    );
+    assert!(code == 0 && output.contains("saved as zones/live.example.com.zone.2.bak"), "{output}");
     assert!(output.contains("add `/state/` to .gitignore"), "{output}");
     assert_eq!(read_file(dir, "zones/live.example.com.zone.2.bak"), "zones/live.example.com.zone");
     assert_eq!(read_file(dir, "zones/live.example.com.zone.bak"), "zones/live.example.com.zone.bak");
@@ -244,7 +241,7 @@ fn existing_files_are_replaced_only_with_force_and_are_backed_up() {
     let (code, output) =
         run_init(dir, "--zone tv.example.com --cluster sin=192.0.2.11 --service watch --force");
     assert!(
-        code == 1 && output.contains("move the files of other zones"),
+        code == 1 && output.contains("move the existing zones' files"),
         "the other zone's health check would be removed: {output}"
     );
     assert_check_is_clean(dir);
@@ -262,10 +259,14 @@ fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
         ("--cluster sin=192.0.2.1:80", 2, "use `192.0.2.1`"),
         ("--cluster sin=127.0.0.1", 2, "use `192.0.2.11@127.0.0.1:8011`"),
         ("--cluster sin=192.0.2.1 --place sim=Paris", 2, "--place sim: unknown cluster"),
-        ("--cluster sin=192.0.2.1 --place sin=103.82,1.35", 2, "put the latitude first"),
+        ("--cluster sin=192.0.2.1 --place sin=103.82,1.35", 2, "latitude first, as in `1.35,103.82`"),
         ("--cluster sin=192.0.2.1 --service play=hls", 2, "require the path of a stream"),
         ("--cluster sin=192.0.2.1 --service play=srt", 2, "requires a port"),
-        ("--cluster sin=192.0.2.1 --nameserver ns1.live.example.com", 2, "specify the nameserver's IP address"),
+        (
+            "--cluster sin=192.0.2.1 --nameserver ns1.live.example.com",
+            2,
+            "specify the nameserver's IP address",
+        ),
         ("--cluster sin=192.0.2.1 --cluster fra=192.0.2.1", 1, "already used by node `sin-1`"),
     ] {
         let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));

@@ -94,7 +94,7 @@ fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
         "skipped 1 line without an RTT",
         "skipped 1 line with a timestamp in the future",
         "skipped 1 network with an unknown location",
-        "skipped 1 network with an RTT below the speed-of-light limit",
+        "skipped 1 network whose RTT is impossibly low",
     ] {
         assert!(code == 0 && stderr.contains(expected), "{expected}: {stderr}");
     }
@@ -134,7 +134,11 @@ fn learned_table_reroutes_clients_appears_in_explain_and_is_reported_when_stale(
 
     let checked = install_table(9);
     let stdout = String::from_utf8(checked.stdout).unwrap();
-    assert!(!checked.status.success() && stdout.contains("rtt.csv is out of date: the newest measurement is 9 days old"), "{stdout}");
+    assert!(
+        !checked.status.success()
+            && stdout.contains("rtt.csv is out of date: the newest measurement is 9 days old"),
+        "{stdout}"
+    );
     wait_until("the status reports the stale table", is_reported_stale);
 
     assert!(install_table(2).status.success());

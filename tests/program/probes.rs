@@ -397,9 +397,12 @@ async fn rtmp_failures_are_reported() {
         (spawn_rtmp_server(oversized, true).await, "application: RTMP message exceeds 64 KiB"),
         (
             spawn_rtmp_server(zero_chunk_size, true).await,
-            "application: invalid chunk size (zero or more than 31 bits)",
+            "application: invalid chunk size (expected 1 to 2147483647)",
         ),
-        (spawn_rtmp_server(vec![0xC7], true).await, "application: continuation chunk for an unknown chunk stream"),
+        (
+            spawn_rtmp_server(vec![0xC7], true).await,
+            "application: continuation chunk for an unknown chunk stream",
+        ),
     ];
     for (index, (addr, expected)) in cases.into_iter().enumerate() {
         assert_eq!(probe_to_text(rtmp_kind(), addr).await, expected, "{index}");

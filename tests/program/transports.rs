@@ -218,7 +218,12 @@ impl StubServer {
     /// Returns the connection metrics as `/metrics` formats them.
     fn connection_metrics(&self) -> String {
         let mut text = steerdns_core::base::metrics::Exposition::default();
-        ConnectionCounters::write_metrics(&[Arc::clone(&self.connections)], "steerdns_tcp_", &mut text);
+        ConnectionCounters::write_metrics(
+            &[Arc::clone(&self.connections)],
+            "steerdns_tcp_",
+            "TCP",
+            &mut text,
+        );
         text.into_text()
     }
 

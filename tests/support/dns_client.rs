@@ -248,7 +248,10 @@ pub fn type_number(mnemonic: &str) -> u16 {
         "IXFR" => return 251,
         _ => {}
     }
-    mnemonic.parse::<hickory_proto::rr::RecordType>().unwrap_or_else(|_| panic!("unknown record type {mnemonic}")).into()
+    mnemonic
+        .parse::<hickory_proto::rr::RecordType>()
+        .unwrap_or_else(|_| panic!("unknown record type {mnemonic}"))
+        .into()
 }
 
 /// Returns the mnemonic of an RCODE, as dig prints it.

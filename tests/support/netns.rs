@@ -47,7 +47,10 @@ pub(crate) fn run_in_namespaces(body: impl FnOnce(NetworkMode)) {
     };
     let mut command = Command::new(unshare[0]);
     command.args(&unshare[1..]).arg(env::current_exe().unwrap()).args(["--exact", &test, "--nocapture"]);
-    assert!(command.env(NETWORK_MODE_VAR, "namespaces").status().unwrap().success(), "the test failed in its namespaces; see the output above");
+    assert!(
+        command.env(NETWORK_MODE_VAR, "namespaces").status().unwrap().success(),
+        "the test failed in its namespaces; see the output above"
+    );
 }
 
 /// Returns an `unshare` command that creates namespaces in which veth pairs and nftables work, if there is

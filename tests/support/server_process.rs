@@ -90,7 +90,9 @@ impl ServerProcess {
         let address_list = server.wait_for_log(0, "answering on ");
         server.addresses = address_list.split(", ").map(|address| address.parse().unwrap()).collect();
         let messages = server.log_messages();
-        let admin = messages.iter().find_map(|message| message.strip_prefix("serving the dashboard and API on http://"));
+        let admin = messages
+            .iter()
+            .find_map(|message| message.strip_prefix("serving the dashboard and API on http://"));
         server.admin = admin.map(|address| address.parse().unwrap());
         server
     }
@@ -107,7 +109,11 @@ impl ServerProcess {
                 return rest.to_owned();
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
-            assert!(!remaining.is_zero() && !buffer.is_closed, "no log message starts with `{prefix}`: {:#?}", buffer.lines);
+            assert!(
+                !remaining.is_zero() && !buffer.is_closed,
+                "no log message starts with `{prefix}`: {:#?}",
+                buffer.lines
+            );
             buffer = self.log.changed.wait_timeout(buffer, remaining).unwrap().0;
         }
     }

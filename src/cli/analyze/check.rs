@@ -30,8 +30,7 @@ pub(crate) struct CheckArgs {
     /// Check this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
-    /// Also fail on warnings; with `--strict=new`, also fail on notes (problems that earlier releases
-    /// accepted)
+    /// Treat warnings as failures; with `--strict=new`, also treat notes (the lowest severity) as failures
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, require_equals = true, default_missing_value = "warnings")]
     strict: Option<StrictLevel>,
     /// Output format

@@ -36,9 +36,9 @@ use steerdns_io::state;
 
 /// Show how a configuration change affects clients.
 ///
-/// Reports how many clients move to another cluster and where they are located; which records, services and
-/// nodes are added, changed or removed; and which guarantees no longer apply. Loads both versions as `serve`
-/// would, and contacts the running server only with --live.
+/// Reports how many clients move to another cluster and where they are located. Also lists the records,
+/// services and nodes that are added, changed or removed, and any guarantees that the change breaks. Loads
+/// both versions as `serve` would, and contacts the running server only if --live is set.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DiffArgs {
     /// Old version: a directory that contains steerdns.toml, the path of that file, or a Git revision
@@ -52,18 +52,19 @@ pub(crate) struct DiffArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Also show the share of queries affected, based on the running server's per-cluster answer counts
+    /// Also show the share of queries affected, based on how often the running server has returned each
+    /// cluster
     #[arg(long)]
     live: bool,
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
-    /// Fail if more than this percentage of a service's clients (with --live, its queries) move to another
-    /// cluster
+    /// Fail if more than this percentage of a service's clients move to another cluster; with --live, queries
+    /// are counted instead of clients
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
-    /// Fail if the new version breaks a guarantee that the old version met, such as an answer for every
-    /// client
+    /// Fail if the new version breaks a guarantee that the old version met, such as that every client gets an
+    /// answer
     #[arg(long)]
     fail_if_broken: bool,
     #[command(flatten)]

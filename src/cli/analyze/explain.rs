@@ -27,12 +27,12 @@ use steerdns_io::state;
 
 /// Show which answer a client gets, and why.
 ///
-/// Prints the address used to locate the client, its location, the matching rule, the cluster ranking with
-/// costs, the health status of each node, and the answer with its TTL and ECS scope.
+/// Prints the address used to locate the client, the client's location, the matching rule, the cluster
+/// ranking with costs, the health status of each node, and the answer with its TTL and ECS scope.
 ///
 /// Queries the running server. If no server is running, computes the answer from the configuration and
-/// assumes that all nodes are up. With --down, simulates the response: nodes that are currently out of
-/// rotation stay out, and load balancing is applied.
+/// assumes that all nodes are up. With --down, simulates the response, taking into account load balancing and
+/// any nodes that are already out of rotation.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExplainArgs {
     /// Domain name to query, such as play.live.example.com
@@ -40,8 +40,8 @@ pub(crate) struct ExplainArgs {
     /// Record type: A or AAAA
     #[arg(value_name = "TYPE", default_value = "A")]
     qtype: String,
-    /// Client IP address or prefix; an address is truncated to /24 (IPv4) or /56 (IPv6), as a resolver would
-    /// do
+    /// Client IP address or prefix; as in a query from a resolver, an address is truncated to /24 for IPv4 or
+    /// /56 for IPv6
     #[arg(long, value_name = "ADDRESS")]
     client: Option<String>,
     /// IP address of the resolver that sends the query
@@ -50,7 +50,8 @@ pub(crate) struct ExplainArgs {
     /// Simulate a failure of a node (`sin-1`), a cluster (`sin`) or a region (`region:NAME`); may be repeated
     #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
     down: Vec<NodeSelector>,
-    /// Use only the configuration, not the running server; all nodes are up except those selected with --down
+    /// Use only the configuration, not the running server; assumes that all nodes are up except those
+    /// selected with --down
     #[arg(long)]
     offline: bool,
     /// Output format

@@ -138,9 +138,9 @@ fn unknown_revision_error(root: &Path, name: &str) -> String {
     }
     match run_git(root, &["rev-parse", "--is-shallow-repository"]) {
         Ok(output) if output.starts_with(b"true") => format!(
-            "{message}, which is a shallow clone: fetch the history with \
-             `git fetch --unshallow origin '+refs/heads/*:refs/remotes/origin/*'`, or check out with `fetch-depth: 0` (GitHub) or \
-             `GIT_DEPTH: 0` (GitLab)"
+            "{message}, which is a shallow clone; fetch the full history with `git fetch --unshallow \
+             origin '+refs/heads/*:refs/remotes/origin/*'`, or set `fetch-depth: 0` in GitHub Actions or \
+             `GIT_DEPTH: 0` in GitLab CI"
         ),
         _ => message,
     }

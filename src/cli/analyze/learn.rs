@@ -19,18 +19,19 @@ use steerdns_io::load::{ConfigLoader, LoadedTopology};
 
 /// Build a table of round-trip times from access logs.
 ///
-/// The table is for a policy's `rtt` setting. Each cluster's log provides the round-trip time (RTT) of its
-/// client connections. RTTs for networks without samples are estimated from nearby networks.
+/// To use the table, set a policy's `rtt` key to its path. Each cluster's log provides the round-trip time
+/// (RTT) of its client connections. RTTs for networks without samples are estimated from nearby networks.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LearnArgs {
-    /// Access logs with lines of the form `[unix time,]address,cluster,microseconds`, optionally gzipped; `-`
-    /// reads standard input.
+    /// Access logs (plain or gzipped) with lines of the form `[unix time,]address,cluster,microseconds`, or
+    /// `-` for standard input.
     ///
-    /// Use `CLUSTER=FILE`, such as `sin=access.log`, for a log whose lines omit the cluster, or for a
-    /// MediaMTX list of SRT connections.
+    /// Use `CLUSTER=FILE`, such as `sin=access.log`, for a log whose lines omit the cluster, or for a list of
+    /// SRT connections from MediaMTX.
     #[arg(required = true, value_name = "LOG")]
     logs: Vec<PathBuf>,
-    /// Adapt to routes whose RTT changed within this period before the newest log line, such as 1h
+    /// Adjust the table for routes that were slower than usual during this period, such as 1h; the period
+    /// ends at the newest log line
     #[arg(long, value_name = "DURATION", value_parser = parse_recent_window)]
     recent: Option<Duration>,
     /// Write the table to this file, replacing it atomically [default: standard output]
@@ -41,6 +42,15 @@ pub(crate) struct LearnArgs {
     /// Use the clusters in this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
+}
+
+/// An RTT table that has not been written yet, and the messages for the operator.
+struct BuiltTable {
+    table: String,
+    /// Which log lines and networks were used or skipped.
+    summary: String,
+    /// Printed only after the table has been written.
+    success_message: String,
 }
 
 /// The recommended `rtt_margin` for a learned table.
@@ -57,9 +67,9 @@ impl LearnArgs {
     /// output file or standard output. Prints a summary to standard error.
     pub(crate) fn run(self) -> ExitCode {
         match self.build_table() {
-            Ok((table, summary)) => {
+            Ok(BuiltTable { table, summary, success_message }) => {
                 eprint!("{summary}");
-                match &self.output {
+                let exit_code = match &self.output {
                     None => print_stdout(table),
                     Some(path) => match write_atomically(path, &table) {
                         Ok(()) => ExitCode::SUCCESS,
@@ -67,15 +77,18 @@ impl LearnArgs {
                             report_failure(format_args!("cannot write `{}`: {error}", path.display()))
                         }
                     },
+                };
+                if exit_code == ExitCode::SUCCESS {
+                    eprint!("{success_message}");
                 }
+                exit_code
             }
             Err(message) => report_failure(message),
         }
     }
 
-    /// Builds the table of round-trip times from client networks to clusters out of the access logs. Returns
-    /// its text and a summary for the operator.
-    fn build_table(&self) -> Result<(String, String), String> {
+    /// Builds the table of round-trip times from client networks to clusters out of the access logs.
+    fn build_table(&self) -> Result<BuiltTable, String> {
         let located =
             ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }
                 .load_topology();
@@ -97,16 +110,17 @@ impl LearnArgs {
         if rows.is_empty() {
             return Err(format!("no usable RTT samples; no table written\n{}", summary.trim_end()));
         }
-        summary += &format!("generated an RTT table with {}\n", format_count(rows.len(), "row"));
+        let mut success_message =
+            format!("generated an RTT table with {}\n", format_count(rows.len(), "row"));
         if !policies
             .iter()
             .any(|policy| policy.clusters.len() > 1 && policy.rtt_margin == RECOMMENDED_RTT_MARGIN)
         {
-            summary += "hint: set `rtt_margin = \"5ms\"` in policies that use this table; the default of \
-                        20ms is intended for sparse tables\n";
+            success_message += "hint: set `rtt_margin = \"5ms\"` in policies that use this table; the \
+                                default of 20ms is intended for sparse tables\n";
         }
         let keys: Vec<&str> = inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
-        Ok((rtt::format_rtt_table(&rows, &keys, Some(until)), summary))
+        Ok(BuiltTable { table: rtt::format_rtt_table(&rows, &keys, Some(until)), summary, success_message })
     }
 }
 
@@ -133,13 +147,13 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
             summary += &format!("skipped {} {message}\n", format_count(count, "network"));
         }
     };
-    add_line(*unlocated, "with an unknown location (a city-level GeoIP database may locate more)");
-    add_line(*mislocated, "with an RTT below the speed-of-light limit for the GeoIP location");
+    add_line(*unlocated, "with an unknown location; a city-level GeoIP database may improve coverage");
+    add_line(*mislocated, "whose RTT is impossibly low for the location reported by GeoIP");
     if !proxied.is_empty() {
         let keys: Vec<&str> = proxied.iter().map(|id| &*inventory.cluster(*id).key).collect();
         summary += &format!(
-            "skipped the samples from {}: most RTTs are below the speed-of-light limit, which indicates \
-             a proxy\n",
+            "skipped the samples from {}: most RTTs are impossibly low, which suggests that clients \
+             connect through a proxy\n",
             format_list(&keys, "and")
         );
     }
@@ -148,7 +162,8 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     }
     if *dropped_rows > 0 {
         summary += &format!(
-            "dropped {} for the carriers with the fewest networks (a table is limited to {ROWS_MAX} rows)\n",
+            "dropped {} to stay within the limit of {ROWS_MAX} rows, starting with the carriers that have \
+             the fewest networks\n",
             format_count(*dropped_rows, "row")
         );
     }

@@ -42,7 +42,8 @@ enum FleetSubcommand {
     },
     /// Generate a join token for another nameserver.
     ///
-    /// Pass the token to `steerdns fleet join` on that nameserver. The token contains its private key.
+    /// Pass the token to `steerdns fleet join` on that nameserver. The token contains the new member's
+    /// private key.
     Add {
         /// Name of the nameserver to add
         #[arg(value_name = "NAME")]
@@ -52,11 +53,11 @@ enum FleetSubcommand {
     },
     /// Join a fleet with a token from `steerdns fleet add`
     Join {
-        /// Join token, or `-` to read it from standard input, which hides its private key from other local
-        /// users
+        /// Join token, or `-` to read it from standard input; use `-` to keep the token's private key hidden
+        /// from other local users
         #[arg(value_name = "TOKEN")]
         line: String,
-        /// Leave the current fleet, if this nameserver is a member of another one
+        /// If this nameserver is already a member of another fleet, leave that fleet first
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
@@ -133,7 +134,10 @@ fn save_credentials(server: &ServerConfig, credentials: &FleetCredentials) -> Re
 fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, String> {
     let server = read_server_config(config)?;
     if let Ok(existing) = read_credentials(&server.state) {
-        return Err(format!("this nameserver is already a member of a fleet, as `{}`", existing.name));
+        return Err(format!(
+            "this nameserver is already a member of a fleet, under the name `{}`",
+            existing.name
+        ));
     }
     let configured_name = server.fleet.as_ref().map(|fleet| fleet.value.name.to_string());
     let name = name
@@ -143,7 +147,7 @@ fn init_fleet(name: Option<String>, config: &ConfigArgs) -> Result<String, Strin
     save_credentials(&server, &FleetCredentials::create_fleet(&name)?)?;
     let next = "to add another nameserver, run `steerdns fleet add NAME` on this machine";
     Ok(format!(
-        "created a fleet with this nameserver as `{name}`; {next}\n{}",
+        "created a fleet and added this nameserver as `{name}`; {next}\n{}",
         fleet_config_hint(&server, &name, true, None, config)
     ))
 }
@@ -191,8 +195,8 @@ fn join_fleet(mut line: String, replace: bool, config: &ConfigArgs) -> Result<St
         && !replace
     {
         return Err(format!(
-            "this nameserver is already a member of another fleet, as `{}`; use --replace to leave that \
-             fleet",
+            "this nameserver is already a member of another fleet, under the name `{}`; use --replace to \
+             leave that fleet",
             existing.name
         ));
     }
@@ -293,7 +297,10 @@ pub(crate) fn format_fleet_status(status: &Value, use_color: bool) -> String {
         (_, 0, 0, differ) if differ.contains(&"records") => {
             format!("the fleet is inconsistent ({nameservers}); differences: {differences}")
         }
-        (_, 0, 0, _) => format!("all changes are replicated ({nameservers}); differences: {differences}"),
+        (_, 0, 0, _) => format!(
+            "all changes are replicated ({nameservers}), but the following differ: \
+                                 {differences}"
+        ),
         (_, 0, unreachable, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
         (_, lagging, ..) => format!("replication is behind on {lagging} of {} nameservers", servers.len()),
     };

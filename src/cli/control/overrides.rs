@@ -103,8 +103,8 @@ fn prompt_for_confirmation(message: &str) -> bool {
 
 /// Clear a drain, down or up override.
 ///
-/// The nodes' status is again determined by their health checks, or by an override in the configuration. Also
-/// returns clients to a cluster that is awaiting manual failback.
+/// Afterward, the status of each node is determined by its health checks, or by an override in the
+/// configuration. This command also returns clients to a cluster that is awaiting manual failback.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClearOverrideArgs {
     /// Targets of the overrides, as listed by `steerdns overrides`, or node addresses
@@ -240,8 +240,10 @@ fn export_as_toml(overrides: &[Value]) -> String {
         let line = format!("override = {{ verdict = \"{}\", why = {why} }}\n", text("verdict"));
         if let Some(seconds) = entry["ends_in_s"].as_u64() {
             let remaining = duration::format_duration(Duration::from_secs(seconds));
-            out +=
-                &format!("# expires in {remaining}; in the configuration, it applies until you remove it\n");
+            out += &format!(
+                "# this override expires in {remaining}, but overrides in the configuration never \
+                          expire\n"
+            );
         }
         let is_cluster_wide = !text("target").contains(['/', ':', '*']);
         if is_cluster_wide {

@@ -9,6 +9,7 @@ use crate::cli::support::control_client::{ControlClient, ControlError, extract_o
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_core::authority::dynamic::DynamicZones;
+use steerdns_core::observability::history::entry::format_actor;
 use steerdns_io::admin::requests::{RecordQuery, to_query_string};
 use steerdns_io::admin::responses::ListedRecord;
 use steerdns_io::load;
@@ -17,7 +18,7 @@ use steerdns_server::dynamic_update::records::RecordFilter;
 
 /// List or delete dynamic (RFC 2136) records.
 ///
-/// Lists the records in dynamic zones and the ACME challenges, with the origin and time of each update. With
+/// Lists ACME challenges and the records in dynamic zones, with the origin and time of each update. With
 /// --remove, deletes the matching records; in a fleet, they are deleted on all nameservers.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecordsArgs {
@@ -28,7 +29,8 @@ pub(crate) struct RecordsArgs {
     rtype: Option<String>,
     /// Record data, as shown in the listing
     data: Option<String>,
-    /// Select records by writer: a cluster in `[dynamic.from]`, `keys` for ordinary records, or `acme`
+    /// Select records by source: the name of a cluster in `[dynamic.from]`, `keys` for ordinary dynamic
+    /// records, or `acme` for ACME challenges
     #[arg(long, value_name = "WRITER")]
     by: Option<String>,
     /// Delete the matching records at NAME
@@ -120,7 +122,7 @@ impl RecordsArgs {
                 None if record.steered => "steered".into(),
                 None => "served".into(),
             };
-            vec![name, ttl_secs.to_string(), rtype, by, timestamp, format!("{who} from {from}"), status, data]
+            vec![name, ttl_secs.to_string(), rtype, by, timestamp, format_actor(&who, &from), status, data]
         };
         match self.format {
             OutputFormat::Json => records

@@ -22,8 +22,8 @@ pub(crate) struct ReloadArgs {
         hide_default_value = true
     )]
     why: String,
-    /// Confirm a destructive change: apply the configuration even if files are now empty or it removes many
-    /// services or nodes
+    /// Apply the configuration even if the change is destructive, for example because a file is now empty or
+    /// many services or nodes are removed
     #[arg(long, visible_alias = "allow-destructive")]
     accept_losses: bool,
     /// Revert to the server's copy of the last known good configuration; the files on disk are ignored until

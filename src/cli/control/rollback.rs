@@ -11,7 +11,7 @@ use steerdns_io::admin::requests::RollbackRequest;
 /// rollback --resume`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RollbackArgs {
-    /// Full or abbreviated commit ID [default: the last good commit before the active one]
+    /// Full or abbreviated commit ID [default: the last known good commit before the active one]
     #[arg(value_name = "COMMIT", conflicts_with = "resume")]
     commit: Option<String>,
     /// Unpin the commit and resume following the branch
@@ -23,7 +23,7 @@ pub(crate) struct RollbackArgs {
     /// Apply to this nameserver only, not to the rest of its fleet
     #[arg(long, visible_alias = "local")]
     here: bool,
-    /// Roll back even if files that currently have content are empty in that commit
+    /// Roll back even if doing so replaces a non-empty file with an empty one
     #[arg(long, visible_alias = "allow-destructive")]
     accept_losses: bool,
     #[command(flatten)]

@@ -147,7 +147,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
     ));
     let file = demo_dir.config_path();
     let (hint, flag) = match is_first {
-        true => ("from any directory that has no steerdns.toml of your own".to_owned(), String::new()),
+        true => ("from any directory that does not contain your own steerdns.toml".to_owned(), String::new()),
         false => (
             "with --config, because another demo is also running".into(),
             format!(" --config {}", file.display()),
@@ -161,13 +161,13 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
         "\x20 steerdns status{flag}                               # service status and active alerts\n\
          \x20 steerdns explain play.live.example.com --client 175.139.142.7{flag}\n\
          \x20 steerdns explain play.live.example.com --client 177.32.10.7 --down gru{flag}   # Brazil with São Paulo down\n\
-         \x20 steerdns drain sin-1 --why \"new disk\"{flag}         # remove from rotation; undo with `steerdns undrain sin-1`\n\
+         \x20 steerdns drain sin-1 --reason \"new disk\"{flag}      # remove from rotation; undo with `steerdns undrain sin-1`\n\
          \x20 steerdns top{flag}                                  # live view\n\n\
          Commands for this terminal:\n\
          \x20 kill sin-1      Stop a node, so that it refuses connections (`kill gru` stops the São Paulo cluster)\n\
-         \x20 freeze sin-1    Hang a node, so that it accepts connections but never responds\n\
+         \x20 freeze sin-1    Freeze a node, so that it accepts connections but never responds\n\
          \x20 revive sin-1    Restore a killed or frozen node\n\
-         \x20 learn           Detect a Perth carrier's slow route from access logs and reroute its clients\n\
+         \x20 learn           Use access logs to detect a slow route from Perth, then reroute the affected clients\n\
          \x20 nodes           List all nodes\n\
          \x20 quit            Stop the demo\n\n\
          Configuration (reloaded automatically when you edit it): {}\n",

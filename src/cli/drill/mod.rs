@@ -31,28 +31,28 @@ use steerdns_io::load::ConfigLoader;
 
 /// Simulate a failure, or inject one with --real.
 ///
-/// Uses the configuration to predict where clients would go, their latency, and the utilization of each
-/// cluster. Without --kill, simulates the worst single failure of a node, a cluster and a region.
+/// Uses the configuration to predict how the failure affects client routing, latency and cluster utilization.
+/// Without --kill, simulates the worst single failure of each kind: node, cluster and region.
 ///
 /// With --real, the running server treats the nodes as failed, and the drill measures how quickly they are
 /// removed from rotation.
 #[derive(Debug, clap::Args)]
 pub(super) struct DrillArgs {
-    /// Nodes to fail: `CLUSTER`, `CLUSTER/NODE`, `NODE` or `region:NAME`; `*` matches any characters; may be
-    /// repeated
+    /// Nodes to treat as failed: `CLUSTER`, `CLUSTER/NODE`, `NODE` or `region:NAME`, where `*` in a name
+    /// matches any characters; may be repeated
     #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
     kill: Vec<NodeSelector>,
     /// Simulate only the worst single failure of this kind
     #[arg(long, value_enum, value_name = "KIND", conflicts_with = "kill")]
     worst: Option<FailureDomain>,
-    /// Nodes that are already down before the failure; may be repeated
+    /// Nodes to treat as already down before the failure; may be repeated
     #[arg(long, value_name = "TARGET", value_parser = NodeSelector::parse)]
     down: Vec<NodeSelector>,
     /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Weight clients by the running server's per-cluster answer counts; affects rerouted traffic, cluster
-    /// load and --fail-if-moved
+    /// Weight clients by how often the running server has returned each cluster; the weights apply to
+    /// rerouted traffic, cluster load and --fail-if-moved
     #[arg(long)]
     live: bool,
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
@@ -327,7 +327,7 @@ fn impacts_section(impacts: &[(Option<FailureDomain>, ImpactReport)]) -> ReportS
         span: None,
         is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
-    let (title, columns) = ("Simulated drill".into(), vec!["failure", "impact"]);
+    let (title, columns) = ("Simulated drill".into(), vec!["Failure", "Impact"]);
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks: Vec::new() }
 }
 

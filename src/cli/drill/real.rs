@@ -16,6 +16,7 @@ use super::{DrillError, ImpactFormat};
 use crate::cli::control::change_args::login_name;
 use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
+use steerdns_config::text::wording::format_count;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;
 use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
@@ -25,8 +26,8 @@ use steerdns_server::traffic::drill_requests::DRILL_POLL_INTERVAL;
 /// A drill on the running server.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LiveDrillArgs {
-    /// Run a live drill: the running server treats the --kill nodes as failed, and the drill measures how
-    /// quickly they are removed from rotation
+    /// Run a live drill: the running server treats the nodes selected with --kill as failed, and the drill
+    /// measures how quickly they are removed from rotation
     #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
     real: bool,
     /// Duration of the live drill, at most 10m
@@ -194,9 +195,9 @@ fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, Strin
             "cannot prompt for confirmation because standard input is not a terminal; use --yes".into()
         );
     }
-    let services = preview.services.len();
+    let services = format_count(preview.services.len(), "service");
     eprintln!(
-        "The server will treat {} as failed for {length} (affected services: {services}).",
+        "The server will treat {} as failed for {length}. This affects {services}.",
         preview.nodes.join(", ")
     );
     for other in &preview.not_in_rotation {

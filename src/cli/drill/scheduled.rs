@@ -41,14 +41,14 @@ pub(crate) struct ScheduledDrillArgs {
     /// delivery fails
     #[arg(long)]
     test_alerts: bool,
-    /// Write an incident report that includes the drill results to a file or directory.
+    /// Write an incident report, including the drill results, to this file or directory.
     ///
-    /// Files that end in `.html` or `.json` use that format, and all others use Markdown. A directory
-    /// receives both a Markdown and an HTML report.
+    /// The file extension selects the format: HTML for `.html`, JSON for `.json`, and Markdown for any other.
+    /// If PATH is a directory, both a Markdown and an HTML report are written.
     #[arg(long, value_name = "PATH")]
     report: Option<PathBuf>,
-    /// Start of the period that --report covers [default: the start of the drill with --real, otherwise 7
-    /// days ago]
+    /// Start of the period that --report covers [default: 7 days ago, or the start of the drill if --real is
+    /// set]
     #[arg(long, value_name = "TIME", requires = "report")]
     since: Option<String>,
 }
@@ -241,7 +241,7 @@ fn prepend_drill_results(
         let cells = vec![receiver.clone(), reason.clone().unwrap_or_else(|| "delivered".into())];
         ReportRow { cells, span: None, is_severe: !taken }
     });
-    let (title, columns) = ("Test alerts".into(), vec!["receiver", "result"]);
+    let (title, columns) = ("Test alerts".into(), vec!["Receiver", "Result"]);
     let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };
     let tests = Some(tests).filter(|tests| !tests.rows.is_empty());
     ReportDocument {

@@ -27,8 +27,11 @@ enum AlertSubcommand {
     Test(AlertTestArgs),
 }
 
-/// Send a test alert and a resolved notification to each receiver in steerdns.toml, ignoring alert filters,
-/// and print the results. Exits with status 1 if any delivery fails. Does not require a running server.
+/// Send a test alert to each receiver.
+///
+/// Sends a test alert and a resolved notification to each receiver in steerdns.toml, regardless of alert
+/// filters, and prints the results. Exits with status 1 if any delivery fails. Does not require a running
+/// server.
 #[derive(Debug, clap::Args)]
 struct AlertTestArgs {
     /// Test only this receiver

@@ -10,11 +10,13 @@ use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
-use steerdns_core::observability::history::entry::format_request_parameters;
+use steerdns_core::observability::history::entry::{format_actor, format_request_parameters};
 use steerdns_io::load;
 use steerdns_io::state;
 
-/// Show this server's audit log, oldest first, with the user, source and result of each change
+/// Show this server's audit log.
+///
+/// Lists recent changes, oldest first, with the user, source and result of each.
 #[derive(Debug, clap::Args)]
 pub(crate) struct AuditArgs {
     /// Number of recent changes to show
@@ -68,7 +70,7 @@ impl AuditArgs {
 /// outcome.
 fn audit_row(entry: &Value) -> Vec<String> {
     let field = |key: &str| json_str(entry, key).to_owned();
-    let actor = format!("{} from {}", field("who"), field("from"));
+    let actor = format_actor(json_str(entry, "who"), json_str(entry, "from"));
     let outcome = field("outcome");
     let first = outcome.lines().next().unwrap_or_default();
     let result = if entry["done"] == true { first.to_owned() } else { format!("rejected: {first}") };

@@ -18,8 +18,10 @@ use steerdns_io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_chang
 /// How long --follow waits before it reconnects after the server stops.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// List the running server's recent events, oldest first: health status changes, overrides, reloads, alerts,
-/// drills and commits. On a terminal, events for nodes that were only briefly suspect are hidden.
+/// List the running server's recent events, oldest first.
+///
+/// Events include health status changes, overrides, reloads, alerts, drills and commits. On a terminal,
+/// events for nodes that were only briefly suspect are hidden by default.
 #[derive(Debug, clap::Args)]
 pub(crate) struct EventsArgs {
     /// Number of recent events to show

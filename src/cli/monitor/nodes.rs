@@ -15,12 +15,14 @@ use steerdns_core::observability::status::TargetStatus;
 
 const TABLE_HEADER: [&str; 6] = ["node", "address", "check", "status", "duration", "details"];
 
-/// List nodes with their health status and health check errors. On a terminal, only nodes with a problem are
-/// listed by default. Otherwise, all nodes are listed, with one line per address and health check.
+/// List nodes with their health status and health check errors.
+///
+/// On a terminal, only nodes with a problem or an override are listed by default. If the output is not a
+/// terminal, all nodes are listed, with one line per address and health check.
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodesArgs {
-    /// Nodes to list: `cluster`, `cluster/node`, `node`, `region:name` or an IP address; `*` is a wildcard in
-    /// names
+    /// Nodes to list: `CLUSTER`, `CLUSTER/NODE`, `NODE`, `region:NAME` or an IP address; `*` in a name
+    /// matches any characters
     #[arg(value_name = "TARGET")]
     target: Option<String>,
     /// Include healthy nodes, which are hidden by default on a terminal

@@ -33,22 +33,24 @@ use steerdns_server::history::history_server_name;
 /// The maximum size of a --with file: the full histories of sixteen servers.
 const MAX_INPUT_BYTES: u64 = 16 * MAX_HISTORY_BYTES;
 
-/// Generate an incident report for a period within the last 7 days. The report covers node failures, failover
-/// times, rerouted traffic, avoidable rerouting, changes, alerts and notifications. Does not require a
-/// running server; if the server is running in a fleet, the other nameservers' histories are included.
+/// Generate an incident report for a period within the last 7 days.
+///
+/// The report covers node failures, failover times, rerouted traffic, avoidable rerouting, changes, alerts
+/// and notifications. A running server is not required. If the server is running and is a member of a fleet,
+/// the report also includes the other members' histories.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportArgs {
     /// Start of the period: `03:00` (UTC), `03:00+07:00`, `2027-01-10 03:00`, or `2h` for two hours ago
     #[arg(long, value_name = "TIME", default_value = "1d")]
     since: String,
-    /// End of the period (default: now)
+    /// End of the period [default: now]
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = ReportFormat::Markdown)]
     format: ReportFormat,
-    /// Include another server's history, from a file exported with `--format log` (`-` for standard input) or
-    /// a copy of its state directory
+    /// Include another server's history, from a file exported with `--format log` or from a copy of that
+    /// server's state directory; use `-` for standard input
     #[arg(long, visible_alias = "include", value_name = "PATH")]
     with: Vec<PathBuf>,
     /// Do not fetch history from the other nameservers in the fleet
@@ -189,7 +191,8 @@ impl HistoryCollection {
         let logs = ServerLog::parse_all(&lines);
         if logs.is_empty() {
             return Err(format!(
-                "no history found in `{display_path}`; export one with `steerdns report --format log`"
+                "no history found in `{display_path}`; export the history with `steerdns report --format \
+                 log`"
             ));
         }
         for log in logs {
@@ -238,9 +241,13 @@ impl HistoryCollection {
         for (name, log) in replies {
             match log {
                 Ok(log) => self.logs.push(log),
-                Err(reason) => self
-                    .missing
-                    .push((name, format!("failed to fetch the history ({reason}); add it with --with"))),
+                Err(reason) => self.missing.push((
+                    name,
+                    format!(
+                        "failed to fetch the history ({reason}); export it on that \
+                                          nameserver and pass the file to --with"
+                    ),
+                )),
             }
         }
         Ok(())

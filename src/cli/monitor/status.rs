@@ -11,10 +11,12 @@ use crate::cli::{control::fleet, control::overrides, monitor::status_text, print
 use steerdns_core::observability::status::{self, NodeStateCounts};
 
 /// Show the running server's overall health, current problems and their causes, and the state of each
-/// cluster. Prints a summary on a terminal, and the full status as JSON otherwise.
+/// cluster.
+///
+/// Prints a summary on a terminal. If the output is not a terminal, prints the full status as JSON.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusArgs {
-    /// Output format (default: `STEERDNS_FORMAT` if set, otherwise `text` on a terminal and `json` in a pipe)
+    /// Output format [default: `STEERDNS_FORMAT` if set, otherwise `text` on a terminal and `json` in a pipe]
     #[arg(long, value_enum)]
     format: Option<OutputFormat>,
     /// Show the nameservers in the fleet and whether they are in sync
@@ -53,7 +55,7 @@ impl StatusArgs {
     }
 }
 
-/// Formats a summary, then tables of problems, unhealthy nodes, overrides, player statistics and clusters.
+/// Formats a summary, then tables of problems, affected nodes, overrides, player statistics and clusters.
 /// Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
@@ -71,7 +73,7 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(&json!(entry))]);
     for (title, rows) in [
         ("problems", status_text::problem_rows(status)),
-        ("unhealthy nodes", status_text::problem_node_rows(status)),
+        ("nodes with problems or overrides", status_text::problem_node_rows(status)),
         ("overrides", overrides.collect()),
         ("player throughput", status_text::player_rows(status)),
         ("clusters", clusters.collect()),

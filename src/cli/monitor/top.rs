@@ -25,8 +25,10 @@ const RATE_WINDOW_SAMPLES: usize = 6;
 /// The number of events to request, which is more than most terminals have rows.
 const EVENT_COUNT: usize = 50;
 
-/// Show a live view of the running server: queries per second, each cluster's share of answers, problems and
-/// events. Press `q` to quit.
+/// Show a live view of the running server.
+///
+/// Shows the query rate, current problems, recent events, and each cluster's share of answers. Press `q` to
+/// quit.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopArgs {
     #[command(flatten)]
@@ -234,7 +236,7 @@ mod tests {
         assert!(frame_lines[0].starts_with("100 queries/s   steerdns 1, up "), "{frame_lines:?}");
         let sin = frame_lines.iter().find(|line| line.starts_with("sin ")).unwrap();
         let cells: Vec<&str> = sin.split_whitespace().collect();
-        assert_eq!(cells, ["sin", "75", "75%", "1/2", "up", "1", "partly", "down"]);
+        assert_eq!(cells, ["sin", "75", "75%", "1/2", "up", "1", "partially", "down"]);
         assert!(frame_lines.iter().any(|line| line.contains("connect: refused")), "{frame_lines:?}");
         let utilization = |assigned, capacity, known| {
             let load = from_json(json!({ "assigned": assigned, "capacity": capacity, "known": known }));

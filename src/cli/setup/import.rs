@@ -22,8 +22,8 @@ const MAX_LISTED_FILES: usize = 5;
 
 /// Convert the configuration of another nameserver or DNS tool.
 ///
-/// Writes an equivalent steerdns configuration, and reports where steerdns behaves differently. In addition
-/// to other nameservers, supports Route 53, Terraform, octoDNS and DNSControl.
+/// Writes an equivalent steerdns configuration, and reports where steerdns behaves differently. Supports
+/// BIND, gdnsd, Knot, NSD, PowerDNS, Route 53, Terraform, octoDNS and DNSControl.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ImportArgs {
     /// Nameserver or tool to import from
@@ -31,7 +31,13 @@ pub(crate) struct ImportArgs {
     source: ImportSourceArg,
     /// Files to import, depending on SOURCE.
     ///
-    /// gdnsd: the `config` file. knot: knot.conf. nsd: nsd.conf. bind: named.conf or a zone file.
+    /// gdnsd: the `config` file.
+    ///
+    /// knot: knot.conf.
+    ///
+    /// nsd: nsd.conf.
+    ///
+    /// bind: named.conf or a zone file.
     ///
     /// pdns: pdns.conf, named.conf, the GeoIP backend's YAML file, or a zone file.
     ///
@@ -54,15 +60,15 @@ pub(crate) struct ImportArgs {
     /// TCP port to check on nodes that have no health check in the source
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
-    /// Directory to treat as `/` when resolving paths in a copied configuration [default: look for files next
-    /// to the configuration]
+    /// Directory to treat as `/` when resolving paths in a configuration copied from another machine
+    /// [default: look for files next to the configuration]
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
     /// BIND view or DNSControl tag to import, or `private` for Terraform private zones [default: the public
     /// view]
     #[arg(long, value_name = "NAME")]
     view: Option<String>,
-    /// Zone for Terraform records whose zone is not defined in the input; may be repeated
+    /// Zone name to use for Terraform records whose zone is not defined in the input; may be repeated
     #[arg(long = "zone", value_name = "ZONE", value_parser = parse_zone_name)]
     zones: Vec<Name>,
     /// Output format

@@ -47,13 +47,14 @@ pub(crate) struct InitArgs {
     locations: Vec<String>,
     /// Service name in the zone, and its health check; may be repeated [default: play=http:80].
     ///
-    /// CHECK is `KIND[:PORT][/PATH]`, where KIND is tcp, tls, http, https, hls, flv, rtmp, rtmps or srt. A
-    /// port on its own implies the kind: http for 80 and 8080, https for 443 and 8443, rtmp for 1935, and tcp
-    /// otherwise. Without a PATH, any response and any certificate are accepted.
+    /// CHECK is `KIND[:PORT][/PATH]`, where KIND is tcp, tls, http, https, hls, flv, rtmp, rtmps or srt. If
+    /// CHECK is only a port number, the kind is inferred: http for 80 and 8080, https for 443 and 8443, rtmp
+    /// for 1935, and tcp for any other port. Without a PATH, the check accepts any response and any
+    /// certificate.
     #[arg(long = "service", value_name = "NAME[=CHECK]", value_parser = input::parse_service)]
     services: Vec<InitService>,
-    /// Public IP addresses of your nameservers, or their hostnames in another zone [default: two placeholder
-    /// addresses].
+    /// Public IP addresses of your nameservers, or their hostnames if these are in another zone [default: two
+    /// placeholder addresses].
     ///
     /// Separate nameservers with commas, and join the addresses of one nameserver with `+`.
     #[arg(long = "nameserver", value_name = "ADDRESSES")]
@@ -201,8 +202,8 @@ impl InitArgs {
             let (name, port) = (&service.name, service.port);
             report += &format!(
                 "\nThe `tcp` health check for `{name}` cannot detect a hung server. If port {port} serves \
-                 HTTP, HTTPS or RTMP,\n\
-                 specify that protocol instead, such as `--service {name}=http:{port}`.\n"
+                 HTTP, HTTPS or RTMP,\nspecify that protocol instead, as in `--service \
+                 {name}=http:{port}`.\n"
             );
         }
         if !notes.is_empty() {

@@ -13,8 +13,8 @@ use steerdns_config::schema;
 /// editors, or as human-readable text.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SchemaArgs {
-    /// File to describe: steerdns.toml, clusters.toml, or any other name for a zone's TOML file; the file
-    /// does not have to exist
+    /// File to describe: steerdns.toml, clusters.toml or a zone's TOML file. Any other filename is treated as
+    /// a zone's TOML file, and the file does not have to exist
     #[arg(value_name = "FILE", required_unless_present = "words")]
     file: Option<PathBuf>,
     /// Print a human-readable reference of all keys in all files, as in docs/configuration.md

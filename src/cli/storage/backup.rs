@@ -13,7 +13,8 @@ use steerdns_server::backup::create_backup;
 /// Back up the configuration and server state.
 ///
 /// Writes one archive that contains steerdns.toml, the files it references, and the state directory. The
-/// server can keep running. Only you can read the archive, because it may contain keys and tokens.
+/// server can keep running during the backup. The archive is readable only by its owner, because it may
+/// contain keys and tokens.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
     /// Archive to create, or `-` for standard output (for example, to pipe it into an encryption tool)
@@ -62,7 +63,8 @@ impl BackupArgs {
         if let Some(key) = &summary.omitted_tls_key {
             let key = key.display();
             report += &format!(
-                "skipped the `[https]` certificate and key: cannot read `{key}` or the certificate\n"
+                "skipped the `[https]` certificate and key because the certificate or the key file `{key}` \
+                 cannot be read\n"
             );
         }
         print_stdout(report)

@@ -54,10 +54,11 @@ enum KeySubcommand {
     },
     /// Import keys from BIND, Knot or another nameserver.
     ///
-    /// Reads BIND key files (`K*.key` and `K*.private`) and PEM files, as used by Knot. Import all keys of a
-    /// zone in one command.
+    /// Reads BIND key files (`K*.key` and `K*.private`) and Knot's PEM files. Import all keys of a zone in
+    /// one command.
     Import {
-        /// Private key files: `.private` files, each next to its `.key` file, or PEM files with --dnskey
+        /// Private key files: either `.private` files, each in the same directory as its `.key` file, or PEM
+        /// files, which require --dnskey
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
         /// File with the DNSKEY records to import, as printed by `dig ZONE DNSKEY`; identifies the zone and
@@ -69,11 +70,11 @@ enum KeySubcommand {
     },
     /// Start a key rollover.
     ///
-    /// The server performs the remaining steps automatically, as soon as cache expiry and the parent zone
-    /// allow.
+    /// The server performs the remaining steps automatically, waiting where necessary for cached records to
+    /// expire and for the parent zone to be updated.
     Roll {
-        /// Roll over the zone-signing key (ZSK) instead of the key-signing key; also adds or removes the ZSK
-        /// after the `keys` setting has changed
+        /// Roll over the zone-signing key (ZSK) instead of the key-signing key. Also use this option to add
+        /// or remove the ZSK after you change the `keys` setting
         #[arg(long)]
         data: bool,
         #[command(flatten)]
@@ -271,8 +272,8 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
         let (tag, algorithm_number) = (public.key_tag(), public.algorithm.number());
         let _ = writeln!(
             text,
-            "; for registrar forms: key tag {tag}, algorithm {algorithm_number}, digest type 2, and the \
-             digest from the first line"
+            "; if your registrar requires separate fields, enter key tag {tag}, algorithm \
+             {algorithm_number}, digest type 2, and the digest from the first DS record"
         );
     }
     Ok(text)
@@ -291,8 +292,8 @@ fn generate_keys(zone: &ManagedZone) -> Result<String, String> {
     let ksk = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
     let ds = ksk.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
     Ok(format!(
-        "generated keys for {} (add this DS record to the parent zone once all nameservers serve the signed \
-         zone):\n{ds}\n",
+        "generated keys for {}; once all nameservers serve the signed zone, add this DS record to the \
+         parent zone:\n{ds}\n",
         zone.origin
     ))
 }
@@ -347,8 +348,8 @@ fn import_keys(files: &[PathBuf], dnskey: Option<&Path>, config: &ConfigArgs) ->
         if is_split && policy.is_some_and(|policy| !policy.has_separate_zsk) {
             let _ = writeln!(
                 output,
-                "zone {origin} has a separate zone-signing key; set `keys = \"two\"` in its `[dnssec]` table \
-                 to keep separate keys"
+                "zone {origin} has a separate zone-signing key; to keep using two keys, set `keys = \
+                 \"two\"` in the zone's `[dnssec]` table"
             );
         }
         new.sort_by_key(|held| held.times.created);
@@ -405,9 +406,12 @@ fn start_rollover(zone: &ManagedZone, roll_zsk: bool) -> Result<String, String> 
         let ds = format_ds_record(&zone.origin, new.public_key(), DsDigest::Sha256);
         // With the double-DS method, the new key is published only after the parent has both DS records.
         let instruction = match times.is_published(now) {
-            true => "replace the old DS record with this one once `steerdns key ds` prints it",
+            true => {
+                "wait until `steerdns key ds` lists the following DS record, then use it to replace \
+                     the old record"
+            }
             false => {
-                "add this DS record now, and keep the old one for as long as `steerdns key ds` prints it"
+                "add this DS record now, and keep the old record until `steerdns key ds` no longer lists it"
             }
         };
         let _ = writeln!(output, "If the parent zone does not support CDS records, {instruction}:\n{ds}");

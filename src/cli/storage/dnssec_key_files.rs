@@ -22,9 +22,9 @@ pub(crate) fn read_key_pairs(files: &[PathBuf]) -> Result<KeysByZone, String> {
         let private = read_text_file(file)?;
         let public_path = file.with_extension("key");
         if is_pem(&private) {
-            let message = "is a PEM file (as used by Knot), which does not identify the key's zone or role: \
-                           save the zone's public keys with `dig @OLD-SERVER ZONE DNSKEY >dnskey.txt` and \
-                           add `--dnskey dnskey.txt`";
+            let message = "is a PEM file, which does not identify the key's zone or role; save the zone's \
+                           public keys with `dig @OLD-SERVER ZONE DNSKEY >dnskey.txt`, then pass `--dnskey \
+                           dnskey.txt`";
             return Err(file_error(file, message));
         }
         let public = read_text_file(&public_path).map_err(|message| {
@@ -76,7 +76,8 @@ pub(crate) fn match_private_keys(
     if let Some((origin, public)) = wanted.first() {
         // Caches may hold signatures by any published key, and the parent may have a DS record for it.
         return Err(format!(
-            "none of the files contains the private key for key {} of {origin}: pass all of the zone's keys",
+            "none of the files contains the private key with key tag {} for {origin}; pass all of the \
+             zone's key files",
             public.key_tag()
         ));
     }

@@ -16,8 +16,8 @@ use steerdns_server::backup;
 
 /// Restore from a backup.
 ///
-/// Writes steerdns.toml to the --config path, and the other files to the paths that it specifies. Before
-/// writing anything, verifies the integrity of the backup and that a server could start with the restored
+/// Writes steerdns.toml to the --config path, and the other files to the paths set in steerdns.toml. Before
+/// writing anything, verifies that the backup is intact and that a server could start with the restored
 /// configuration.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
@@ -27,12 +27,12 @@ pub(crate) struct RestoreArgs {
     /// Verify the backup without writing any files
     #[arg(long)]
     check: bool,
-    /// Replace existing files, and rename the old ones to `*.before-restore`; without this option, existing
-    /// files cause the restore to fail
+    /// Replace existing files, and rename the old ones to `*.before-restore`; without this option, the
+    /// restore fails if a file already exists
     #[arg(long, conflicts_with = "check")]
     replace: bool,
-    /// Also allow restoring files to this directory, in addition to the directory of steerdns.toml and
-    /// /var/lib/steerdns; may be repeated
+    /// Allow restoring files to this directory, in addition to /var/lib/steerdns and the directory that
+    /// contains steerdns.toml; may be repeated
     #[arg(long, visible_alias = "state-dir", value_name = "DIR")]
     into: Vec<PathBuf>,
     /// User to record in the audit log [default: the logged-in user]
@@ -127,7 +127,8 @@ impl RestoreArgs {
         }
         if let Some(user) = plan.unknown_user() {
             output += &format!(
-                "user `{}` does not exist on this machine, so that user's files are now owned by you\n",
+                "user `{}` does not exist on this machine; the files that belonged to that user are now \
+                 owned by you\n",
                 format_value(user)
             );
         }

@@ -22,8 +22,8 @@ pub(crate) struct ControlClient {
     #[arg(
         long = "config",
         value_name = "FILE",
-        help = "Path to the server's steerdns.toml [default: ./steerdns.toml, or else \
-                /etc/steerdns/steerdns.toml or the running demo's configuration]"
+        help = "Path to the server's steerdns.toml [default: ./steerdns.toml, then \
+                /etc/steerdns/steerdns.toml, then the running demo's configuration]"
     )]
     explicit_path: Option<PathBuf>,
     /// The path that was given or found.
@@ -128,8 +128,8 @@ fn discover_config() -> Result<PathBuf, String> {
         [demo] => {
             if exists && !is_example {
                 eprintln!(
-                    "steerdns: the current user cannot reach a server for `{}`; using the running demo \
-                     instead",
+                    "steerdns: cannot connect to the server configured in `{}` as the current user; using \
+                     the running demo instead",
                     default_path.display()
                 );
             }

@@ -42,7 +42,7 @@ pub(crate) fn parse_balance(root: &mut TableReader<'_>, diagnostics: &mut Vec<Di
     if settings.hold_time < settings.follow_time {
         let diagnostic = Diagnostic::error(table.span().clone(), "`hold` must not be shorter than `follow`");
         diagnostics.push(diagnostic.with_hint(
-            "increase `hold`, so that clients have time to switch clusters before a slot moves again",
+            "increase `hold` so that clients have time to switch clusters before traffic is moved again",
         ));
     }
     table.finish(diagnostics);

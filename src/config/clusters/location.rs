@@ -34,14 +34,19 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diag
     let report = |(message, hint): (String, String)| {
         diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint))
     };
-    validate_coordinates(lat, lon).map_err(report).ok()
+    validate_coordinates(lat, lon, format_point).map_err(report).ok()
 }
 
 /// Returns the point at these coordinates, or an error message and a hint if they are out of range.
-pub(crate) fn validate_coordinates(lat: f64, lon: f64) -> Result<GeoPoint, (String, String)> {
+/// `format_example` formats a point for the hint, in the syntax that the caller accepts.
+pub(crate) fn validate_coordinates(
+    lat: f64,
+    lon: f64,
+    format_example: fn(GeoPoint) -> String,
+) -> Result<GeoPoint, (String, String)> {
     GeoPoint::new(lat, lon).ok_or_else(|| {
         let hint = match GeoPoint::new(lon, lat) {
-            Some(_) => format!("put the latitude first, as in `[{lon}, {lat}]`"),
+            Some(swapped) => format!("put the latitude first, as in `{}`", format_example(swapped)),
             None => "latitude must be from -90 to 90, and longitude from -180 to 180".into(),
         };
         (format!("coordinates out of range: latitude {lat}, longitude {lon}"), hint)
@@ -54,8 +59,8 @@ pub(crate) fn resolve_city(text: &str) -> Result<&'static DataCenterCity, (Strin
         [city] => Ok(city),
         [] => {
             let hint = match suggest_city(text) {
-                Some(name) => format!("did you mean `{name}`? Otherwise, use latitude and longitude"),
-                None => "use a large city nearby, or latitude and longitude".into(),
+                Some(name) => format!("did you mean `{name}`? If not, specify the latitude and longitude"),
+                None => "use the name of a large city nearby, or specify the latitude and longitude".into(),
             };
             Err((format!("unknown city or airport code `{}`", format_value(text)), hint))
         }

@@ -257,8 +257,8 @@ fn validate_min_nodes(
         let count = nodes.iter().filter(has_family).count();
         if (1..usize::from(min_nodes.value)).contains(&count) {
             let message = format!(
-                "`min_nodes` is {}, but cluster `{}` has only {} with an {family_name} address, \
-                 so it can never be up for {family_name}",
+                "`min_nodes` is {}, but cluster `{}` has only {} with an {family_name} address, so the \
+                 cluster will always be down for {family_name}",
                 min_nodes.value,
                 format_value(key),
                 format_count(count, "node"),

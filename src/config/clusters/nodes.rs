@@ -223,7 +223,7 @@ pub(super) fn parse_target_host(value: &ConfigValue<'_>, diagnostics: &mut Vec<D
     let text = value.parse_non_empty_string(diagnostics)?;
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let hint = match text.parse::<IpAddr>() {
-        Ok(_) => "for an IP address, define a node instead, as in `node = { n1 = [\"…\"] }`",
+        Ok(_) => "to use an IP address, define a node instead, as in `node = { n1 = [\"…\"] }`",
         Err(_) if text.contains("://") => "use only the hostname, without a scheme or path",
         Err(_) => "for example, `\"play.cdn-a.example.net\"`",
     };

@@ -262,7 +262,7 @@ fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule, diagnostics: &m
     rule.is_catch_all = table.is_empty();
     if table.is_empty() {
         let diagnostic = Diagnostic::warning(span, "`from` is empty, so this rule matches all clients");
-        diagnostics.push(diagnostic.with_hint("remove `from` if this is intended"));
+        diagnostics.push(diagnostic.with_hint("remove `from` if the rule is meant to match all clients"));
     }
     table.finish(diagnostics);
 }

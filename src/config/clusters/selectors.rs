@@ -69,11 +69,15 @@ impl SelectorError {
                 Some([_, ..]) => {
                     let listed_nodes = format_list(&nodes[..LISTED_NODES_MAX], "and");
                     format!(
-                        "ambiguous target `{selector}` matches {} nodes, including {listed_nodes}",
+                        "target `{selector}` is ambiguous because it matches {} nodes, including \
+                         {listed_nodes}",
                         nodes.len()
                     )
                 }
-                _ => format!("ambiguous target `{selector}` matches {}", format_list(nodes, "and")),
+                _ => format!(
+                    "target `{selector}` is ambiguous because it matches {}",
+                    format_list(nodes, "and")
+                ),
             },
         }
     }
@@ -88,7 +92,7 @@ impl SelectorError {
                 Some("specify the nodes by name".into())
             }
             SelectorError::Ambiguous { selector, .. } => {
-                Some(format!("specify the cluster, or use `*/{selector}` to select all of them"))
+                Some(format!("specify the cluster, or use `*/{selector}` to select all matching nodes"))
             }
         }
     }
@@ -203,8 +207,8 @@ mod tests {
         }
         assert_eq!(
             resolve_to_string("edge"),
-            "ambiguous target `edge` matches `sin/edge` and `fra/edge`; \
-             specify the cluster, or use `*/edge` to select all of them"
+            "target `edge` is ambiguous because it matches `sin/edge` and `fra/edge`; \
+             specify the cluster, or use `*/edge` to select all matching nodes"
         );
     }
 
@@ -244,10 +248,11 @@ mod tests {
         let nodes = (0..40).map(|index| format!("c{index}/edge")).collect();
         let message = SelectorError::Ambiguous { selector: "edge".into(), nodes }.to_string();
         assert!(
-            message.starts_with("ambiguous target `edge` matches 40 nodes, including `c0/edge`, ")
+            message
+                .starts_with("target `edge` is ambiguous because it matches 40 nodes, including `c0/edge`, ")
                 && message.len() < 200,
             "{message}"
         );
-        assert!(message.ends_with("or use `*/edge` to select all of them"), "{message}");
+        assert!(message.ends_with("or use `*/edge` to select all matching nodes"), "{message}");
     }
 }

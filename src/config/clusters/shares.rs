@@ -51,7 +51,11 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnos
                 let others = f64::from(buckets.start) / 10.0;
                 match others <= 100.0 {
                     true => {
-                        format!("set `{}` to {} to reach 100%", format_value(&last.value), 100.0 - others)
+                        format!(
+                            "set `{}` to {} so that the total is 100%",
+                            format_value(&last.value),
+                            100.0 - others
+                        )
                     }
                     false => "each share is a percentage of all clients".into(),
                 }

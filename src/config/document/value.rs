@@ -243,7 +243,11 @@ impl<'d> ConfigValue<'d> {
         });
         let Some(text) = self.as_str() else {
             let hint = (self.value.is_integer() || self.value.is_float()).then(|| {
-                format!("add a unit and quotes, such as `{} = \"{}s\"`", self.key, self.format_redacted())
+                format!(
+                    "use a quoted string with a unit, such as `{} = \"{}s\"`",
+                    self.key,
+                    self.format_redacted()
+                )
             });
             self.report_type_mismatch("a duration string", hint, diagnostics);
             return None;
@@ -253,8 +257,8 @@ impl<'d> ConfigValue<'d> {
             let hint = if is_digits {
                 format!("add a unit, such as `\"{text}s\"` or `\"{text}ms\"`")
             } else {
-                "use the units d, h, m, s and ms (at most millisecond precision), such as `\"1m30s\"` or \
-                 `\"2.5s\"`"
+                "use the units d, h, m, s and ms, as in `\"1m30s\"` or `\"2.5s\"`; fractions of a \
+                 millisecond are not allowed"
                     .into()
             };
             diagnostics

@@ -53,7 +53,7 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
         several => format!("the nearest of {}", join_with_and(several)),
     };
     let message = format!(
-        "`{}` has no addresses in the source configuration for clients {}",
+        "in the source configuration, `{}` returns no addresses to clients {}",
         service.owner,
         join_with_and(&unanswered)
     );
@@ -152,8 +152,8 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         let message =
             format!("`{}` returns all addresses at some sites, but only a subset at others", service.owner);
         let hint = format!(
-            "imported as `answers = {largest}`, which applies to all clusters of the service; lower it if \
-             weights matter"
+            "imported as `answers = {largest}`, which applies to all clusters of the service; decrease \
+             `answers` if traffic must be distributed by weight"
         );
         warn(message, hint);
         return largest;
@@ -164,7 +164,8 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         counts.any(|counts| counts.into_iter().any(|count| count > 1))
     };
     if service.sites.iter().any(is_several) {
-        let message = format!("`{}` returns several addresses together as one weighted group", service.owner);
+        let message =
+            format!("`{}` has a weighted group whose addresses are returned together", service.owner);
         warn(message, "steerdns returns one address per answer, chosen by weight".into());
     }
     min_limit
@@ -197,14 +198,14 @@ pub(super) fn choose_ipv6_setting(
     let (setting, hint) = match count_without(IpFamily::V4) {
         0 => (
             "off",
-            "imported as `ipv6 = \"off\"` (no AAAA records), so that IPv6 clients are not sent to a distant \
-             cluster; add IPv6 addresses to all clusters, or set `ipv6 = \"far\"`",
+            "imported as `ipv6 = \"off\"` so that IPv6 clients are not sent to a distant cluster; to serve \
+             AAAA records, add IPv6 addresses to all clusters or set `ipv6 = \"far\"`",
         ),
         // Some sites have only IPv6.
         _ => (
             "far",
-            "imported as `ipv6 = \"far\"`, so all clients get AAAA records; set `ipv6 = \"off\"` to serve \
-             none",
+            "imported as `ipv6 = \"far\"`, so all clients get AAAA records; set `ipv6 = \"off\"` to \
+             disable AAAA records",
         ),
     };
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));

@@ -153,7 +153,8 @@ impl OutputChecks {
         };
         if probe.detection_time > ttl {
             let message = format!(
-                "worst-case failure detection for health check `{key}` is {}, longer than the TTL of {}",
+                "health check `{key}` can take up to {} to detect a failure, which is longer than the TTL \
+                 of {}",
                 format_duration(probe.detection_time),
                 format_duration(ttl)
             );

@@ -189,7 +189,7 @@ impl FlatteningIndex {
                                 "but a CNAME is not allowed at the zone apex (RFC 1034 §3.6.2)".into(),
                                 format!(
                                     "not imported; use a subdomain such as `www.{origin}`, and point the \
-                                     apex to a server that redirects to it"
+                                     apex to a server that redirects to that subdomain"
                                 ),
                             ),
                             FlattenError::External => (

@@ -31,7 +31,7 @@ pub(super) fn render_clusters_toml(config: &OutputConfig, banner: &str) -> Strin
     out += "# --- Clusters (`place` is [latitude, longitude]) ----------------------------------------------------\n\n";
     config.clusters.iter().for_each(|cluster| out += &render_cluster(cluster));
     out += "# --- Routing policies -------------------------------------------------------------------------------\n\
-            # Clients that match no rule get the nearest cluster. Within a nested list, the nearest comes first.\n\
+            # Clients that match no rule get the nearest cluster. Nested lists are ordered by distance.\n\
             #   prefer: use these clusters first, then the rest by distance\n\
             #   only:   use these clusters and no others\n\
             #   share:  percentage of clients that get each cluster as their first choice\n\n";
@@ -254,7 +254,7 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
         false => write_key_value(&mut out, "clusters", &keys(&policy.clusters, "clusters = ".len())),
     }
     if !policy.ecs {
-        out += "ecs = false                 # as in the source; set to true to locate clients by EDNS Client Subnet\n";
+        out += "ecs = false                 # imported setting; set to true to locate clients by EDNS Client Subnet\n";
     }
     let share = |share: &[(usize, u16)]| {
         let shares = share

@@ -162,13 +162,17 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     };
     if has_raised_shares {
-        warn("has targets that get less than 0.1% of its clients", "imported as 0.1%, the minimum share");
+        warn(
+            "has targets that get less than 0.1% of its clients",
+            "each of these targets is imported with the minimum share of 0.1%",
+        );
     }
     if has_lost_weights {
         warn(
-            "has weighted targets that are used only for failover or are chosen by distance",
-            "imported as a failover order, highest weight first; to split traffic between the targets, add a \
-             rule with `share`",
+            "has weights that cannot be imported, because the weighted targets are selected by failover \
+             order or by distance",
+            "the targets are imported in failover order, highest weight first; to split traffic between \
+             them, add a rule with `share`",
         );
     }
 }

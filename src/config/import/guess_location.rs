@@ -83,7 +83,7 @@ pub(super) fn guess_site_location(
         return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
     let candidate = preferred_area
-        .map(|(code, point)| (point, format!("guessed: {code}, whose clients prefer this cluster")));
+        .map(|(code, point)| (point, format!("guessed: {code}, because clients there prefer this cluster")));
     let candidate = candidate.or_else(|| {
         let country = registered?;
         Some((

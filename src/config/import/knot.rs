@@ -405,8 +405,8 @@ fn parse_client_match(
             );
             diagnostics.push(geo.warning(
                 message,
-                "the entry is not imported; rules can match continents, countries, subdivisions, autonomous \
-                 systems and prefixes",
+                "the entry is not imported; rules can match only continents, countries, subdivisions, \
+                 autonomous systems and prefixes",
             ));
             return None;
         }

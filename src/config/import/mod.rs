@@ -190,8 +190,9 @@ pub fn import_config(
             "GeoIP database `{}` not found, so subdivision and ASN rules will not match any clients",
             format_value(&path.to_string_lossy())
         );
-        let hint = "copy the database to this machine and add it to `databases` under `[geoip]` in steerdns.toml; \
-             the built-in table only has countries";
+        let hint = "copy the database to this machine and add it to `databases` under `[geoip]` in \
+                    steerdns.toml; without a database, `builtin = \"regions\"` can match subdivisions in \
+                    some countries, but not ASNs (see docs/geoip.md)";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
     let mut config =
@@ -278,8 +279,8 @@ fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagno
             );
             let diagnostic = Diagnostic::warning(span, message);
             diagnostics.push(diagnostic.with_hint(
-                "the static records are not imported, because a service handles both IPv4 and IPv6; add the \
-                 addresses to the nodes of its clusters",
+                "the static records are not imported, because a service answers all A and AAAA queries for \
+                 its name; add the addresses to the nodes in the service's clusters",
             ));
         }
     }

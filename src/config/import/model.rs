@@ -281,7 +281,7 @@ pub(super) fn add_service(
             format!("cannot merge the A and AAAA records for `{}`: too many different rules", other.owner);
         diagnostics.push(
             Diagnostic::warning(span, message)
-                .with_hint("only the first record type is imported; add the other manually"),
+                .with_hint("only the first record type is imported; add the other type manually"),
         );
     }
 }

@@ -77,7 +77,7 @@ impl ImportedZoneBuilder {
                 diagnostics.push(
                     diagnostic
                         .with_related(first.span.clone(), "first defined here")
-                        .with_hint("only the first is imported"),
+                        .with_hint("only the first steering configuration is imported"),
                 );
             }
             return;
@@ -86,7 +86,7 @@ impl ImportedZoneBuilder {
             let message = format!("`{}` has no usable addresses", service.owner);
             return diagnostics.push(
                 Diagnostic::warning(service.span, message)
-                    .with_hint("not imported; add the service manually"),
+                    .with_hint("the service is not imported; add it manually"),
             );
         }
         add_service(&mut self.services, service, diagnostics);

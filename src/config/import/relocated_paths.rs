@@ -136,15 +136,15 @@ impl PathRelocator {
                 ))
                 .with_hint(
                     "if the old server's files are elsewhere, set `--root` to the directory that \
-                         corresponds to its `/`",
+                     corresponds to `/` on that server",
                 ),
                 false => global_warning(format!(
                     "read {names} from `{configured}` on this machine, because no copy was found next to the \
                      configuration"
                 ))
                 .with_hint(
-                    "if the configuration is from another machine, copy that machine's files next to it; \
-                         otherwise, pass `--root /` to suppress this warning",
+                    "if the configuration is from another machine, copy the files it refers to into the \
+                     same directory; to use the local files without this warning, pass `--root /`",
                 ),
             }
         })

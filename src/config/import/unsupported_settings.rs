@@ -15,7 +15,7 @@ pub(super) const SECONDARY_HINT: &str = "steerdns runs only as a primary; it ser
 pub(super) const TRANSFERS_HINT: &str = "configure the secondaries in steerdns.toml; see docs/zones.md";
 /// The hint for a zone that only some clients were allowed to query.
 pub(super) const QUERY_ACL_HINT: &str =
-    "steerdns answers queries from any client; delete the files of zones that must not be public";
+    "steerdns answers queries from any client; if a zone must not be public, delete its generated files";
 
 /// The unsupported settings found so far, by key: the first occurrence, the hint, and the affected zones.
 #[derive(Default)]

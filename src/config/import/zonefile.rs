@@ -97,11 +97,10 @@ pub(super) fn infer_origin(
     if let Some(ZoneGuess { stem, network: Some(network) }) = &inferred {
         let message = format!("assuming that this file is `{stem}`, the reverse zone for {network}");
         let diagnostic = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
-        diagnostics.push(
-            diagnostic.with_hint(
-                "if it is a different zone, add `$ORIGIN` with the zone name at the top of the file",
-            ),
-        );
+        diagnostics.push(diagnostic.with_hint(
+            "if the file contains a different zone, add `$ORIGIN` with the zone name at the top of the \
+                 file",
+        ));
     }
     let bare_name = name.trim_end_matches(".zone").trim_start_matches("db.");
     Name::parse(inferred.as_ref().map_or(bare_name, |inferred| &inferred.stem), Some(&Name::root())).map_err(
@@ -197,8 +196,8 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
                  reject the imported zone"
             }
             _ => {
-                "steerdns generates its own DNSSEC records; read how to migrate a signed zone in \
-                 docs/dnssec.md before you change the delegation"
+                "steerdns generates its own DNSSEC records; before you change the delegation, see \
+                 docs/dnssec.md for how to migrate a signed zone"
             }
         };
         let message = format!("the {type_name} record for `{}` is not imported", zone.origin);

@@ -33,21 +33,23 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
     nsid: "this server's name in alerts and in `dig +nsid`",
     admin: "dashboard, /metrics and /status",
     removals: "destructive changes require `steerdns reload --accept-losses`",
-    geoip: "The built-in table resolves regions within countries. Databases take precedence over it (docs/geoip.md).",
+    geoip: "The built-in table locates clients by region. Databases take precedence over it \
+            (docs/geoip.md).",
     alert: "Alert receivers (docs/alerts.md). Test them with `steerdns alert test`.",
     clusters: "Clusters, nodes and health checks. This file is shared by all zones.",
     check: "Each node is probed every second and removed from rotation when it fails (docs/health.md).",
-    tcp: "only connects, so a hung server stays in rotation; prefer `http`, `https` or `rtmp` if supported",
-    any_status: "any response passes, a timeout fails; to require status 200-299, replace this with `path`",
+    tcp: "only tests that the port is open, so a hung server stays in rotation; prefer `http`, `https` or \
+          `rtmp`",
+    any_status: "any HTTP response passes; to require status 200-299, replace this line with `path`",
     any_certificate: "accepts any certificate; remove this to require a valid one",
-    handshake_only: "any RTMP handshake passes, a timeout fails; to check an application, replace this \
-                     with `app`",
+    handshake_only: "any RTMP handshake passes; to check an application, replace this line with `app`",
     location: "latitude, longitude",
     probe: "`probe` sends health checks to a different address than the one returned in DNS responses.",
-    services: "Services: each client gets the nearest healthy cluster, unless a rule overrides that \
+    services: "Services. Each client is routed to the nearest healthy cluster unless a rule applies \
                (docs/routing.md).",
     ttl: "how long resolvers may cache an answer",
-    ipv6: "some clusters lack IPv6, so AAAA returns the nearest cluster that has it; \"off\" disables AAAA",
+    ipv6: "some clusters lack IPv6, so AAAA answers use the nearest IPv6 cluster; \"off\" disables AAAA \
+           answers",
     zone: "Static records. The parent zone needs the same NS records and glue addresses.",
     serial: "serial, refresh, retry, expire, negative caching TTL",
     example: "placeholder: replace with the nameserver's public address",

@@ -75,7 +75,7 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, Option<InitLocation>), 
         Some(problem) => match resolve_city(name) {
             Ok(city) => Ok((city.airport_code().into(), Some(InitLocation::City(city)))),
             Err((message, hint)) if cities::find_by_name(name).len() > 1 => Err(format!("{message}; {hint}")),
-            Err(_) => Err(format!("the cluster name {problem}, and is not a known city")),
+            Err(_) => Err(format!("the cluster name is not a known city and {problem}")),
         },
     }
 }
@@ -95,7 +95,10 @@ pub fn missing_location_message(key: &str) -> String {
 /// The text is none of these.
 pub fn parse_location(text: &str) -> Result<InitLocation, String> {
     let location = match parse_coordinates(text) {
-        Some((lat, lon)) => validate_coordinates(lat, lon).map(InitLocation::Point),
+        Some((lat, lon)) => {
+            validate_coordinates(lat, lon, |point| format!("{},{}", point.lat(), point.lon()))
+                .map(InitLocation::Point)
+        }
         None => resolve_city(text).map(InitLocation::City),
     };
     location.map_err(|(message, hint)| format!("{message} ({hint})"))
@@ -120,8 +123,8 @@ fn parse_node(text: &str) -> Result<InitNode, String> {
     let addresses = parse_addresses(served)?;
     if let Some(local) = addresses.iter().find(|address| address.is_loopback()) {
         return Err(format!(
-            "clients cannot reach the loopback address `{local}`: to test a node on this machine, use \
-             `192.0.2.11@127.0.0.1:8011` (the address to return, then the address to probe)"
+            "clients cannot reach the loopback address `{local}`; to test a node on this machine, use \
+             `192.0.2.11@127.0.0.1:8011`, where the probe address follows the `@`"
         ));
     }
     match probe {

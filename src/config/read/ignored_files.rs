@@ -243,7 +243,8 @@ impl IgnoredFileScanner<'_> {
         }
         let Some(first) = files.first() else {
             let note = note(
-                "is ignored because it is a directory or a broken symlink, or its name is not valid UTF-8"
+                "is ignored because it is a directory, is a broken symlink, or has a name that is not \
+                 valid UTF-8"
                     .into(),
             );
             return has_config_extension(name).then(|| note.with_hint("replace it with a regular file"));
@@ -253,8 +254,8 @@ impl IgnoredFileScanner<'_> {
             format_value(first),
             format_and_more(files.len() - 1)
         );
-        let hint = "move or symlink the files to serve into the zone directory, or start the \
-                    subdirectory's name with a dot to silence this note";
+        let hint = "move or symlink the files into the zone directory to load them; to suppress this note, \
+                    start the subdirectory's name with a dot";
         Some(note(message).with_hint(hint))
     }
 }

@@ -330,8 +330,8 @@ impl ConfigReader<'_> {
                     let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
                     if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
                         diagnostic.hint = Some(
-                            "to revoke a token, also remove its entry from steerdns.toml; the token \
-                             stays valid until then"
+                            "deleting a token file does not revoke the token; to revoke it, also remove \
+                             its entry from steerdns.toml"
                                 .into(),
                         );
                     }

@@ -127,8 +127,8 @@ pub(crate) fn parse_cookie_secrets(bytes: &[u8]) -> Result<Vec<[u8; COOKIE_SECRE
         }
     }
     match secrets.len() {
-        0 => Err("contains no secret; add one per line as 32 hexadecimal digits, for example from \
-                  `openssl rand -hex 16`"
+        0 => Err("contains no secret; add one secret of 32 hexadecimal digits per line, such as the output \
+                  of `openssl rand -hex 16`"
             .into()),
         count if count > COOKIE_SECRETS_MAX => {
             Err(format!("contains {count} secrets, but the maximum is {COOKIE_SECRETS_MAX}"))

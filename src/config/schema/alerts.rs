@@ -48,10 +48,15 @@ pub(super) static ALERT: TableSchema = TableSchema::new(&[
         "runbook",
         Text("URL", "https://wiki.example.com/steerdns/runbook.html"),
         DEFAULT_RUNBOOK_PATH,
-        "Runbook URL for alerts. The alert name replaces `{{alert}}`, or is appended as a lowercase `#` \
-         fragment.",
+        "Runbook URL to include in alerts. `{{alert}}` expands to the alert name. If the URL has no \
+         placeholder, the lowercase name is appended as a `#` fragment.",
     ),
-    optional_key("to", Map("oncall", &ValueType::Table(&RECEIVER)), "", "Receivers, by name (at most 64)."),
+    optional_key(
+        "to",
+        Map("oncall", &ValueType::Table(&RECEIVER)),
+        "",
+        "Alert receivers, keyed by name. At most 64 are allowed.",
+    ),
 ]);
 
 /// The receiver kinds that use HTTP.
@@ -81,7 +86,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "alerts",
         NonEmptyList(&Text("alert name", "ClusterDown")),
         "",
-        "Send only these alerts. See [Alerts](alerts.md).",
+        "Send only these alerts. See the [runbook](runbook.md) for their names.",
     ),
     optional_key(
         "regions",
@@ -93,7 +98,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "send_resolved",
         Boolean,
         "true",
-        "Notify when an alert resolves. Disable this for phone calls.",
+        "Send a notification when an alert resolves. Disable this for receivers that make phone calls.",
     )
     .for_kinds(&["webhook", "slack", "pagerduty", "dingtalk", "feishu", "wecom", "exec", "email"]),
     optional_key(
@@ -131,38 +136,46 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "headers",
         Map("X-Api-Key", &Secret("text", "value")),
         "{}",
-        "Request headers. `{{token}}` expands to the secret.",
+        "Request headers. `{{token}}` expands to the secret in `token_file`.",
     )
     .for_kinds(HTTP_KINDS),
     optional_key(
         "token_file",
         SECRET_FILE,
         "",
-        "File with the secret for `{{token}}`. Without that placeholder, it is sent as a bearer token.",
+        "File containing the secret that replaces `{{token}}`. If the placeholder is not used, the secret \
+         is sent as a bearer token.",
     )
     .for_kinds(&["alertmanager", "webhook", "slack"]),
-    required_key("token_file", SECRET_FILE, "File with the routing key.").for_kinds(&["pagerduty"]),
-    optional_key("token_file", SECRET_FILE, "", "File with the secret for `{{token}}` in `url`.")
-        .for_kinds(CHAT_BOT_KINDS),
+    required_key("token_file", SECRET_FILE, "File containing the PagerDuty routing key.")
+        .for_kinds(&["pagerduty"]),
+    optional_key(
+        "token_file",
+        SECRET_FILE,
+        "",
+        "File containing the secret that replaces `{{token}}` in `url`.",
+    )
+    .for_kinds(CHAT_BOT_KINDS),
     optional_key(
         "secret_file",
         Text("path", "bot.secret"),
         "",
-        "File with the request signing secret. Not supported by WeCom.",
+        "File containing the secret used to sign requests. WeCom does not support signing.",
     )
     .for_kinds(CHAT_BOT_KINDS),
     optional_key(
         "mobiles",
         List(&Text("phone number", "13800000000")),
         "",
-        "Group members to mention (at most 64), or `@all`. For Feishu, use `open_ids`.",
+        "Phone numbers of up to 64 group members to mention, or `@all` to mention everyone. For Feishu, \
+         use `open_ids` instead.",
     )
     .for_kinds(CHAT_BOT_KINDS),
     optional_key(
         "open_ids",
         List(&Text("user ID", "ou_7d8a6e6d")),
         "",
-        "Group members to mention (at most 64), or `all`.",
+        "IDs of up to 64 group members to mention, or `all` to mention everyone.",
     )
     .for_kinds(&["feishu"]),
     required_key(
@@ -175,7 +188,8 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "env_file",
         Text("path", "call.env"),
         "",
-        "File of `NAME=value` environment variables, such as credentials.",
+        "File containing environment variables for the program, one `NAME=value` per line. Use this for \
+         credentials.",
     )
     .for_kinds(&["exec"]),
     optional_key(
@@ -189,12 +203,18 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "body",
         BODY,
         "",
-        "Request body template. Form-encoded if `headers` sets that `Content-Type`. See \
-         [Receivers](alerts.md).",
+        "Request body template. The body is form-encoded if `headers` sets `Content-Type` to \
+         `application/x-www-form-urlencoded`. See [Receivers](alerts.md).",
     )
     .for_kinds(&["webhook"]),
-    optional_key("body", BODY, "", "Template for the program's standard input. Default: the webhook body.")
-        .for_kinds(&["exec"]),
+    optional_key(
+        "body",
+        BODY,
+        "",
+        "Template for the program's standard input. Defaults to the JSON body that a `webhook` receiver \
+         sends.",
+    )
+    .for_kinds(&["exec"]),
     optional_key(
         "expect",
         ValueType::Table(&EXPECT),
@@ -206,7 +226,7 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "expect",
         ValueType::Table(&EXPECT),
         "",
-        "Output that confirms delivery. Set this if the program exits with 0 on errors.",
+        "Output that confirms delivery. Set this if the program exits with status 0 even when it fails.",
     )
     .for_kinds(&["exec"]),
     required_key("server", Text("host[:port]", "smtp.example.com"), "SMTP server.").for_kinds(&["email"]),
@@ -214,14 +234,14 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "tls",
         Enum(&enum_keywords(&MailTls::ALL)),
         "starttls",
-        "Encryption mode. The default port is 587, 465 or 25, respectively.",
+        "Encryption mode. The default port is 587 for `starttls`, 465 for `tls`, and 25 for `none`.",
     )
     .for_kinds(&["email"]),
     optional_key(
         "user",
         Text("text", "AC0123456789abcdef"),
         "",
-        "Basic authentication username. The password is in `token_file`.",
+        "Username for HTTP basic authentication. The password is read from `token_file`.",
     )
     .for_kinds(&["webhook"]),
     optional_key("user", Text("text", "alerts@example.com"), "", "SMTP username. Requires `password_file`.")
@@ -230,14 +250,14 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "password_file",
         Text("path", "smtp.password"),
         "",
-        "File with the SMTP password. Requires `user`.",
+        "File containing the SMTP password. Requires `user`.",
     )
     .for_kinds(&["email"]),
     required_key("from", Text("email address", "steerdns@example.com"), "Sender.").for_kinds(&["email"]),
     required_key(
         "to",
         NonEmptyList(&Text("email address", "oncall@example.com")),
-        "Recipients (at most 64).",
+        "Email addresses of up to 64 recipients.",
     )
     .for_kinds(&["email"]),
 ]);
@@ -248,13 +268,13 @@ static EXPECT: TableSchema = TableSchema::new(&[
         "body",
         Text("text", "queued"),
         "",
-        "Text required in the first 64 KiB of the body or program output.",
+        "Text that must appear in the first 64 KiB of the response body or program output.",
     ),
     optional_key(
         "json",
         JSON_VALUES,
         "{}",
-        "Required values in the body or program output, by JSON pointer (RFC 6901).",
+        "Values that the response body or program output must contain, keyed by JSON pointer (RFC 6901).",
     ),
 ]);
 

@@ -44,47 +44,59 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     optional_key("port", PORT, "1935", "Port to probe.").for_kinds(&["rtmp"]),
     optional_key("port", PORT, "3478", "Port to probe.").for_kinds(&["stun"]),
     optional_key("port", PORT, "53", "Port to probe.").for_kinds(&["dns"]),
-    optional_key("port", PORT, "", "Port to probe. Default: 80, or 443 with `tls`.")
-        .for_kinds(&["hls", "flv", "whip"]),
+    optional_key(
+        "port",
+        PORT,
+        "",
+        "Port to probe. Defaults to 443 if `tls` is enabled, and to 80 otherwise.",
+    )
+    .for_kinds(&["hls", "flv", "whip"]),
     optional_key("port", PORT, "", "Value of `${PORT}` in `command`.").for_kinds(&["exec"]),
-    optional_key("port", PORT, "", "Port for SRV records. Default: the port of the last check in `of`.")
-        .for_kinds(COMPOSITE_KINDS),
+    optional_key(
+        "port",
+        PORT,
+        "",
+        "Port to publish in SRV records. Defaults to the port of the last health check in `of`.",
+    )
+    .for_kinds(COMPOSITE_KINDS),
     optional_key(
         "interval",
         Duration("100ms", "1h"),
         "1s",
-        "Time between regular probes (default `10s` with `publish`). Decrease this to detect failures \
-         sooner.",
+        "Time between regular probes. Decrease this to detect failures sooner. If `publish` is set, the \
+         default is `10s`.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "timeout",
         Duration("50ms", "1m"),
         "2.5s",
-        "Maximum probe duration (default `3.5s` with `publish`). The actual deadline adapts to each \
-         address's usual response time. Increase this if healthy nodes become suspect.",
+        "Maximum duration of a probe. The actual deadline adapts to each address's usual response time. \
+         Increase this if healthy nodes are marked suspect. If `publish` is set, the default is `3.5s`.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "fall",
         Integer(1, 100),
         "5",
-        "Consecutive failures that mark a node down. Below 3, packet loss causes false positives.",
+        "Number of consecutive failed probes before a node is marked down. With values below 3, packet \
+         loss can cause false positives.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "rise",
         Integer(1, 100),
         "5",
-        "Consecutive successes that mark a node up (default 2 with `publish`).",
+        "Number of consecutive successful probes before a node is marked up. If `publish` is set, the \
+         default is 2.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
         "hold_down",
         Duration("0s", "1d"),
         "30s",
-        "Time a node stays down if it fails again soon after recovering. Doubles with each flap; `0s` \
-         disables it. Increase this if nodes flap under load.",
+        "Time a node stays down if it fails again soon after recovering. The time doubles with each flap. \
+         Increase this if nodes flap under load, or set it to `0s` to disable hold-down.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
@@ -97,7 +109,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     required_key(
         "of",
         NonEmptyList(&Text("check", "ping")),
-        "Health checks to combine (at most 16), lowest layer first.",
+        "Names of up to 16 health checks to combine, ordered from the lowest network layer to the highest.",
     )
     .for_kinds(COMPOSITE_KINDS)
     .with_example(r#"["ping", "rtmp"]"#),
@@ -117,7 +129,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     required_key("path", PATH, "Request path. Spaces and non-ASCII characters are percent-encoded.")
         .for_kinds(&["hls", "flv", "whip"])
         .with_example(r#""/live/stream.m3u8""#),
-    optional_key("host", HOST, "", "Hostname to send in the request. Default: the node's address.")
+    optional_key("host", HOST, "", "Hostname to send in the request. Defaults to the node's address.")
         .for_kinds(&["http", "https", "rtmp", "rtmps", "hls", "flv", "whip", "grpc"]),
     optional_key("headers", HEADERS, "{}", "Request headers.")
         .for_kinds(&["http", "https", "hls", "flv", "whip", "grpc"]),
@@ -132,7 +144,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "sni",
         HOST,
         "",
-        "TLS server name, which the certificate must match. Default: `host`, or the node's address.",
+        "TLS server name, which the certificate must match. Defaults to `host`, or to the node's address \
+         if `host` is not set.",
     )
     .for_kinds(TLS_KINDS),
     optional_key("verify", Boolean, "true", "Require a valid server certificate.").for_kinds(TLS_KINDS),
@@ -140,7 +153,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "roots",
         Text("path", "ca.pem"),
         "",
-        "PEM root or self-signed node certificates to trust instead of the built-in roots.",
+        "PEM file with the certificates to trust instead of the built-in roots. The file may contain root \
+         certificates or self-signed node certificates.",
     )
     .for_kinds(TLS_KINDS),
     optional_key(
@@ -161,7 +175,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "client_key",
         Secret("path", "probe.key"),
         "",
-        "Unencrypted PEM private key. Default: the `client_certificate` file.",
+        "Unencrypted PEM private key for the client certificate. By default, the key is read from the \
+         `client_certificate` file.",
     )
     .for_kinds(TLS_KINDS),
     optional_key(
@@ -184,29 +199,29 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "publish",
         Secret("stream name", "probe"),
         "",
-        "Publish a test frame to this stream, with a unique suffix before any `?`. Detects servers that \
-         accept connections but not streams.",
+        "Stream to publish a test frame to. A unique suffix is appended to the stream name, ahead of any \
+         query string. Use this to detect servers that accept connections but reject streams.",
     )
     .for_kinds(&["rtmp", "rtmps", "srt"]),
     optional_key(
         "key_file",
         SECRET_FILE,
         "",
-        "File with the secret for `${KEY}` in `publish`, `play` and `app`.",
+        "File containing the secret that replaces `${KEY}` in `publish`, `play` and `app`.",
     )
     .for_kinds(RTMP_KINDS),
     optional_key(
         "key_file",
         SECRET_FILE,
         "",
-        "File with the secret for `${KEY}` in `publish` and `streamid`.",
+        "File containing the secret that replaces `${KEY}` in `publish` and `streamid`.",
     )
     .for_kinds(&["srt"]),
     optional_key(
         "key_file",
         SECRET_FILE,
         "",
-        "File with the secret for `${KEY}` in `path` and `headers` values.",
+        "File containing the secret that replaces `${KEY}` in `path` and in header values.",
     )
     .for_kinds(HTTP_KINDS),
     optional_key("live", Boolean, "true", "Require the playlist to advance.").for_kinds(&["hls"]),
@@ -214,14 +229,16 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "max_age",
         Duration("1s", "1h"),
         "",
-        "Maximum time without the playlist advancing. Default: three target durations.",
+        "Maximum time the playlist may go without advancing. Defaults to three times the playlist's target \
+         duration.",
     )
     .for_kinds(&["hls"]),
     optional_key(
         "tags",
         Integer(1, 1000),
         "1",
-        "Audio or video tags that must arrive. Increase this if the server sends cached tags first.",
+        "Number of audio or video tags that the probe must receive. Increase this if the server sends \
+         cached tags first.",
     )
     .for_kinds(&["flv"]),
     optional_key(
@@ -233,23 +250,28 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     .for_kinds(&["whip"]),
     optional_key("token", Secret("bearer token", "probe"), "", "Bearer token for the session.")
         .for_kinds(&["whip"]),
-    optional_key("service", TEXT, "", "Service that must report SERVING. Default: the whole server.")
-        .for_kinds(&["grpc"]),
+    optional_key(
+        "service",
+        TEXT,
+        "",
+        "gRPC service that must report `SERVING`. By default, the server's overall health is checked.",
+    )
+    .for_kinds(&["grpc"]),
     optional_key(
         "streamid",
         STREAM,
         "",
-        "Stream ID to request. With `publish`, `${STREAM}` expands to the probe's stream name.",
+        "Stream ID to request. If `publish` is set, `${STREAM}` expands to the probe's stream name.",
     )
     .for_kinds(&["srt"]),
-    optional_key("passphrase_file", SECRET_FILE, "", "File with the stream encryption passphrase.")
+    optional_key("passphrase_file", SECRET_FILE, "", "File containing the stream encryption passphrase.")
         .for_kinds(&["srt"]),
     optional_key(
         "rejected",
         Enum(&["succeeds", "fails"]),
         "succeeds",
-        "Probe result if the server rejects `streamid` (default `fails` with `publish` or \
-         `passphrase_file`).",
+        "Probe result if the server rejects `streamid`. If `publish` or `passphrase_file` is set, the \
+         default is `fails`.",
     )
     .for_kinds(&["srt"]),
     required_key("name", Text("name", "www.example.com"), "Name to query.").for_kinds(&["dns"]),
@@ -260,7 +282,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "answers",
         Integer(0, 1000),
         "1",
-        "Minimum number of records of that type (default 0 if `rcode` is not NOERROR).",
+        "Minimum number of answer records of the queried type. If `rcode` is not `NOERROR`, the default is \
+         0.",
     )
     .for_kinds(&["dns"]),
     optional_key("aa", Boolean, "false", "Require an authoritative answer.").for_kinds(&["dns"]),
@@ -275,7 +298,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "window",
         Integer(5, 1000),
         "20",
-        "Number of recent probes over which `loss_max` is measured.",
+        "Number of recent probes used to measure packet loss for `loss_max`.",
     )
     .for_kinds(&["icmp"]),
     required_key(
@@ -296,8 +319,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "unknown",
         Enum(&["stands", "fails"]),
         "stands",
-        "Effect of exit code 3 (UNKNOWN). `stands` keeps the current health status; `fails` counts a \
-         failure.",
+        "How to handle exit code 3 (UNKNOWN). `stands` keeps the current health status; `fails` counts the \
+         probe as failed.",
     )
     .for_kinds(&["exec"]),
 ]);
@@ -316,9 +339,24 @@ pub(super) const JSON_VALUES: ValueType =
 
 static EXPECT: TableSchema = TableSchema::new(&[
     optional_key("status", STATUS_CODES, "200-299", "Accepted HTTP status codes, or `\"any\"`."),
-    optional_key("body", Text("text", "alive"), "", "Text required in the first 64 KiB of the body."),
-    optional_key("header", Map("Server", &TEXT), "{}", "Text required in each response header."),
-    optional_key("json", JSON_VALUES, "{}", "Required values in the body, by JSON pointer (RFC 6901)."),
+    optional_key(
+        "body",
+        Text("text", "alive"),
+        "",
+        "Text that must appear in the first 64 KiB of the response body.",
+    ),
+    optional_key(
+        "header",
+        Map("Server", &TEXT),
+        "{}",
+        "Text that each listed response header must contain, keyed by header name.",
+    ),
+    optional_key(
+        "json",
+        JSON_VALUES,
+        "{}",
+        "Values that the response body must contain, keyed by JSON pointer (RFC 6901).",
+    ),
 ]);
 
 static LOAD: TableSchema = TableSchema::new(&[
@@ -326,13 +364,14 @@ static LOAD: TableSchema = TableSchema::new(&[
         "json",
         &["prometheus"],
         Text("JSON pointer", "/network/outBps"),
-        "Location of the load in a JSON body. A `*` segment averages over all elements.",
+        "JSON pointer to the load value in the response body. Use `*` as a segment to average the values \
+         of all elements.",
     ),
     required_key_unless(
         "prometheus",
         &["json"],
         Text("metric", "node_load1"),
-        "Series that reports the load in a Prometheus text body.",
+        "Time series that reports the node's load, for responses in the Prometheus text format.",
     ),
     required_key("max", Number(0.0, f64::MAX, &[0.0]), "Value that represents a fully loaded node.")
         .with_example("9e9"),

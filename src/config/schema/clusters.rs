@@ -7,30 +7,37 @@ use super::policies::POLICY;
 use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, WEIGHT_MAX};
 
 pub(super) static ROOT: TableSchema = TableSchema::new(&[
-    optional_key("check", Map("ingest", &ValueType::Table(&checks::CHECK)), "", "Health checks, by name."),
+    optional_key(
+        "check",
+        Map("ingest", &ValueType::Table(&checks::CHECK)),
+        "",
+        "Health check definitions, keyed by name.",
+    ),
     optional_key(
         "cluster",
         Map("sin", &ValueType::Table(&CLUSTER)),
         "",
-        "Clusters (sites with nodes, or CDNs), by name.",
+        "Cluster definitions, keyed by name. A cluster is either a site with nodes or a CDN.",
     ),
     optional_key(
         "policy",
         Map("everywhere", &ValueType::Table(&POLICY)),
         "",
-        "Policies that select and rank clusters for each client, by name. See [Routing](routing.md).",
+        "Routing policies, keyed by name. A policy selects and ranks the clusters for each client. See \
+         [Routing](routing.md).",
     ),
     optional_key(
         "balance",
         ValueType::Table(&BALANCE),
         "",
-        "Capacity-based load balancing between clusters.",
+        "Settings for capacity-based load balancing between clusters.",
     ),
     optional_key(
         "vantage",
         Map("eu", &ValueType::Table(&VANTAGE)),
         "",
-        "Probe regions of a fleet. Each client belongs to the nearest one. See [Fleet](fleet.md).",
+        "Probe regions of a fleet, keyed by name. Each client is assigned to the nearest probe region. \
+         See [Fleet](fleet.md).",
     ),
 ]);
 
@@ -38,7 +45,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
 const LOCATION: ValueType = AnyOf(&[ValueType::Coordinates, Text("city or airport code", "Mumbai")]);
 
 static VANTAGE: TableSchema =
-    TableSchema::new(&[required_key("place", LOCATION, "Location of this region's nameservers.")]);
+    TableSchema::new(&[required_key("place", LOCATION, "Location of the nameservers in this probe region.")]);
 
 /// A fraction of a cluster's capacity.
 const CAPACITY_FRACTION: ValueType = Number(0.0, 1.0, &[0.0]);
@@ -48,65 +55,71 @@ static CLUSTER: TableSchema = TableSchema::new(&[
         "place",
         &["target"],
         LOCATION,
-        "Cluster location. A `target` cluster without a location ranks last. See [GeoIP](geoip.md).",
+        "Location of the cluster. A cluster that has a `target` but no location is ranked last. See \
+         [GeoIP](geoip.md).",
     ),
     optional_key(
         "target",
         Text("hostname", "play.cdn-a.example.net"),
         "",
-        "CDN hostname to use instead of nodes. Services that can select this cluster return a CNAME. See \
-         [CDNs](routing.md).",
+        "Hostname of a CDN that serves this cluster's clients in place of nodes. Any service that can \
+         select this cluster answers with a CNAME record. See [CDNs](routing.md).",
     ),
     optional_key(
         "region",
         Text("DNS label", "southeast-asia"),
         "",
-        "Group name for use in alerts, drills, rules and overrides.",
+        "Name of the region that the cluster belongs to. Alerts, drills, rules and overrides can use this \
+         name to refer to all clusters in the region.",
     ),
     optional_key(
         "capacity",
         Integer(1, 1_000_000_000_000_000),
         "",
-        "Capacity, in any unit common to all clusters. Load balancing requires it on every cluster.",
+        "Capacity of the cluster. You can use any unit, as long as all clusters use the same one. Load \
+         balancing requires a capacity on every cluster that has nodes.",
     ),
     optional_key(
         "check",
         Text("check", "ingest"),
         "",
-        "Health check for services that do not set their own.",
+        "Default health check for the cluster's nodes. A service can override it with its own `check`.",
     ),
     optional_key(
         "min_nodes",
         Integer(1, FAMILY_ADDRESSES_MAX as i64),
         "1",
-        "Minimum healthy nodes, below which clients fail over. Increase this if the remaining nodes get \
-         overloaded.",
+        "Minimum number of healthy nodes. If fewer nodes are healthy, clients fail over to another \
+         cluster. Increase this if the remaining nodes become overloaded during a partial outage.",
     ),
     optional_key(
         "ramp",
         Duration("0s", "1h"),
         "0s",
-        "Slow start time for recovered nodes. Increase this if cold caches make a recovered cluster fail \
-         again.",
+        "Duration of the slow start, during which traffic gradually returns to recovered nodes. Increase \
+         this if cold caches cause a recovered cluster to fail again.",
     ),
     optional_key(
         "failback",
         Enum(&["auto", "manual"]),
         "auto",
-        "With `manual`, clients return after a cluster failure only when you run `steerdns clear`. Use it \
+        "How clients return to the cluster after it recovers from a failure. With `auto`, they return \
+         automatically. With `manual`, they return only after you run `steerdns clear`, which is useful \
          for unstable sites.",
     ),
     optional_key(
         "override",
         ValueType::Table(&OVERRIDE),
         "",
-        "Override for all nodes of the cluster. See [Overrides](maintenance.md).",
+        "Override that drains all nodes in the cluster or forces their health status. See \
+         [Overrides](maintenance.md).",
     ),
     optional_key(
         "node",
         Map("sin-1", &AnyOf(&[NonEmptyList(&ADDRESS), ValueType::Table(&NODE)])),
         "",
-        "Nodes, by name. Required unless the cluster has a `target` or updates a dynamic zone.",
+        "Nodes in the cluster, keyed by name. Nodes are required unless the cluster has a `target` or \
+         registers its addresses in a dynamic zone.",
     ),
 ]);
 
@@ -116,13 +129,18 @@ const ADDRESS: ValueType = Text("address", "192.0.2.11");
 const PROBE_ADDRESS: ValueType = Text("address[:port]", "10.0.0.11");
 
 static NODE: TableSchema = TableSchema::new(&[
-    required_key("addresses", NonEmptyList(&ADDRESS), "Addresses to return in DNS responses.")
-        .with_example(r#"["192.0.2.12"]"#),
+    required_key(
+        "addresses",
+        NonEmptyList(&ADDRESS),
+        "IP addresses of the node, which are returned in DNS responses.",
+    )
+    .with_example(r#"["192.0.2.12"]"#),
     optional_key(
         "weight",
         Integer(1, WEIGHT_MAX as i64),
         "1",
-        "Share of the cluster's clients, relative to the other nodes.",
+        "Relative weight of the node. The cluster's clients are distributed across its nodes in \
+         proportion to their weights.",
     ),
     optional_key(
         "probe",
@@ -131,67 +149,94 @@ static NODE: TableSchema = TableSchema::new(&[
             Map("ingest", &AnyOf(&[PROBE_ADDRESS, NonEmptyList(&PROBE_ADDRESS)])),
         ]),
         "",
-        "Addresses to probe instead of `addresses`, one for each, in order. A port applies to every health \
-         check; for different ports, use `{ web = \"10.0.0.11:8080\", ingest = \"10.0.0.11:1936\" }`.",
+        "Addresses to probe instead of the node's `addresses`. List one probe address for each node \
+         address, in the same order. If you include a port, all health checks use that port. To use a \
+         different port for each health check, use a table such as `{ web = \"10.0.0.11:8080\", ingest = \
+         \"10.0.0.11:1936\" }`.",
     ),
-    optional_key("override", ValueType::Table(&OVERRIDE), "", "Override for this node."),
+    optional_key(
+        "override",
+        ValueType::Table(&OVERRIDE),
+        "",
+        "Override that drains this node or forces its health status.",
+    ),
 ]);
 
 static OVERRIDE: TableSchema = TableSchema::new(&[
     required_key(
         "verdict",
         Enum(&["drain", "down", "up"]),
-        "`drain` removes nodes from rotation; `down` and `up` force their health status.",
+        "Type of override. `drain` removes the nodes from rotation. `down` and `up` force their health \
+         status, regardless of health check results.",
     ),
-    required_key("why", Text("text", "disk replaced on Friday"), "Reason, shown to other operators."),
+    required_key(
+        "why",
+        Text("text", "disk replaced on Friday"),
+        "Reason for the override, which is shown to other operators.",
+    ),
 ]);
 
 static BALANCE: TableSchema = TableSchema::new(&[
-    optional_key("enabled", Boolean, "true", "Balance load if every cluster has a `capacity`."),
+    optional_key(
+        "enabled",
+        Boolean,
+        "true",
+        "Whether to balance load between clusters. Load balancing also requires a `capacity` on every \
+         cluster that has nodes.",
+    ),
     optional_key(
         "low",
         CAPACITY_FRACTION,
         "0.8",
-        "Utilization below which a cluster regains the clients it shed.",
+        "Utilization, as a fraction of capacity, below which a cluster takes back the clients that it \
+         shed.",
     ),
     optional_key(
         "high",
         CAPACITY_FRACTION,
         "0.95",
-        "Utilization at which a cluster sheds clients. Decrease `low` and `high` if load rises faster than \
-         clients move.",
+        "Utilization, as a fraction of capacity, at which a cluster sheds clients to other clusters. \
+         Decrease both `low` and `high` if load rises faster than clients can be moved.",
     ),
     optional_key(
         "assumed",
         CAPACITY_FRACTION,
         "0.6",
-        "Assumed utilization of a cluster without load reports. Limits how much overflow it accepts.",
+        "Utilization to assume for a cluster that does not report its load. This value limits how much \
+         overflow traffic the cluster receives.",
     ),
     optional_key(
         "hold",
         Duration("1s", "1d"),
         "60s",
-        "Minimum time between load-related moves of a slot (at least `follow`). Increase this if traffic \
-         oscillates.",
+        "Minimum time before load balancing can move the same group of clients again. The value must be \
+         at least as long as `follow`. Increase this if traffic oscillates between clusters.",
     ),
     optional_key(
         "follow",
         Duration("1s", "1d"),
         "30s",
-        "Time clients take to follow a change (TTL plus connection lifetime). Increase this if clusters drop \
-         below `low` right after shedding.",
+        "Time that clients need to follow a DNS change, which is the TTL plus the typical connection \
+         lifetime. Increase this if a cluster's utilization drops below `low` right after it sheds \
+         clients.",
     ),
-    optional_key("damping", Duration("1s", "1d"), "30s", "Time constant for smoothing reported load."),
+    optional_key(
+        "damping",
+        Duration("1s", "1d"),
+        "30s",
+        "Time constant of the moving average that smooths the reported load.",
+    ),
     optional_key(
         "expiry",
         Duration("1s", "10m"),
         "30s",
-        "Maximum age of a load report. Use at least twice the reporting interval.",
+        "Time after which a load report expires. Set this to at least twice the reporting interval.",
     ),
     optional_key(
         "memory",
         Duration("1s", "1d"),
         "10m",
-        "Time the last reported load is used after reports stop, before `assumed` applies.",
+        "How long to keep using the last reported load after a cluster stops reporting. After this time, \
+         the `assumed` utilization is used instead.",
     ),
 ]);

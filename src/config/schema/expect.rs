@@ -8,7 +8,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[optional_key(
     "expect",
     List(&ValueType::Table(&EXPECT)),
     "[]",
-    "Expected answers, one `[[expect]]` table each.",
+    "List of expectations (routing tests). Define each one in its own `[[expect]]` table.",
 )]);
 
 const CLIENT: ValueType =
@@ -21,31 +21,39 @@ static EXPECT: TableSchema = TableSchema::new(&[
         "client",
         &["resolver"],
         CLIENT,
-        "Client address or network, or a table that selects all matching clients.",
+        "Clients to test. Specify an address, a network, or a table of criteria such as `country`.",
     ),
-    required_key_unless("resolver", &["client"], CLIENT, "Resolver address, for a query without ECS."),
+    required_key_unless(
+        "resolver",
+        &["client"],
+        CLIENT,
+        "Resolver to test. The query is simulated without EDNS Client Subnet (ECS).",
+    ),
     optional_key(
         "down",
         NonEmptyList(&Text("cluster, node or region", "jkt")),
         "",
-        "Outages to simulate. Everything else is up.",
+        "Clusters, nodes or regions to treat as down during the test. All other nodes are assumed to be \
+         up.",
     ),
     required_key_unless(
         "gets",
         &["addresses"],
         NonEmptyList(&Text("cluster or region", "sin")),
-        "The answer must contain healthy nodes from one of these.",
+        "Clusters or regions that are expected to serve the client. The answer must contain healthy nodes \
+         from one of them.",
     ),
     required_key_unless(
         "addresses",
         &["gets"],
         NonEmptyList(&Text("address", "192.0.2.11")),
-        "The answer must contain exactly these addresses.",
+        "Exact set of addresses that the answer must contain.",
     ),
     optional_key(
         "share",
         Number(0.0, 1.0, &[0.0]),
         "1",
-        "Minimum fraction of clients that must satisfy `gets`. Decrease this to tolerate GeoIP errors.",
+        "Minimum fraction of the tested clients that must be routed to a cluster or region in `gets`. \
+         Decrease this to tolerate GeoIP errors.",
     ),
 ]);

@@ -29,13 +29,13 @@ pub(crate) const CLUSTERS: FileSchema = FileSchema {
 /// The schema of a zone's TOML file.
 pub(crate) const ZONE: FileSchema = FileSchema {
     name: "zones/<origin>.toml",
-    description: "Steered services and other settings of one zone.",
+    description: "Steered services and other settings for a single zone.",
     root: &zone::ROOT,
 };
 /// The schema of a zone's expectations file.
 pub(crate) const EXPECTATIONS: FileSchema = FileSchema {
     name: "zones/<origin>.expect.toml",
-    description: "Routing tests that run on every configuration load. See [Expectations](testing.md).",
+    description: "Routing tests that run whenever the configuration is loaded. See [Expectations](testing.md).",
     root: &expect::ROOT,
 };
 

@@ -11,54 +11,60 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         "clusters",
         NonEmptyList(&CLUSTER),
         "",
-        "Eligible clusters. Default: all clusters with nodes, and CDNs named in rules or `share`. Together \
-         with a service's `policy`, restricts that policy.",
+        "Clusters that the policy can select. Defaults to all clusters that have nodes, plus any CDNs \
+         listed in a rule or in `share`. If a service sets both `policy` and `clusters`, the policy is \
+         restricted to these clusters.",
     ),
     optional_key(
         "rule",
         List(&ValueType::Table(&RULE)),
         "[]",
-        "Routing rules, one `[[policy.NAME.rule]]` table each. The first match applies.",
+        "List of routing rules. Define each rule in its own `[[policy.NAME.rule]]` table. The first rule \
+         that matches a client is applied.",
     ),
     optional_key(
         "share",
         SHARE,
         "",
-        "Percentage of clients sent to each cluster or region regardless of distance, with failover to the \
-         others. `own` means all clusters with nodes.",
+        "Percentage of clients to send to each cluster or region, regardless of distance. If a cluster is \
+         down, its clients fail over to the other clusters. The special name `own` refers to all clusters \
+         that have nodes.",
     )
     .with_example("{ own = 90, cdn-a = 10 }"),
     optional_key(
         "spread",
         ValueType::Table(&SPREAD),
         "{}",
-        "Granularity for distributing clients over nodes and clusters.",
+        "Size of the client networks that are kept together when clients are distributed across nodes and \
+         clusters.",
     ),
     optional_key(
         "ecs",
         Boolean,
         "true",
-        "Locate clients by EDNS Client Subnet (RFC 7871). If `false`, use the resolver's address.",
+        "Whether to locate clients by EDNS Client Subnet (RFC 7871). If `false`, the resolver's address \
+         is used instead.",
     ),
     optional_key(
         "rtt",
         Text("path", "../geoip/rtt.csv"),
         "",
-        "CSV table of measured RTTs, for networks where distance is misleading. See [Routing](routing.md).",
+        "Path to a CSV file of measured round-trip times (RTTs). Use this for networks where geographic \
+         distance is a poor predictor of latency. See [Latency and load routing](latency-and-load.md).",
     ),
     optional_key(
         "rtt_margin",
         Duration("0s", "1s"),
         "20ms",
-        "RTT advantage a cluster needs over the nearest one for `rtt` to apply. Increase this if clients are \
-         sent far for little gain.",
+        "Margin by which a cluster's measured RTT must be lower than that of the nearest cluster before \
+         the ranking changes. Increase this if clients are sent to distant clusters for little benefit.",
     ),
     optional_key(
         "quality",
         ValueType::Table(&QUALITY),
         "",
-        "Penalize clusters whose network path is worse than usual. Off unless set; `{}` enables the \
-         defaults.",
+        "Settings for lowering the rank of clusters whose network path is performing worse than usual. \
+         This feature is disabled by default. Use `{}` to enable it with the default settings.",
     ),
 ]);
 
@@ -73,25 +79,29 @@ static RULE: TableSchema = TableSchema::new(&[
         "from",
         ValueType::Table(&FROM),
         "",
-        "Clients to match. Every key must match one of its values. Default: all clients.",
+        "Criteria that select the clients for this rule. A client must match at least one value of every \
+         key that is set. By default, the rule matches all clients.",
     ),
     required_key_unless(
         "prefer",
         &["only", "share"],
         ORDER,
-        "Clusters to rank first, in order. The rest follow by distance.",
+        "Clusters or regions to rank first, in order of preference. The remaining clusters are ranked by \
+         distance.",
     ),
     required_key_unless(
         "only",
         &["prefer", "share"],
         ORDER,
-        "The only clusters allowed, in order. A nested list is ranked by distance.",
+        "Clusters or regions that matching clients are restricted to, in order of preference. Clusters in \
+         a nested list are ranked by distance.",
     ),
     required_key_unless(
         "share",
         &["only", "prefer"],
         SHARE,
-        "Replaces the policy's `share` for matching clients.",
+        "Percentage of the matching clients to send to each cluster or region. This setting overrides the \
+         policy's `share`.",
     )
     .with_example("{ own = 50, cdn-a = 50 }"),
 ]);
@@ -105,40 +115,53 @@ const CONTINENT: KeySchema = optional_key(
     "continent",
     NonEmptyList(&Text("code", "AS")),
     "",
-    "Continent codes: `AF`, `AN`, `AS`, `EU`, `NA`, `OC`, `SA`.",
+    "Continents to match. The valid codes are `AF`, `AN`, `AS`, `EU`, `NA`, `OC` and `SA`.",
 );
-const COUNTRY: KeySchema =
-    optional_key("country", NonEmptyList(&Text("code", "ID")), "", "Two-letter ISO 3166-1 codes.");
+const COUNTRY: KeySchema = optional_key(
+    "country",
+    NonEmptyList(&Text("code", "ID")),
+    "",
+    "Countries to match, as two-letter ISO 3166-1 codes.",
+);
 const SUBDIVISION: KeySchema = optional_key(
     "subdivision",
     NonEmptyList(&Text("code", "US-CA")),
     "",
-    "ISO 3166-2 state or province codes.",
+    "States or provinces to match, as ISO 3166-2 codes.",
 );
-const ASN: KeySchema =
-    optional_key("asn", NonEmptyList(&Integer(1, 4_294_967_295)), "", "Autonomous system numbers.");
+const ASN: KeySchema = optional_key(
+    "asn",
+    NonEmptyList(&Integer(1, 4_294_967_295)),
+    "",
+    "Autonomous system numbers (ASNs) to match.",
+);
 const PREFIX: KeySchema = optional_key(
     "prefix",
     NonEmptyList(&Text("network", "192.0.2.0/24")),
     "",
-    "Client networks. Prefixes longer than /24 or /56 match exactly only for queries without ECS.",
+    "Client networks to match. Prefixes longer than /24 (IPv4) or /56 (IPv6) are matched precisely only \
+     if the query has no EDNS Client Subnet option.",
 );
-const PREFIX_FILE: KeySchema =
-    optional_key("prefix_file", Text("path", "telco.csv"), "", "File with one prefix per line.");
+const PREFIX_FILE: KeySchema = optional_key(
+    "prefix_file",
+    Text("path", "telco.csv"),
+    "",
+    "Path to a file of client networks to match, with one prefix per line.",
+);
 
 static SPREAD: TableSchema = TableSchema::new(&[
     optional_key(
         "ipv4",
         Integer(1, 24),
         "16",
-        "Prefix length of IPv4 networks whose clients get the same nodes. Increase this if one large network \
-         overloads a node.",
+        "Prefix length used to group IPv4 clients. Clients in the same group are sent to the same nodes. \
+         Increase this if a single large network overloads a node.",
     ),
     optional_key(
         "ipv6",
         Integer(1, 56),
         "40",
-        "Prefix length of IPv6 networks whose clients get the same nodes.",
+        "Prefix length used to group IPv6 clients. Clients in the same group are sent to the same nodes.",
     ),
 ]);
 
@@ -147,12 +170,14 @@ static QUALITY: TableSchema = TableSchema::new(&[
         "weight",
         Number(0.01, 10.0, &[]),
         "1",
-        "Penalty, in ms, per ms of latency above the path's baseline.",
+        "Ranking penalty, in milliseconds, for each millisecond of extra latency on the network path to a \
+         cluster.",
     ),
     optional_key(
         "tolerate_ms",
         Number(0.0, 1000.0, &[]),
         "10",
-        "Latency increase to ignore. Increase this if jitter moves clients.",
+        "Amount of extra latency, in milliseconds, that is tolerated without a penalty. Increase this if \
+         jitter causes clients to move between clusters.",
     ),
 ]);

@@ -17,31 +17,33 @@ pub(super) const NETWORK: ValueType = Text("network", "192.0.2.0/24");
 pub(super) const TSIG_KEY_NAME: ValueType = Text("TSIG key name", "standby.example.com");
 
 pub(super) static ROOT: TableSchema = TableSchema::new(&[
-    required_key("listen", NonEmptyList(&SOCKET), "Addresses for DNS over UDP and TCP.")
+    required_key("listen", NonEmptyList(&SOCKET), "Addresses to listen on for DNS queries over UDP and TCP.")
         .with_example(r#"["127.0.0.1:5300", "[::1]:5300"]"#),
     optional_key(
         "zones",
         Text("path", "zones"),
         "zones",
-        "Zone directory. With `[git]`, a path within the repository.",
+        "Directory that contains the zone files. If `[git]` is configured, the path is relative to the \
+         root of the repository.",
     ),
     optional_key(
         "state",
         Text("path", "state"),
         "state",
-        "Dedicated directory for state that survives restarts.",
+        "Directory for state that persists across restarts. Do not store other files in this directory.",
     ),
     optional_key(
         "nsid",
         Text("text, at most 64 bytes", "sin-ns1"),
         "",
-        "Server name for alerts, NSID, `id.server` and `hostname.bind`.",
+        "Name that identifies this server in alerts, in the EDNS NSID option, and in responses to \
+         `id.server` and `hostname.bind` queries.",
     ),
     optional_key(
         "user",
         Text("user[:group]", "steerdns"),
         "",
-        "Unprivileged user to switch to after binding ports.",
+        "Unprivileged user that the server switches to after binding its ports.",
     ),
     optional_key(
         "log",
@@ -53,71 +55,98 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "dnstap",
         ValueType::Table(&DNSTAP),
         "",
-        "Export of full queries and responses over dnstap.",
+        "Settings for exporting complete queries and responses to a dnstap collector.",
     ),
     optional_key(
         "minimal_responses",
         Boolean,
         "false",
-        "Omit optional records from responses. Enable this to reduce amplification at the cost of extra \
-         round trips.",
+        "Whether to omit optional records from responses. Enabling this reduces the potential for \
+         amplification attacks, but resolvers may need extra round trips.",
     ),
-    optional_key("udp", ValueType::Table(&UDP), "", "DNS over UDP."),
-    optional_key("tcp", ValueType::Table(&TCP), "", "DNS over TCP (RFC 7766)."),
+    optional_key("udp", ValueType::Table(&UDP), "", "Settings for DNS over UDP."),
+    optional_key("tcp", ValueType::Table(&TCP), "", "Settings for DNS over TCP (RFC 7766)."),
     optional_key(
         "https",
         ValueType::Table(&HTTPS),
         "",
-        "DNS over HTTPS, TLS and QUIC, HTTPDNS, and Content Steering. See [HTTPS](https.md).",
+        "Settings for encrypted DNS (over HTTPS, TLS and QUIC), HTTPDNS and Content Steering. See \
+         [HTTPS](https.md).",
     ),
-    optional_key("edns", ValueType::Table(&EDNS), "", "UDP response size."),
-    optional_key("ecs", ValueType::Table(&ECS), "", "EDNS Client Subnet (RFC 7871)."),
-    optional_key("geoip", ValueType::Table(&GEOIP), "", "Client geolocation. See [GeoIP](geoip.md)."),
-    optional_key("explain", ValueType::Table(&EXPLAIN), "", "Access control for `dig TXT _why.<service>`."),
-    optional_key("rrl", ValueType::Table(&RRL), "", "Response rate limiting. See [Security](security.md)."),
-    optional_key("cookies", ValueType::Table(&COOKIES), "", "DNS cookies (RFC 7873)."),
+    optional_key(
+        "edns",
+        ValueType::Table(&EDNS),
+        "",
+        "EDNS settings, which control the maximum size of UDP responses.",
+    ),
+    optional_key("ecs", ValueType::Table(&ECS), "", "Settings for EDNS Client Subnet (RFC 7871)."),
+    optional_key(
+        "geoip",
+        ValueType::Table(&GEOIP),
+        "",
+        "Data sources used to determine the location of clients. See [GeoIP](geoip.md).",
+    ),
+    optional_key(
+        "explain",
+        ValueType::Table(&EXPLAIN),
+        "",
+        "Access control for diagnostic queries (`dig TXT _why.<service>`), which explain routing \
+         decisions.",
+    ),
+    optional_key(
+        "rrl",
+        ValueType::Table(&RRL),
+        "",
+        "Settings for response rate limiting (RRL). See [Security](security.md).",
+    ),
+    optional_key("cookies", ValueType::Table(&COOKIES), "", "Settings for DNS cookies (RFC 7873)."),
     optional_key(
         "key",
         Map("standby.example.com", &ValueType::Table(&KEY)),
         "",
-        "TSIG keys (RFC 8945), by name.",
+        "TSIG key definitions (RFC 8945), indexed by key name.",
     ),
     optional_key(
         "transfer",
         ValueType::Table(&TRANSFER),
         "",
-        "Default transfer settings for all zones. See [Secondaries](zones.md).",
+        "Default zone transfer settings for all zones. See [Secondaries](zones.md).",
     ),
     optional_key(
         "admin",
         ValueType::Table(&ADMIN),
         "",
-        "HTTP listener for the dashboard, metrics and API. Off unless set.",
+        "Settings for the HTTP listener that serves the dashboard, metrics and API. The listener is \
+         disabled unless this table is present.",
     ),
     optional_key(
         "health",
         ValueType::Table(&HEALTH),
         "",
-        "Network isolation detection and probe resolvers. See [Health checks](health.md).",
+        "Settings for detecting network isolation and for resolving the hostnames of probe targets. See \
+         [Health checks](health.md).",
     ),
     optional_key(
         "reload",
         ValueType::Table(&RELOAD),
         "",
-        "Automatic reloads and removal protection. See [Reloads](reloads.md).",
+        "Settings for automatic reloads and for protection against destructive changes. See \
+         [Reloads](reloads.md).",
     ),
-    optional_key("git", ValueType::Table(&GIT), "", "Git repository to load zones from."),
+    optional_key("git", ValueType::Table(&GIT), "", "Settings for loading zones from a Git repository."),
     optional_key(
         "fleet",
         ValueType::Table(&FLEET),
         "",
-        "Sharing of overrides, health status and alerts between nameservers. See [Fleet](fleet.md).",
+        "Settings for sharing overrides, health status and alerts with other nameservers. See \
+         [Fleet](fleet.md).",
     ),
     optional_key(
         "alert",
         ValueType::Table(&alerts::ALERT),
         "",
-        "Alert timing and receivers. See [Alerts](alerts.md).",
+        "Settings that control when alerts are sent and which receivers get them. See \
+         [Alerts](alerts.md).",
     ),
 ]);
 
@@ -125,29 +154,37 @@ const LEVEL: ValueType = Enum(&["error", "warn", "info", "debug", "trace"]);
 const PROBABILITY: ValueType = Number(0.0, 1.0, &[0.0]);
 
 static LOG: TableSchema = TableSchema::new(&[
-    optional_key("level", LEVEL, "info", "Minimum level to log. `debug` includes every probe."),
+    optional_key(
+        "level",
+        LEVEL,
+        "info",
+        "Minimum severity of the messages to log. At the `debug` level, every probe is logged.",
+    ),
     optional_key(
         "format",
         Enum(&["auto", "text", "json", "journald"]),
         "auto",
-        "`auto` selects `text` on a terminal, `journald` under journald, and otherwise `json`.",
+        "Log output format. `auto` selects `text` on a terminal, `journald` when running under journald, \
+         and `json` in all other cases.",
     ),
     optional_key(
         "queries",
         ValueType::Table(&QUERIES),
         "",
-        "Sampled query log, with the reason for each answer. Off unless set.",
+        "Settings for the query log, which records a sample of queries and the reason for each answer. \
+         The query log is disabled unless this table is present.",
     ),
 ]);
 
 static QUERIES: TableSchema = TableSchema::new(&[
-    optional_key("per_second", Integer(1, 100_000), "10", "Maximum queries logged per second."),
+    optional_key("per_second", Integer(1, 100_000), "10", "Maximum number of queries to log per second."),
     optional_key("sample", PROBABILITY, "1", "Fraction of queries to log."),
     optional_key(
         "addresses",
         Enum(&["cut", "whole"]),
         "cut",
-        "`cut` truncates addresses to /24 or /56 for privacy; `whole` logs them in full.",
+        "How client addresses appear in the query log. `cut` truncates them to /24 (IPv4) or /56 (IPv6) \
+         for privacy, and `whole` logs them in full.",
     ),
 ]);
 
@@ -156,15 +193,20 @@ static DNSTAP: TableSchema = TableSchema::new(&[
         "socket",
         &["address"],
         Text("path", "/run/dnstap.sock"),
-        "Unix socket of the collector.",
+        "Path to the Unix socket of the dnstap collector.",
     ),
     required_key_unless(
         "address",
         &["socket"],
         Text("address:port", "192.0.2.9:6000"),
-        "TCP address of the collector.",
+        "TCP address of the dnstap collector.",
     ),
-    optional_key("sample", PROBABILITY, "1", "Fraction of queries to export with their responses."),
+    optional_key(
+        "sample",
+        PROBABILITY,
+        "1",
+        "Fraction of queries to export. Each query is exported together with its response.",
+    ),
 ]);
 
 static UDP: TableSchema = TableSchema::new(&[
@@ -172,44 +214,47 @@ static UDP: TableSchema = TableSchema::new(&[
         "threads",
         Integer(0, 1024),
         "0",
-        "Worker threads per address; 0 means one per core. `xdp` adds one per receive queue.",
+        "Number of worker threads for each listen address. Set this to 0 to use one thread per CPU core. \
+         The `xdp` engine starts an additional thread for each receive queue.",
     ),
     optional_key(
         "engine",
         Enum(&["auto", "mmsg", "portable", "hickory", "xdp"]),
         "auto",
-        "UDP I/O engine. `mmsg` batches system calls (Linux only), `portable` makes one per datagram, and \
-         `hickory` uses hickory-server. `auto` prefers `mmsg`. `xdp` bypasses kernel sockets on `interface` \
-         (Linux only) and uses `auto` for the remaining traffic. See [Sizing](sizing.md).",
+        "I/O engine for UDP. `mmsg` processes datagrams in batches and requires Linux. `portable` makes \
+         one system call per datagram. `hickory` uses the hickory-server library. `auto` selects `mmsg` \
+         where it is available. `xdp`, which also requires Linux, bypasses kernel sockets on `interface` \
+         and handles all other traffic like `auto`. See [Sizing](sizing.md).",
     ),
     optional_key(
         "interface",
         Text("interface name", "eth0"),
         "",
-        "Ethernet interface that receives queries (`xdp` only).",
+        "Ethernet interface on which the `xdp` engine receives queries.",
     ),
     optional_key(
         "zero_copy",
         Boolean,
         "true",
-        "Use zero-copy mode if the driver supports it (`xdp` only). Disable this if the driver drops \
-         packets.",
+        "Whether the `xdp` engine uses zero-copy mode when the network driver supports it. Disable this \
+         if the driver drops packets.",
     ),
 ]);
 
 static TCP: TableSchema = TableSchema::new(&[
-    optional_key("idle", Duration("1s", "1h"), "10s", "Idle connection timeout."),
+    optional_key("idle", Duration("1s", "1h"), "10s", "Time after which an idle TCP connection is closed."),
     optional_key(
         "per_client",
         Integer(1, 65_535),
         "32",
-        "Maximum connections per client (at most `connections`).",
+        "Maximum number of TCP connections per client. The value must not exceed `connections`.",
     ),
     optional_key(
         "connections",
         Integer(1, 1_000_000),
         "1024",
-        "Maximum connections, each using up to 148 KiB. At the limit, the longest-idle connection is closed.",
+        "Maximum total number of TCP connections. Each connection uses up to 148 KiB of memory. When the \
+         limit is reached, the connection that has been idle the longest is closed.",
     ),
 ]);
 
@@ -218,67 +263,79 @@ static HTTPS: TableSchema = TableSchema::new(&[
         "listen",
         List(&Text("address:port", "0.0.0.0:443")),
         "[]",
-        "Addresses for HTTPS. Without `certificate`, they serve plain HTTP for use behind a proxy.",
+        "Addresses to listen on for HTTPS. If `certificate` is not set, these addresses serve plain HTTP, \
+         which is intended for use behind a proxy.",
     ),
     optional_key(
         "dot_listen",
         List(&Text("address:port", "0.0.0.0:853")),
         "[]",
-        "Addresses for DNS over TLS (RFC 7858).",
+        "Addresses to listen on for DNS over TLS (RFC 7858).",
     ),
     optional_key(
         "doq_listen",
         List(&Text("address:port", "0.0.0.0:853")),
         "[]",
-        "Addresses for DNS over QUIC (RFC 9250).",
+        "Addresses to listen on for DNS over QUIC (RFC 9250).",
     ),
     optional_key(
         "certificate",
         Text("path", "fullchain.pem"),
         "",
-        "PEM certificate and chain. Changes are picked up within seconds.",
+        "Path to a PEM file that contains the TLS certificate and its chain. Changes to the file take \
+         effect within seconds.",
     ),
-    optional_key("key", Text("path", "privkey.pem"), "", "PEM private key for `certificate`."),
+    optional_key(
+        "key",
+        Text("path", "privkey.pem"),
+        "",
+        "Path to a PEM file that contains the certificate's private key.",
+    ),
     optional_key(
         "proxies",
         List(&NETWORK),
         "[]",
-        "Proxies trusted to pass the client address by PROXY protocol, `Forwarded` or `X-Forwarded-For`. \
-         Does not apply to QUIC.",
+        "Addresses or networks of trusted proxies. These proxies can pass on the client's address using \
+         the PROXY protocol, the `Forwarded` header or the `X-Forwarded-For` header. This setting does \
+         not apply to QUIC.",
     ),
     optional_key(
         "client_header",
         Enum(&enum_keywords(&ClientHeader::ALL)),
         "",
-        "Header that your proxy sets; clients can forge the other one. If unset, either is accepted, but \
-         requests with conflicting headers lose address-based permissions.",
+        "HTTP header from which to read the client's address. Choose the header that your proxy sets, \
+         because clients can forge any other header. By default, both supported headers are accepted, but \
+         if they conflict, the request is denied any permissions that depend on its address.",
     ),
-    optional_key("idle", Duration("1s", "1h"), "60s", "Idle connection timeout."),
+    optional_key("idle", Duration("1s", "1h"), "60s", "Time after which an idle connection is closed."),
     optional_key(
         "per_client",
         Integer(1, 65_535),
         "256",
-        "Maximum connections per client (at most `connections`). Increase this for clients behind carrier \
-         NAT.",
+        "Maximum number of connections per client. The value must not exceed `connections`. Increase this \
+         if many clients share an address, such as behind carrier-grade NAT.",
     ),
     optional_key(
         "connections",
         Integer(1, 1_000_000),
         "4096",
-        "Maximum TLS connections, and maximum per `doq_listen` address. At the limit, TLS closes the \
-         longest-idle connection and QUIC rejects new ones. Allow one per player.",
+        "Maximum total number of TLS connections. The same limit applies separately to each `doq_listen` \
+         address. At the limit, a new TLS connection replaces the one that has been idle the longest, and \
+         new QUIC connections are rejected. Allow for one connection per video player.",
     ),
     optional_key(
         "ttl",
         Duration("1s", "1d"),
         "20s",
-        "Maximum Content Steering manifest TTL. A lower service `ttl` takes precedence.",
+        "Maximum TTL of Content Steering manifests. If a service has a lower `ttl`, that value is used \
+         instead.",
     ),
     optional_key(
         "drain",
         Duration("0s", "1d"),
         "5m",
-        "Time over which active players leave a drained cluster or return to a recovered one.",
+        "Period over which Content Steering gradually moves active players away from a drained cluster or \
+         back to a recovered cluster.",
     ),
 ]);
 
@@ -294,7 +351,8 @@ static ECS: TableSchema = TableSchema::new(&[optional_key(
     "distrust",
     List(&NETWORK),
     "[]",
-    "Resolvers that send incorrect client subnets. They are located by their own address and get scope 0.",
+    "Networks of resolvers that send incorrect client subnets. Queries from these resolvers are routed by \
+     the resolver's address, and the responses have an ECS scope of 0.",
 )]);
 
 static GEOIP: TableSchema = TableSchema::new(&[
@@ -302,25 +360,31 @@ static GEOIP: TableSchema = TableSchema::new(&[
         "builtin",
         Enum(&enum_keywords(&BuiltinTable::ALL)),
         "countries",
-        "Built-in table. `regions` (recommended) resolves regions within countries and fills gaps in \
-         `databases`. `countries` has one location per country and is used only without `databases`.",
+        "Built-in geolocation table to use. The `regions` table (recommended) distinguishes regions \
+         within a country and fills in data that is missing from `databases`. The `countries` table has \
+         one location per country and is used only if `databases` is empty.",
     ),
     optional_key(
         "databases",
         List(&Text("path", "geoip/City.mmdb")),
         "[]",
-        "GeoIP databases. Each field comes from the first database that has it.",
+        "Paths to GeoIP databases, in order of precedence. Each field is read from the first database \
+         that provides it.",
     ),
     optional_key(
         "geofeeds",
         List(&Text("path", "geoip/own.csv")),
         "[]",
-        "Geofeeds (RFC 8805), which override the databases.",
+        "Paths to geofeed files (RFC 8805). Geofeeds take precedence over GeoIP databases.",
     ),
 ]);
 
-static EXPLAIN: TableSchema =
-    TableSchema::new(&[optional_key("allow", List(&NETWORK), LOOPBACK, "Networks allowed to query `_why`.")]);
+static EXPLAIN: TableSchema = TableSchema::new(&[optional_key(
+    "allow",
+    List(&NETWORK),
+    LOOPBACK,
+    "Networks that are allowed to send diagnostic `_why` queries.",
+)]);
 
 const LOOPBACK: &str = r#"["127.0.0.0/8", "::1/128"]"#;
 
@@ -329,34 +393,37 @@ static RRL: TableSchema = TableSchema::new(&[
         "rate",
         Integer(0, 10_000_000),
         "500",
-        "Maximum responses per second for each network and response type; 0 disables the limit. Increase \
-         this if `steerdns_rate_limited_total` grows without an attack.",
+        "Maximum number of responses per second for each combination of client network and response type. \
+         Set this to 0 to disable rate limiting. Increase this if legitimate traffic causes \
+         `steerdns_rate_limited_total` to rise.",
     ),
     optional_key(
         "slip",
         Integer(0, 100),
         "2",
-        "Send every Nth rate-limited response truncated, so that clients retry over TCP, and drop the rest. \
-         0 drops all.",
+        "How often to send a truncated response instead of dropping a rate-limited one, so that \
+         legitimate clients can retry over TCP. For example, 2 truncates every second response. Set this \
+         to 0 to drop all rate-limited responses.",
     ),
-    optional_key("ipv4", Integer(1, 32), "24", "Prefix length for grouping IPv4 clients."),
-    optional_key("ipv6", Integer(1, 64), "56", "Prefix length for grouping IPv6 clients."),
+    optional_key("ipv4", Integer(1, 32), "24", "Prefix length used to group IPv4 clients for rate limiting."),
+    optional_key("ipv6", Integer(1, 64), "56", "Prefix length used to group IPv6 clients for rate limiting."),
     optional_key(
         "allow",
         List(&NETWORK),
         LOOPBACK,
-        "Networks exempt from the limit. Add very busy resolvers here.",
+        "Networks that are exempt from rate limiting. Add high-volume resolvers to this list.",
     ),
 ]);
 
 static COOKIES: TableSchema = TableSchema::new(&[
-    optional_key("enabled", Boolean, "true", "Send and validate DNS cookies."),
+    optional_key("enabled", Boolean, "true", "Whether to send and validate DNS cookies."),
     optional_key(
         "secret_file",
         Text("path", "cookies"),
         "",
-        "File with one secret (32 hex digits) per line. The first generates cookies; all are accepted. \
-         Default: a generated secret. Servers behind one address must share it.",
+        "Path to a file of cookie secrets, with one secret of 32 hexadecimal digits per line. The first \
+         secret is used to generate cookies, and all secrets are used to validate them. By default, the \
+         server generates its own secret. Servers that share an IP address must use the same secret.",
     ),
 ]);
 
@@ -365,19 +432,21 @@ static KEY: TableSchema = TableSchema::new(&[
         "algorithm",
         Enum(&enum_keywords(&TsigAlgorithm::ALL)),
         "hmac-sha256",
-        "Signature algorithm. If unset, an algorithm named in `secret_file` overrides the default.",
+        "HMAC algorithm of the TSIG key. If this is not set and `secret_file` specifies an algorithm, \
+         that algorithm is used instead of the default.",
     ),
     required_key_unless(
         "secret_file",
         &["secret"],
         Text("path", "sin.key"),
-        "File with the secret, as base64 or as output of `tsig-keygen` or `keymgr -t`.",
+        "Path to a file that contains the TSIG secret, either as a base64 string or in the output format \
+         of `tsig-keygen` or `keymgr -t`.",
     ),
     required_key_unless(
         "secret",
         &["secret_file"],
         Secret("base64", "c3RlZXJkbnMgaXMgYSBuYW1lc2VydmVy"),
-        "Inline secret.",
+        "TSIG secret, encoded in base64.",
     ),
 ]);
 
@@ -386,73 +455,85 @@ pub(super) static TRANSFER: TableSchema = TableSchema::new(&[
         "allow",
         List(&AnyOf(&[NETWORK, ValueType::Table(&GRANT)])),
         "[]",
-        "Clients allowed to transfer zones. In a table, every key must match.",
+        "Clients that are allowed to transfer zones. Each entry is either a network or a table of \
+         conditions that must all be met.",
     ),
     optional_key(
         "notify",
         List(&AnyOf(&[SECONDARY, ValueType::Table(&NOTIFY_TARGET)])),
         "[]",
-        "Secondaries to send NOTIFY to. Use a table to sign it.",
+        "Secondaries that receive a NOTIFY message when a zone changes. To sign the messages, use a table \
+         with `address` and `key`.",
     ),
     optional_key(
         "strict_tls",
         Boolean,
         "false",
-        "Require TLS 1.3 and ALPN `dot` for transfers over TLS (RFC 9103), instead of only raising \
-         `SecondaryOldTls`. Does not affect plain TCP.",
+        "Whether to require TLS 1.3 and the ALPN protocol `dot` for zone transfers over TLS (RFC 9103). \
+         If `false`, noncompliant transfers are allowed but trigger the `SecondaryOldTls` alert. \
+         Transfers over plain TCP are not affected.",
     ),
 ]);
 
 const SECONDARY: ValueType = Text("address[:port]", "192.0.2.7");
 
 static GRANT: TableSchema = TableSchema::new(&[
-    required_key_unless("from", &["key"], NETWORK, "Client network."),
-    required_key_unless("key", &["from"], TSIG_KEY_NAME, "Key that must sign the request."),
+    required_key_unless("from", &["key"], NETWORK, "Network that the transfer request must come from."),
+    required_key_unless(
+        "key",
+        &["from"],
+        TSIG_KEY_NAME,
+        "TSIG key that the transfer request must be signed with.",
+    ),
 ]);
 
 static NOTIFY_TARGET: TableSchema = TableSchema::new(&[
     required_key("address", SECONDARY, "Address of the secondary. The default port is 53."),
-    optional_key("key", TSIG_KEY_NAME, "", "Key that signs NOTIFY messages."),
+    optional_key("key", TSIG_KEY_NAME, "", "TSIG key used to sign NOTIFY messages to this secondary."),
 ]);
 
 static ADMIN: TableSchema = TableSchema::new(&[
     required_key(
         "listen",
         Text("address:port", "127.0.0.1:9353"),
-        "Address for `/metrics`, `/status` and the API. Keep it private.",
+        "Address on which to serve `/metrics`, `/status` and the API. Do not expose this address to the \
+         internet.",
     ),
     optional_key(
         "names",
         List(&Text("hostname", "ns1.example.com")),
         "[]",
-        "Accepted `Host` values, in addition to IP addresses, `localhost` and the NSID.",
+        "Additional hostnames to accept in the HTTP `Host` header. IP addresses, `localhost` and the \
+         server's `nsid` are always accepted.",
     ),
     optional_key(
         "read",
         Enum(&["anyone", "token"]),
         "anyone",
-        "Set to `token` to require a token for read access.",
+        "Access control for read-only requests. `anyone` allows them without authentication, and `token` \
+         requires an API token.",
     ),
     optional_key(
         "token",
         Map("ana", &ValueType::Table(&TOKEN)),
         "",
-        "API tokens, by the name shown in the audit log. See [API](api.md).",
+        "API tokens, keyed by name. The name identifies the token in the audit log. See [API](api.md).",
     ),
     optional_key(
         "push_token_file",
         Text("path", "push.token"),
         "",
-        "File with the token that nodes use to report load.",
+        "Path to a file that contains the token that nodes use to report their load.",
     ),
 ]);
 
 static TOKEN: TableSchema = TableSchema::new(&[
-    required_key("file", Text("path", "ana.token"), "File with the token."),
+    required_key("file", Text("path", "ana.token"), "Path to a file that contains the API token."),
     required_key(
         "role",
         Enum(&["read", "operate", "push"]),
-        "`read` is read-only, `operate` has full access, and `push` can only report load.",
+        "Role of the token. `read` grants read-only access, `operate` grants full access, and `push` \
+         allows only load reporting.",
     ),
 ]);
 
@@ -461,39 +542,48 @@ static HEALTH: TableSchema = TableSchema::new(&[
         "canaries",
         NonEmptyList(&Text("address:port", "9.9.9.9:53")),
         "",
-        "Reliable third-party TCP endpoints (at most 16, on several networks), used to detect that this \
-         nameserver is isolated.",
+        "Reliable third-party TCP endpoints that are probed to detect whether this nameserver is isolated \
+         from the network. You can list up to 16 endpoints. Choose endpoints on several different \
+         networks.",
     ),
     optional_key(
         "distrust",
         Number(0.0, 1.0, &[1.0]),
         "0.5",
-        "If more than this fraction of probe targets and most canaries fail together, assume network \
-         isolation and keep the previous health status.",
+        "Threshold for detecting network isolation, as a fraction of all probe targets. If more than this \
+         fraction fails while most canaries are also failing, the nameserver assumes that it is isolated \
+         and keeps the previous health status.",
     ),
     optional_key(
         "resolvers",
         NonEmptyList(&Text("address:port", "127.0.0.1:53")),
         "",
-        "Resolvers for cluster `target` hostnames. Default: the system resolvers.",
+        "DNS resolvers used to look up the `target` hostnames of clusters. Defaults to the system \
+         resolvers.",
     ),
 ]);
 
 static RELOAD: TableSchema = TableSchema::new(&[
-    optional_key("watch", Boolean, "false", "Reload automatically when files change."),
+    optional_key(
+        "watch",
+        Boolean,
+        "false",
+        "Whether to reload the configuration automatically when its files change.",
+    ),
     optional_key(
         "settle",
         Duration("100ms", "5m"),
         "2s",
-        "Time files must be unchanged before an automatic reload. Increase this if reloads fail during \
-         deployments.",
+        "How long the configuration files must remain unchanged before an automatic reload starts. \
+         Increase this if reloads fail during deployments.",
     ),
     optional_key(
         "losses",
         Enum(&enum_keywords(&RemovalPolicy::ALL)),
         "tell",
-        "Handling of reloads that remove many services, clusters or addresses. `tell` applies them and \
-         alerts; `hold` waits for `steerdns reload --accept-losses`.",
+        "How to handle a reload that removes many services, clusters or addresses. `tell` applies the \
+         change and raises an alert. `hold` postpones the change until you run `steerdns reload \
+         --accept-losses`.",
     ),
 ]);
 
@@ -501,23 +591,30 @@ static GIT: TableSchema = TableSchema::new(&[
     required_key(
         "repository",
         Secret("URL, user@host:path, or path", "git@example.com:dns/zones.git"),
-        "Repository to fetch.",
+        "URL or path of the Git repository to load zones from.",
     ),
-    optional_key("branch", Text("branch name", "main"), "main", "Branch to follow."),
-    optional_key("interval", Duration("1s", "1d"), "1m", "Time between fetches."),
-    optional_key("signed", Boolean, "false", "Accept only commits signed by a trusted signer."),
+    optional_key("branch", Text("branch name", "main"), "main", "Git branch to load zones from."),
+    optional_key(
+        "interval",
+        Duration("1s", "1d"),
+        "1m",
+        "How often to fetch new commits from the repository.",
+    ),
+    optional_key("signed", Boolean, "false", "Whether to accept only commits that have a trusted signature."),
     optional_key(
         "allowed_signers",
         Text("path", "signers"),
         "",
-        "Trusted signers for `signed`, in ssh-keygen's ALLOWED SIGNERS format. Default: the server user's \
-         GPG keyring.",
+        "Path to a file that lists the trusted commit signers, in the allowed signers format of \
+         `ssh-keygen`. Requires `signed = true`. By default, signatures are verified against the GPG \
+         keyring of the user that runs the server.",
     ),
     optional_key(
         "directory",
         Text("path", "state/git"),
         "",
-        "Directory for working copies. Default: `git` in the state directory.",
+        "Directory in which to store working copies of the repository. Defaults to the `git` subdirectory \
+         of the state directory.",
     ),
 ]);
 
@@ -525,24 +622,28 @@ static FLEET: TableSchema = TableSchema::new(&[
     required_key(
         "name",
         Text("DNS label", "ns1"),
-        "Name of this nameserver. Must match its fleet certificate.",
+        "Name of this nameserver in the fleet. It must match the name in the nameserver's fleet \
+         certificate.",
     ),
     optional_key(
         "region",
         Text("probe region", "eu"),
         "",
-        "This nameserver's `[vantage]` in clusters.toml. Each region has one vote on a node's health.",
+        "Probe region of this nameserver, as defined under `[vantage]` in clusters.toml. Each probe \
+         region has one vote on a node's health status.",
     ),
     optional_key(
         "listen",
         Text("address:port", "[::]:7946"),
         "",
-        "Address for TLS connections from peers. If unset, this nameserver only connects out.",
+        "Address to listen on for TLS connections from other fleet members. If this is not set, the \
+         nameserver makes only outgoing connections.",
     ),
     optional_key(
         "peers",
         List(&Text("host:port", "ns2.example.com:7946")),
         "[]",
-        "Nameservers to connect to. One reachable peer is enough to discover the rest.",
+        "Addresses of other fleet members to connect to. One reachable peer is enough to discover the \
+         rest of the fleet.",
     ),
 ]);

@@ -10,45 +10,53 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "service",
         Map("play", &ValueType::Table(&SERVICE)),
         "",
-        "Steered names, relative to the zone. `\"@\"` is the apex; `\"*.play\"` is a wildcard.",
+        "Steered services, keyed by DNS name relative to the zone. Use `\"@\"` for the zone apex, or a \
+         name such as `\"*.play\"` for a wildcard.",
     ),
     optional_key(
         "policy",
         Map("everywhere", &ValueType::Table(&POLICY)),
         "",
-        "Policies local to this zone. Names must differ from those in clusters.toml.",
+        "Routing policies that are available only in this zone, keyed by name. The names must differ from \
+         those of the policies in clusters.toml.",
     ),
     optional_key(
         "expose",
         AnyOf(&[EXPOSED_NAMES, ValueType::Table(&EXPOSE)]),
         "",
-        "Publish DNS names for clusters, or for clusters and nodes. See [Zones](zones.md).",
+        "Publishes a hostname for each cluster and, optionally, for each node. See [Zones](zones.md).",
     ),
     optional_key(
         "export",
         Enum(&["plan", "health"]),
         "plan",
-        "Steered answers in zone transfers. `plan` assumes that all nodes are up; `health` follows their \
-         current status.",
+        "How steered records are exported in zone transfers. `plan` exports them as if all nodes were up, \
+         and `health` exports them according to the nodes' current health status.",
     ),
-    optional_key("dnssec", ValueType::Table(&DNSSEC), "", "Zone signing. See [DNSSEC](dnssec.md)."),
+    optional_key(
+        "dnssec",
+        ValueType::Table(&DNSSEC),
+        "",
+        "Settings for signing the zone. See [DNSSEC](dnssec.md).",
+    ),
     optional_key(
         "challenge",
         Map("play", &ValueType::Table(&CHALLENGE)),
         "",
-        "Names that accept ACME DNS-01 challenges. See [Dynamic updates](dynamic.md).",
+        "Names for which ACME clients can publish DNS-01 challenges. See [Dynamic updates](dynamic.md).",
     ),
     optional_key(
         "transfer",
         ValueType::Table(&TRANSFER),
         "",
-        "Replaces `[transfer]` in steerdns.toml for this zone.",
+        "Zone transfer settings for this zone. They replace the `[transfer]` settings in steerdns.toml.",
     ),
     optional_key(
         "dynamic",
         ValueType::Table(&DYNAMIC),
         "",
-        "Accept RFC 2136 updates. See [Dynamic updates](dynamic.md).",
+        "Settings for accepting dynamic updates (RFC 2136) in this zone. See [Dynamic \
+         updates](dynamic.md).",
     ),
 ]);
 
@@ -57,45 +65,49 @@ static DYNAMIC: TableSchema = TableSchema::new(&[
         "keys",
         NonEmptyList(&TSIG_KEY_NAME),
         "",
-        "Keys that can update ordinary (unsteered) records. They share ownership.",
+        "TSIG keys that can update ordinary records, which are served without steering. Each of these \
+         keys can also modify the records added with the others.",
     ),
     optional_key(
         "from",
         Map("sin", &AnyOf(&[TSIG_KEY_NAME, NonEmptyList(&TSIG_KEY_NAME)])),
         "",
-        "Update key of each cluster whose addresses are steered. List several keys during a rotation.",
+        "TSIG key that each cluster uses to register its addresses for steering. To rotate a cluster's \
+         key, list both the old key and the new key.",
     ),
     optional_key(
         "networks",
         NonEmptyList(&NETWORK),
         "",
-        "Networks that clusters can register addresses in, which also restricts probes. `from` requires this \
-         or `load_balancers`.",
+        "Networks in which clusters are allowed to register addresses. This setting also restricts which \
+         addresses are probed. If `from` is set, you must also set `networks` or `load_balancers`.",
     ),
     optional_key(
         "load_balancers",
         NonEmptyList(&Text("domain", "elb.amazonaws.com")),
         "",
-        "Domains of cloud load balancers. A cluster's CNAMEs into these are resolved, probed and steered.",
+        "Domains of cloud load balancers. If a cluster registers a CNAME that points into one of these \
+         domains, steerdns resolves and probes the load balancer and steers clients to it.",
     ),
     optional_key(
         "max_records",
         Integer(1, 1_000_000),
         "200000",
-        "Maximum records per cluster, and for all `keys` together.",
+        "Maximum number of records that each cluster can register. The same limit applies to the combined \
+         total of records added with `keys`.",
     ),
     optional_key(
         "service",
         ValueType::Table(&DYNAMIC_SERVICE),
         "",
-        "Steering settings for names that clusters register.",
+        "Steering settings for the names that clusters register.",
     ),
     optional_key(
         "name",
         Map("app", &ValueType::Table(&NAME_PATTERN)),
         "",
-        "Settings for one name (relative to the zone) or a pattern such as `\"*.apps\"`. The most specific \
-         match applies.",
+        "Settings for individual names or for patterns such as `\"*.apps\"`. Names are relative to the \
+         zone. If several entries match a name, the most specific entry applies.",
     ),
 ]);
 
@@ -104,24 +116,42 @@ static NAME_PATTERN: TableSchema = TableSchema::new(&[
         "check",
         Text("check", "ingress"),
         "",
-        "Health check that probes each name separately, with the name as HTTP Host and TLS SNI. Default: the \
-         shared probes of `[dynamic.service]`.",
+        "Health check used to probe each matching name separately. The name is sent in the HTTP `Host` \
+         header and in TLS SNI. By default, all names share the probes configured in `[dynamic.service]`.",
     ),
     optional_key(
         "policy",
         Text("policy", "everywhere"),
         "",
-        "Steering policy. Default: as in `[dynamic.service]`.",
+        "Routing policy for the matching names. Defaults to the `policy` in `[dynamic.service]`.",
     ),
     optional_key(
         "clusters",
         NonEmptyList(&CLUSTER),
         "",
-        "Clusters that can serve these names. Default: all in `from`.",
+        "Clusters that can serve the matching names. Defaults to all clusters listed in the `from` \
+         setting of `[dynamic]`.",
     ),
-    optional_key("ttl", TTL, "", "TTL of steered answers. Default: as in `[dynamic.service]`."),
-    optional_key("detect_within", TTL, "", "See `[dynamic.service]`."),
-    optional_key("ipv6", Enum(&["far", "off"]), "", "See `[dynamic.service]`."),
+    optional_key(
+        "ttl",
+        TTL,
+        "",
+        "TTL of steered answers for the matching names. Defaults to the `ttl` in `[dynamic.service]`.",
+    ),
+    optional_key(
+        "detect_within",
+        TTL,
+        "",
+        "Maximum acceptable time to detect a failure for the matching names. Defaults to the \
+         `detect_within` setting in `[dynamic.service]`.",
+    ),
+    optional_key(
+        "ipv6",
+        Enum(&["far", "off"]),
+        "",
+        "How to answer AAAA queries for the matching names. Defaults to the `ipv6` setting in \
+         `[dynamic.service]`.",
+    ),
 ]);
 
 static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
@@ -129,85 +159,103 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
         "policy",
         Text("policy", "everywhere"),
         "",
-        "Steering policy, limited to the clusters in `from`. Default: nearest first.",
+        "Routing policy for the registered names. The policy can select only the clusters listed in \
+         `from`. By default, clusters are ranked by distance.",
     ),
     optional_key(
         "check",
         Text("check", "ingress"),
         "",
-        "Health check for the addresses. Default: the cluster's `check`.",
+        "Health check used to probe the registered addresses. Defaults to each cluster's own `check`.",
     ),
     optional_key(
         "ttl",
         TTL,
         "20s",
-        "TTL of steered answers, regardless of the TTL in updates. Failures must be detected within this \
-         time.",
+        "TTL of steered answers. This value overrides the TTL sent in dynamic updates. Health checks must \
+         be able to detect a failure within this time.",
     ),
     optional_key(
         "detect_within",
         TTL,
         "",
-        "Allowed failure detection time. Set this if health checks need longer than `ttl`.",
+        "Maximum acceptable time to detect a failure. Set this if health checks need longer than `ttl` to \
+         detect a failed node.",
     ),
-    optional_key("answers", Integer(1, 64), "8", "Maximum addresses per answer."),
+    optional_key("answers", Integer(1, 64), "8", "Maximum number of addresses in an answer."),
     optional_key(
         "all_down",
         Enum(&["serve-all", "servfail"]),
         "serve-all",
-        "Response if all of a name's addresses are down in both families: the nearest cluster's addresses, \
-         or SERVFAIL.",
+        "How to respond when all IPv4 and IPv6 addresses of a name are down. `serve-all` returns the \
+         addresses of the nearest cluster (fail open), and `servfail` returns SERVFAIL.",
     ),
     optional_key(
         "ipv6",
         Enum(&["far", "off"]),
         "",
-        "`far` serves AAAA from the nearest cluster that has one; `off` accepts AAAA records but does not \
-         serve them. Default: `far`, and `status` lists names with partial IPv6 coverage.",
+        "How to answer AAAA queries. `far` answers from the nearest cluster that has an IPv6 address. \
+         `off` accepts AAAA records in updates but does not serve them. If this is not set, `far` is \
+         used, and `steerdns status` lists the names that have IPv6 addresses in only some clusters.",
     ),
-    optional_key("sticky", Boolean, "false", "Always return the same addresses to a resolver without ECS."),
+    optional_key(
+        "sticky",
+        Boolean,
+        "false",
+        "Whether a resolver that does not send EDNS Client Subnet always receives the same addresses.",
+    ),
     optional_key(
         "failback",
         Enum(&["auto", "manual"]),
         "auto",
-        "`manual` requires `steerdns clear` before clients return to a failed cluster; `auto` uses the \
-         cluster's setting.",
+        "How clients return to a cluster after it recovers from a failure. With `auto`, the cluster's own \
+         `failback` setting applies. With `manual`, clients return only after you run `steerdns clear`.",
     ),
 ]);
 
 static DNSSEC: TableSchema = TableSchema::new(&[
-    optional_key("sign", Boolean, "false", "Sign the zone, generating a key if needed."),
+    optional_key(
+        "sign",
+        Boolean,
+        "false",
+        "Whether to sign the zone with DNSSEC. If the zone has no signing key, one is generated \
+         automatically.",
+    ),
     optional_key(
         "algorithm",
         Enum(&["ecdsa-p256", "ed25519"]),
         "ecdsa-p256",
-        "Algorithm for new keys. Some old validators do not support Ed25519.",
+        "Signing algorithm for newly generated keys. Some older validating resolvers do not support \
+         Ed25519.",
     ),
     optional_key(
         "keys",
         Enum(&["one", "two"]),
         "one",
-        "Keys to generate: `one` combined signing key, or `two` (KSK and ZSK).",
+        "Number of signing keys to generate. `one` generates a combined signing key (CSK). `two` \
+         generates a key-signing key (KSK) and a zone-signing key (ZSK).",
     ),
     optional_key(
         "proof",
         Enum(&["nsec", "nsec3"]),
         "nsec",
-        "Denial-of-existence method. Use `nsec3` to hinder zone enumeration.",
+        "Record type used for authenticated denial of existence. Use `nsec3` to make zone enumeration \
+         more difficult.",
     ),
     optional_key(
         "parent",
         NonEmptyList(&Text("address", "192.0.2.1")),
         "",
-        "Parent nameservers to query for DS records during rollovers. Default: `[health] resolvers`, or the \
-         system resolvers.",
+        "Addresses of the parent zone's nameservers, which are queried for DS records during key \
+         rollovers. By default, the queries go to the `resolvers` in `[health]`, or to the system \
+         resolvers if none are configured.",
     ),
     optional_key(
         "withdraw",
         Boolean,
         "false",
-        "Request removal of the parent's DS records (RFC 8078). They must be gone before you disable \
-         signing.",
+        "Whether to request that the parent zone remove this zone's DS records (RFC 8078). Wait until the \
+         DS records have been removed before you disable signing.",
     ),
 ]);
 
@@ -216,9 +264,15 @@ static CHALLENGE: TableSchema = TableSchema::new(&[
         "keys",
         NonEmptyList(&TSIG_KEY_NAME),
         "",
-        "Keys that can publish challenges by UPDATE. If unset, only the CLI and API can.",
+        "TSIG keys that can publish ACME challenges through dynamic updates. If this is not set, \
+         challenges can be published only through the CLI or the API.",
     ),
-    optional_key("lasts", Duration("1m", "7d"), "6h", "Time after which a leftover challenge is deleted."),
+    optional_key(
+        "lasts",
+        Duration("1m", "7d"),
+        "6h",
+        "Time after which an ACME challenge is deleted automatically if the client has not removed it.",
+    ),
 ]);
 
 const EXPOSED_NAMES: ValueType = Enum(&["clusters", "nodes"]);
@@ -234,108 +288,131 @@ static SERVICE: TableSchema = TableSchema {
             "policy",
             Text("policy", "everywhere"),
             "",
-            "Steering policy. Default: nearest cluster first.",
+            "Name of the routing policy for this service. By default, clusters are ranked by distance.",
         ),
         optional_key(
             "check",
             Text("check", "edge"),
             "",
-            "Health check for the nodes. Default: the cluster's `check`.",
+            "Health check used to probe the nodes for this service. Defaults to each cluster's own \
+             `check`.",
         ),
         optional_key(
             "ttl",
             TTL,
             "20s",
-            "Answer TTL, in whole seconds. Failures must be detected within this time. Decrease this for \
-             faster failover; increase it for fewer queries.",
+            "TTL of the service's answers, in whole seconds. Health checks must be able to detect a \
+             failure within this time. Decrease this for faster failover, or increase it to reduce the \
+             number of queries.",
         ),
         optional_key(
             "detect_within",
             TTL,
             "",
-            "Allowed failure detection time. Set this if health checks need longer than `ttl`.",
+            "Maximum acceptable time to detect a failure. Set this if health checks need longer than \
+             `ttl` to detect a failed node.",
         ),
-        optional_key("answers", Integer(1, 64), "8", "Maximum addresses per answer."),
+        optional_key("answers", Integer(1, 64), "8", "Maximum number of addresses in an answer."),
         optional_key(
             "spread_answers",
             Integer(1, 8),
             "1",
-            "Return the best node from this many of the nearest clusters, for players that try the next \
-             address. Values above 1 override `answers`.",
+            "Number of clusters to include in each answer. If this is greater than 1, the answer contains \
+             the best node from each of the nearest clusters, and `answers` is ignored. Use this for \
+             players that try the next address when a connection fails.",
         ),
         optional_key(
             "all_down",
             AnyOf(&[Enum(&["serve-all", "servfail"]), ValueType::Table(&FALLBACK)]),
             "serve-all",
-            "Response if all nodes are down in both address families: the nearest cluster's addresses (fail \
-             open), SERVFAIL, or a fallback cluster.",
+            "How to respond when all nodes are down for both IPv4 and IPv6. `serve-all` returns the \
+             addresses of the nearest cluster (fail open), `servfail` returns SERVFAIL, and a table with \
+             `fallback` selects a fallback cluster.",
         ),
         optional_key(
             "ipv6",
             Enum(&["far", "off"]),
             "",
-            "Required if only some clusters have IPv6. `far` serves AAAA from those clusters; `off` serves \
-             no AAAA records.",
+            "How to answer AAAA queries. `far` answers from the clusters that have IPv6 addresses, even \
+             if they are farther away. `off` returns no AAAA records. This setting is required if only \
+             some of the clusters have IPv6 addresses.",
         ),
         optional_key(
             "sticky",
             Boolean,
             "false",
-            "Always return the same addresses to a resolver without ECS. Enable this if sessions break when \
-             players query again, and set `answers = 1` because record order rotates.",
+            "Whether a resolver that does not send EDNS Client Subnet always receives the same addresses. \
+             Enable this if sessions break when players resolve the name again. In that case, also set \
+             `answers = 1`, because the order of the records still rotates.",
         ),
         optional_key(
             "failback",
             Enum(&["auto", "manual"]),
             "auto",
-            "`manual` requires `steerdns clear` before clients return to a failed cluster; `auto` uses the \
-             cluster's setting.",
+            "How clients return to a cluster after it recovers from a failure. With `auto`, the cluster's \
+             own `failback` setting applies. With `manual`, clients return only after you run `steerdns \
+             clear`.",
         ),
         optional_key(
             "demand",
             Number(0.0, 1_000_000.0, &[0.0]),
             "1",
-            "Load per client relative to other services, for load balancing.",
+            "Load that one client of this service generates, relative to clients of other services. This \
+             value is used for load balancing.",
         ),
         optional_key(
             "https",
             AnyOf(&[Boolean, BINDING]),
             "false",
-            "Serve steered HTTPS records (RFC 9460). Browsers then upgrade `http://` to `https://`.",
+            "Whether to serve steered HTTPS records (RFC 9460), or a table of settings for them. These \
+             records cause browsers to upgrade `http://` URLs to `https://`.",
         ),
-        optional_key("svcb", AnyOf(&[Boolean, BINDING]), "false", "Serve steered SVCB records (RFC 9460)."),
+        optional_key(
+            "svcb",
+            AnyOf(&[Boolean, BINDING]),
+            "false",
+            "Whether to serve steered SVCB records (RFC 9460), or a table of settings for them.",
+        ),
         optional_key(
             "srv",
             AnyOf(&[OWNER_PREFIX, NonEmptyList(&OWNER_PREFIX), ValueType::Table(&SRV)]),
             "",
-            "Serve steered SRV records (RFC 2782). Requires `expose = \"nodes\"`.",
+            "Names at which to serve steered SRV records (RFC 2782), or a table of settings for these \
+             records. Requires `expose = \"nodes\"`.",
         ),
     ],
     extends: Some(&POLICY),
 };
 
-static FALLBACK: TableSchema =
-    TableSchema::new(&[required_key("fallback", CLUSTER, "Cluster to serve instead.")]);
+static FALLBACK: TableSchema = TableSchema::new(&[required_key(
+    "fallback",
+    CLUSTER,
+    "Cluster to send clients to when all other clusters of the service are down.",
+)]);
 
 static EXPOSE: TableSchema = TableSchema::new(&[
     required_key(
         "names",
         EXPOSED_NAMES,
-        "`clusters` publishes `<cluster>.<zone>`; `nodes` also publishes `<node>.<cluster>.<zone>`.",
+        "Hostnames to publish. `clusters` publishes `<cluster>.<zone>` for each cluster. `nodes` also \
+         publishes `<node>.<cluster>.<zone>` for each node.",
     ),
     optional_key(
         "clusters",
         Enum(&["steered", "plain"]),
         "steered",
-        "Nodes returned for a cluster name: healthy ones (`steered`) or all (`plain`).",
+        "Which nodes a cluster's hostname resolves to. `steered` returns only healthy nodes, and `plain` \
+         returns all nodes.",
     ),
     optional_key(
         "check",
         Text("check", "edge"),
         "",
-        "Health check for cluster names, if a service uses it on that cluster. Other clusters use their own.",
+        "Health check that determines which nodes a cluster's hostname resolves to. It applies only to \
+         clusters that a service already probes with this health check. All other clusters use their own \
+         `check`.",
     ),
-    optional_key("ttl", TTL, "20s", "TTL of these names."),
+    optional_key("ttl", TTL, "20s", "TTL of the records for cluster and node hostnames."),
 ]);
 
 const BINDING: ValueType = ValueType::Table(&HTTPS);
@@ -345,20 +422,46 @@ static HTTPS: TableSchema = TableSchema::new(&[
         "name",
         Text("name relative to the service", "_8443._https"),
         "",
-        "Owner name of the record. Default: the service name.",
+        "Owner name of the HTTPS or SVCB record, relative to the service name. Defaults to the service \
+         name itself.",
     ),
-    optional_key("alpn", NonEmptyList(&Text("protocol", "h2")), "", "ALPN protocols to advertise."),
-    optional_key("port", PORT, "", "Port, if not the scheme's default."),
+    optional_key(
+        "alpn",
+        NonEmptyList(&Text("protocol", "h2")),
+        "",
+        "ALPN protocols to advertise in the record.",
+    ),
+    optional_key(
+        "port",
+        PORT,
+        "",
+        "Port to advertise in the record. Set this if the service does not use the default port for its \
+         URL scheme.",
+    ),
     optional_key(
         "next",
         NEXT_CLUSTERS,
         "",
-        "Number of backup clusters to list. Default: 1 if `expose` is set.",
+        "Number of backup clusters to list after the preferred cluster. Defaults to 1 if `expose` is set.",
     ),
 ]);
 
 static SRV: TableSchema = TableSchema::new(&[
-    required_key("names", NonEmptyList(&OWNER_PREFIX), "Owner names of the records."),
-    optional_key("port", PORT, "", "Port. Default: the health check's port."),
-    optional_key("next", NEXT_CLUSTERS, "", "Number of backup clusters to list. Default: 1."),
+    required_key(
+        "names",
+        NonEmptyList(&OWNER_PREFIX),
+        "Owner names of the SRV records, relative to the service name.",
+    ),
+    optional_key(
+        "port",
+        PORT,
+        "",
+        "Port to advertise in the SRV records. Defaults to the port of the health check.",
+    ),
+    optional_key(
+        "next",
+        NEXT_CLUSTERS,
+        "",
+        "Number of backup clusters to list after the preferred cluster. Defaults to 1.",
+    ),
 ]);

@@ -45,8 +45,8 @@ pub(super) fn parse_admin(
             Some(_) => format!("tokens are sent to `{address}` unencrypted and can be intercepted"),
             None => {
                 format!(
-                    "`{address}` exposes `/metrics` and `/status` without authentication to every network \
-                     that can reach it"
+                    "`/metrics` and `/status` are available without authentication to anyone who can \
+                     reach `{address}`"
                 )
             }
         };

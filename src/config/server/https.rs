@@ -134,8 +134,8 @@ pub(super) fn parse_https(
             } else if let Some(listener) =
                 listen.first().filter(|_| tls_listener.is_none() && proxies.is_empty())
             {
-                let message = "without `certificate`, a proxy must terminate TLS, but `proxies` is empty, \
-                               so all clients will appear to come from the proxy's address";
+                let message = "`proxies` is empty, so all clients will appear to come from the proxy's address (a \
+                     TLS-terminating proxy is required because `certificate` is not set)";
                 let diagnostic = Diagnostic::warning(listener.span.clone(), message);
                 diagnostics.push(
                     diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"),
@@ -169,8 +169,9 @@ pub(super) fn parse_https(
             https.ttl_secs,
             https.idle_timeout.as_secs()
         );
-        diagnostics
-            .push(Diagnostic::warning(span.clone(), message).with_hint("set `idle` to more than `ttl`"));
+        diagnostics.push(
+            Diagnostic::warning(span.clone(), message).with_hint("set `idle` to a value greater than `ttl`"),
+        );
     }
     table.finish(diagnostics);
     if let Some(value) = per_client.filter(|_| https.max_per_client > https.max_connections) {

@@ -164,7 +164,7 @@ pub(super) fn parse_dnstap(
         let diagnostic =
             Diagnostic::error(address.key_span.clone(), "`[dnstap]` cannot have both `socket` and `address`");
         let diagnostic = diagnostic.with_related(socket.key_span.clone(), "`socket` is set here");
-        diagnostics.push(diagnostic.with_hint("remove one of them"));
+        diagnostics.push(diagnostic.with_hint("remove either `socket` or `address`"));
     }
     let socket =
         socket.and_then(|value| value.parse_path(diagnostics)).map(|path| DnstapEndpoint::Unix(path.value));

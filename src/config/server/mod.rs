@@ -463,8 +463,8 @@ fn parse_health(
     let canaries = reject_duplicates(addresses, diagnostics);
     if let Some(value) = raw_distrust.filter(|_| elements.is_empty()) {
         let message = "`distrust` has no effect without `canaries`";
-        let hint =
-            "add servers that are always reachable, such as `canaries = [\"9.9.9.9:53\", \"1.1.1.1:53\"]`";
+        let hint = "add endpoints that are always reachable, such as `canaries = [\"9.9.9.9:53\", \
+             \"1.1.1.1:53\"]`";
         diagnostics.push(Diagnostic::warning(value.key_span, message).with_hint(hint));
     }
     let resolvers = table.take("resolvers").map(|value| value.parse_list(diagnostics)).unwrap_or_default();

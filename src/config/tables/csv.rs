@@ -220,7 +220,7 @@ impl<'s> CsvDiagnostics<'s> {
                 0 => {
                     let message = format!("`{path}` has no entries, so it has no effect");
                     let diagnostic = Diagnostic::warning(self.source_span(0..0), message)
-                        .with_hint("check whether a download failed");
+                        .with_hint("if the file was downloaded, check that the download succeeded");
                     // A blank file may be a failed download, so the server keeps the last good version. A
                     // header or a comment shows that it is empty on purpose.
                     let is_blank = self.source.text.trim().is_empty();

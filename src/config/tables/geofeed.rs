@@ -142,8 +142,8 @@ impl GeofeedParser<'_> {
         let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
         let prefix_len = subnet.prefix_len();
         let message = format!(
-            "`{}`{more} is longer than /{prefix_len}, so it takes effect only if most of its /{prefix_len} \
-             gets the same answer",
+            "`{}`{more} is longer than /{prefix_len}, so it takes effect only if most addresses in the \
+             enclosing /{prefix_len} get the same answer",
             first.prefix
         );
         let line =
@@ -201,8 +201,8 @@ impl GeofeedParser<'_> {
         if prefix.address().is_ipv6() && prefix.prefix_len() > IPV6_PREFIX_LEN_MAX {
             self.diagnostics.warn(&field.span, || {
                 let message = format!(
-                    "`{prefix}` is longer than /{IPV6_PREFIX_LEN_MAX}, so it takes effect only if most of \
-                     its /{IPV6_PREFIX_LEN_MAX} has the same location"
+                    "`{prefix}` is longer than /{IPV6_PREFIX_LEN_MAX}, so it takes effect only if most \
+                     addresses in the enclosing /{IPV6_PREFIX_LEN_MAX} have the same location"
                 );
                 (message, None)
             });
@@ -441,8 +441,8 @@ mod tests {
     fn questionable_entries_are_accepted_with_warnings() {
         let text = "2001:db8::1,DE,,,\n192.0.2.0/24,US,US-CF,,\n198.51.100.0/24,,,Berlin,";
         let expected = [
-            "1:1: `2001:db8::1/128` is longer than /64, so it takes effect only if most of its /64 has the \
-             same location",
+            "1:1: `2001:db8::1/128` is longer than /64, so it takes effect only if most addresses in the \
+             enclosing /64 have the same location",
             "2:17: unknown region code `US-CF` for country `US`",
             "3:19: `Berlin` is ignored because the country is missing, so `198.51.100.0/24` has an \
              unknown location",

@@ -115,7 +115,10 @@ fn parse_rows(
             Some(first) if *first == rtt.ms => {}
             Some(first) => parser.skip_line(&line, None, || {
                 (
-                    format!("duplicate row for this `from` and `cluster`; using the first value, {first} ms"),
+                    format!(
+                        "duplicate row with the same `from` and `cluster` values; using the first RTT \
+                         ({first} ms)"
+                    ),
                     None,
                 )
             }),
@@ -315,8 +318,8 @@ impl RttRowParser<'_> {
         if let (Some(field), None) = (only_in_field, only_in) {
             self.skip_line(line, Some(field), || {
                 let message = format!(
-                    "`{ONLY_IN_COLUMN}` must be a country code such as `MY`, and requires coordinates such \
-                     as `3.1;101.7` in `from`"
+                    "`{ONLY_IN_COLUMN}` must be a country code such as `MY`; it is allowed only if `from` \
+                     contains coordinates such as `3.1;101.7`"
                 );
                 (message, None)
             });
@@ -508,7 +511,8 @@ mod tests {
                 "\"-1\": invalid RTT `-1`: expected milliseconds, such as `12` or `12.5`".into(),
                 "\"US,sin\": this line has fewer fields than the header".into(),
                 "\"NaN\": invalid RTT `NaN`: expected milliseconds, such as `12` or `12.5`".into(),
-                "\"sg,sin,2\": duplicate row for this `from` and `cluster`; using the first value, 1 ms"
+                "\"sg,sin,2\": duplicate row with the same `from` and `cluster` values; using the first RTT \
+                 (1 ms)"
                     .into(),
                 format!("\"\": invalid `from` value ``: {from}"),
                 format!("\"XY\": invalid `from` value `XY`: {from}"),

@@ -87,11 +87,12 @@ pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> 
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();
     let message = format!(
-        "`{prefix}`{more} is longer than /{bits}; with ECS, the whole /{bits} is routed like the majority of \
-         its addresses"
+        "`{prefix}`{more} is longer than /{bits}; for queries with ECS, all clients in the enclosing \
+         /{bits} are routed the same way as the majority of its addresses"
     );
-    Diagnostic::warning(first.span.clone(), message)
-        .with_hint("a longer prefix is matched exactly only against the resolver's own address")
+    Diagnostic::warning(first.span.clone(), message).with_hint(
+        "longer prefixes are matched precisely only when a query is routed by the resolver's address",
+    )
 }
 
 /// Builds the error for an invalid prefix, with a hint that suggests the likely intended one.

@@ -39,8 +39,8 @@ pub(super) fn resolve_check_secrets(
             published.as_ref().or(srt.streamid.as_ref()).map_or(0, |id| resolved.substitute_key(id).len());
         if length > MAX_STREAMID_LEN {
             let message = format!(
-                "the SRT stream ID is {length} bytes long including the key and stream name, but the maximum \
-                 is {MAX_STREAMID_LEN}"
+                "the SRT stream ID, including the key and stream name, is {length} bytes long, but the \
+                 maximum is {MAX_STREAMID_LEN}"
             );
             diagnostics.push(Diagnostic::error(raw.key.span.clone(), message));
         }
@@ -65,7 +65,8 @@ fn parse_client_identity(
             ClientIdentityError::MissingKey => (
                 key,
                 "contains no unencrypted PEM private key",
-                "set `client_key` to the key's file; `openssl pkey` removes a passphrase",
+                "set `client_key` to the path of the private key; if the key is encrypted, remove its \
+                 passphrase with `openssl pkey`",
             ),
             ClientIdentityError::UnsupportedKey => (
                 key,

@@ -120,10 +120,9 @@ fn report_no_clusters(
     } else if !has_errors(diagnostics)
         && config.clusters.clusters.iter().any(|cluster| cluster.missing_node_errors.is_some())
     {
-        let message =
-            format!("none of the clusters of service {} has nodes", format_service_name(service.raw));
-        let hint =
-            "add nodes; a cluster without `node` serves only the names that it publishes in a dynamic zone";
+        let message = format!("service {} has no cluster with nodes", format_service_name(service.raw));
+        let hint = "add nodes to a cluster; a cluster without nodes serves only the names that it publishes in a \
+             dynamic zone";
         diagnostics.push(Diagnostic::error(service.raw.owner.span.clone(), message).with_hint(hint));
     }
 }

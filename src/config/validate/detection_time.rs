@@ -72,8 +72,8 @@ fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
     let diagnostic = Diagnostic::warning(ttl_secs.span.clone(), message);
     (ttl > TTL_MAX).then(|| {
         diagnostic.with_hint(
-            "resolvers cache answers for `ttl`; 20s is typical, and more than 5m is suitable only for names \
-             that never change",
+            "resolvers cache answers for the duration of `ttl`; 20s is typical, and values above 5m are \
+             suitable only for records that never change",
         )
     })
 }

@@ -142,7 +142,7 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
     if let Some((_, span)) = other {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "the zone file of a dynamic zone may contain only SOA and NS records at the apex",
+            "the zone file of a dynamic zone must contain only the apex SOA and NS records",
         );
         let hint = "add other records by dynamic update, and use nameserver hostnames outside this zone";
         diagnostics
@@ -171,8 +171,8 @@ fn check_distinct_keys(
             );
         } else if secondaries.grants.iter().any(|grant| grant.key.as_ref() == Some(&key.value)) {
             let message = format!(
-                "update key `{}` is also used by a secondary, but transfers with this key contain only the \
-                 records that it added",
+                "update key `{}` is also used by a secondary, but a transfer signed with an update key \
+                 contains only the records added with that key",
                 key.value
             );
             diagnostics.push(Diagnostic::error(key.span.clone(), message).with_hint(

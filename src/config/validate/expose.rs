@@ -98,7 +98,8 @@ fn find_unchecked_cluster(
         Some((file.clusters.iter().find(is_unchecked)?, check))
     })?;
     let message = format!(
-        "cluster `{}` has no health check, so its exposed name also sends clients to nodes that are down",
+        "cluster `{}` has no health check, so its exposed hostname resolves to all of its nodes, even \
+         those that are down",
         cluster.key.value
     );
     let hint = format!(
@@ -145,10 +146,10 @@ impl ExposedNames {
         if let Some(check) = check.filter(|_| checked_services.is_empty()) {
             let message = format!("no service in this zone uses health check `{}`", check.value);
             let diagnostic = Diagnostic::warning(check.span.clone(), message);
-            diagnostics.push(
-                diagnostic
-                    .with_hint("use the health check of the service whose clients use the exposed names"),
-            );
+            diagnostics.push(diagnostic.with_hint(
+                "use the same health check as the service whose clients connect to the exposed \
+                         hostnames",
+            ));
         }
         let child_name = |parent: &Name, key: &str, diagnostics: &mut Vec<Diagnostic>| {
             let name = parent.prepend_label(key.as_bytes());

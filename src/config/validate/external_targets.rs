@@ -98,8 +98,8 @@ fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics
             continue;
         }
         let message = format!(
-            "service {} may select external target `{external_key}`, whose {} records only its operator \
-             can provide",
+            "service {} may select external target `{external_key}`, but only the operator of that target \
+             can provide {} records for it",
             format_service_name(service.raw),
             binding.rtype_name()
         );
@@ -122,8 +122,8 @@ fn require_ipv4_clusters(
     if let Some(id) = policy.clusters.iter().find(lacks_ipv4) {
         let key = &inventory.cluster(*id).key;
         let message = format!(
-            "cluster `{key}` has no IPv4 address, so service {} would never select it (services with an \
-             external target such as `{external_key}` select clusters by IPv4)",
+            "cluster `{key}` has no IPv4 address, so service {} would never select it; services with an \
+             external target such as `{external_key}` consider only clusters that have IPv4 addresses",
             format_service_name(service.raw)
         );
         let hint = "add an IPv4 address to the cluster, or remove the cluster from the service";

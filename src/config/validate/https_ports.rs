@@ -45,7 +45,7 @@ pub(super) fn check_https_ports(
         let Some(plain) = used.into_iter().find_map(|id| find_plain_http_check(checks, id)) else { continue };
         let message = format!(
             "the HTTPS record makes browsers use TLS, so requests for http://{} go to port {HTTPS_PORT}, \
-             which health check `{}` does not probe",
+             but health check `{}` does not probe that port",
             owner.to_string().trim_end_matches('.'),
             plain.key
         );

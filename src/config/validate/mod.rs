@@ -234,7 +234,7 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
             let message =
                 format!("probe region `{region}` has no location, so no clients are assigned to it");
             let hint = format!(
-                "add its coordinates to clusters.toml, such as `vantage.{region} = {{ place = \
+                "add the region's coordinates to clusters.toml, such as `vantage.{region} = {{ place = \
                  [50.11, 8.68] }}`"
             );
             diagnostics.push(Diagnostic::warning(fleet.span.clone(), message).with_hint(hint));
@@ -244,8 +244,8 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
             format!("unknown probe region `{region}`: clusters.toml has no `vantage` with this name")
         }
         None if vantages.is_empty() => return,
-        None => "missing key `region` in `[fleet]`, which is required because clusters.toml defines probe \
-                 regions (`vantage`)"
+        None => "missing key `region` in `[fleet]`; the key is required because clusters.toml defines probe \
+             regions under `[vantage]`"
             .into(),
     };
     let hint = format!("set `region` to {}", format_list(&vantages, "or"));
@@ -329,12 +329,14 @@ fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Dia
             matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
         if reports_load && check.interval > expiry {
             let message = format!(
-                "load reports from health check `{}` expire between probes, because its `interval` is \
-                 longer than the `expiry` of {expiry:?}",
+                "load reports from health check `{}` expire between probes, because the check's \
+                 `interval` is longer than the report `expiry` of {expiry:?}",
                 key.value
             );
             let diagnostic = Diagnostic::warning(key.span.clone(), message);
-            diagnostics.push(diagnostic.with_hint("set `expiry` in `[balance]` to twice the `interval`"));
+            diagnostics.push(
+                diagnostic.with_hint("set `expiry` in `[balance]` to twice the health check's `interval`"),
+            );
         }
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn check_probe_overrides(
                 format_value(&key.value)
             );
             diagnostics
-                .push(Diagnostic::error(key.span.clone(), message).with_hint("list its sub-checks instead"));
+                .push(Diagnostic::error(key.span.clone(), message).with_hint("list the sub-checks instead"));
         }
     }
     let mut addresses =
@@ -82,8 +82,8 @@ fn find_shared_probe_port(
     let key = format_value(&raw.node.key);
     let descriptions = sharing.iter().map(|check| format!("`{}` (port {})", check.key, check.port));
     let message = format!(
-        "health checks {} share probe port {port} on node `{key}`, so a failure on one of their ports can \
-         go undetected",
+        "health checks {} share probe port {port} on node `{key}`, so the failure of a single service port \
+         can go undetected",
         descriptions.collect::<Vec<_>>().join(" and ")
     );
     let suggestions =

@@ -84,7 +84,7 @@ fn parse_secret_file(
         Some(_) => "remove `algorithm` to use the algorithm from the file".into(),
         None => {
             format!(
-                "generate a new key with {}",
+                "generate a new key that uses {}",
                 format_list(&TsigAlgorithm::ALL.map(|(algorithm_name, _)| algorithm_name), "or")
             )
         }
@@ -100,7 +100,7 @@ fn parse_secret_file(
     diagnostics.push(
         Diagnostic::note(
             span,
-            format!("`{file}` specifies {file_algorithm}, but the key is used with `{used}`"),
+            format!("`{file}` specifies {file_algorithm}, but this key is configured to use `{used}`"),
         )
         .with_hint(hint),
     );
@@ -158,7 +158,8 @@ pub(super) fn resolve_zone_secondaries(
         let message = "this SOA serial is ignored; with `export = \"health\"`, the serial is the time of the \
                        last change";
         diagnostics.push(
-            Diagnostic::warning(span.clone(), message).with_related(export.span.clone(), "`export` set here"),
+            Diagnostic::warning(span.clone(), message)
+                .with_related(export.span.clone(), "`export` is set here"),
         );
     }
     secondaries

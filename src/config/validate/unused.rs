@@ -132,7 +132,7 @@ fn check_duplicate_addresses(file: &ClustersConfig, diagnostics: &mut Vec<Diagno
                 } else {
                     let message = format!("{subject} in cluster `{}`", format_value(other_cluster));
                     Diagnostic::warning(span.clone(), message)
-                        .with_hint("clients of both clusters are sent to the same machine")
+                        .with_hint("check that both clusters are meant to send clients to the same machine")
                 };
                 diagnostics.push(diagnostic.with_related(other_span.clone(), "first used here"));
             }

@@ -53,7 +53,7 @@ pub(crate) fn parse_challenge(
     };
     if domain.is_wildcard() {
         diagnostics
-            .push(make_error("wildcard certificates are validated at the name without `*`", domain.parent()));
+            .push(make_error("wildcard certificates are validated at the parent domain", domain.parent()));
         return None;
     }
     if domain.labels().next() == Some(CHALLENGE_LABEL.as_bytes()) {
@@ -62,7 +62,7 @@ pub(crate) fn parse_challenge(
     }
     let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());
     if owner.is_none() {
-        diagnostics.push(make_error("too long to add the `_acme-challenge` label", None));
+        diagnostics.push(make_error("the name is too long for the `_acme-challenge` prefix", None));
     }
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
     Some(RawChallenge { owner, keys, lifetime })

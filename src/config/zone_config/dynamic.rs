@@ -66,11 +66,11 @@ pub(crate) fn parse_dynamic(
     if !clusters.is_empty() && networks.is_none() && load_balancers.is_none() {
         let diagnostic = Diagnostic::error(
             span.clone(),
-            "missing required key `networks` in `[dynamic]`: the addresses that clusters register are \
-             probed, so they must be restricted",
+            "missing required key `networks` in `[dynamic]`: steerdns probes the addresses that clusters \
+             register, so the allowed addresses must be restricted",
         );
         diagnostics.push(diagnostic.with_hint(
-            "list the networks that contain these addresses, such as `networks = [\"203.0.113.0/24\"]`",
+            "list the networks that contain the clusters' addresses, such as `networks = [\"203.0.113.0/24\"]`",
         ));
     } else if clusters.is_empty() && keys.is_none() {
         table.report_missing("keys", diagnostics);
@@ -145,7 +145,7 @@ fn parse_load_balancer_domain(value: &ConfigValue<'_>, diagnostics: &mut Vec<Dia
         diagnostics.push(
             value
                 .invalid_value_error("a domain name")
-                .with_hint("for example, `\"elb.amazonaws.com\"`, which includes all subdomains"),
+                .with_hint("use a name such as `\"elb.amazonaws.com\"`, which also matches all subdomains"),
         );
     }
     name

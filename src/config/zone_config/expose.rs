@@ -57,7 +57,7 @@ pub(crate) fn parse_expose(
             unused_check.span.clone(),
             "`check` has no effect with `clusters = \"plain\"`, which always returns all nodes",
         );
-        diagnostics.push(diagnostic.with_hint("remove one of them"));
+        diagnostics.push(diagnostic.with_hint("remove either `check` or `clusters = \"plain\"`"));
     }
     let ttl_secs = take_ttl(&mut table, &span, diagnostics);
     if !is_shorthand {

@@ -141,7 +141,7 @@ const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
         "use `[dynamic.service]` to steer the names that clusters register, and define other services in \
          another zone",
     ),
-    ("expose", "set `expose` in another zone"),
+    ("expose", "set `expose` in a zone that is not dynamic"),
     (
         "challenge",
         "in a dynamic zone, ACME clients publish challenges like any other record, using a TSIG key from \
@@ -256,8 +256,8 @@ fn parse_service(
     table.reject_key(
         "alias",
         &message,
-        "to point to a CDN, add `[cluster.cdn]` with `target = \"…\"` to clusters.toml and list it in \
-         `clusters`; to mirror another service, use the same policy",
+        "to point to a CDN, define `[cluster.cdn]` with `target = \"…\"` in clusters.toml and add `cdn` to \
+         this service's `clusters`; to mirror another service, use that service's policy",
         diagnostics,
     );
     reject_nested_tables(value, &mut table, diagnostics);

@@ -137,10 +137,10 @@ impl<'a> TargetLinter<'a> {
                     .with_hint("use the canonical hostname instead")
                     .with_related(self.zone.spans[alias].clone(), "alias defined here")
             }
-            (_, TargetLookup::NotFound | TargetLookup::Exists { has_address: false }) => {
-                warning(format!("{role} `{target}` has no address records"))
-                    .with_hint("add an A or AAAA record, or a trailing dot if the name is outside this zone")
-            }
+            (_, TargetLookup::NotFound | TargetLookup::Exists { has_address: false }) => warning(format!(
+                "{role} `{target}` has no address records"
+            ))
+            .with_hint("add an A or AAAA record; if the name is outside this zone, add a trailing dot"),
             (rtype::NS, TargetLookup::Delegated { has_glue: false }) if target.is_within(owner) => {
                 warning(format!("{role} `{target}` is inside the delegated zone but has no glue records"))
                     .with_hint(

@@ -144,8 +144,7 @@ fn check_rrset_sizes(zone: &ZoneFile, collector: &mut DiagnosticCollector<'_>) {
         if before <= BODY_LEN_MAX && *size > BODY_LEN_MAX {
             let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
             let message = format!(
-                "{type_name} records for `{owner}` are too large for a DNS message (65,535 bytes, \
-                 including overhead)"
+                "{type_name} records for `{owner}` exceed the maximum DNS message size of 65,535 bytes"
             );
             let diagnostic = Diagnostic::error(zone.spans[index].clone(), message)
                 .with_hint("split the records across several names");
@@ -179,8 +178,8 @@ fn unify_rrset_ttls(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>
         }
         let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
         let message = format!(
-            "{type_name} records for `{owner}` have different TTLs ({} and {}); using the lowest \
-             ({ttl_secs}) for all",
+            "{type_name} records for `{owner}` have different TTLs ({} and {}); using the lowest TTL \
+             ({ttl_secs})",
             zone.records[first].ttl_secs, record.ttl_secs
         );
         let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message)

@@ -190,8 +190,8 @@ impl ZoneNormalizer<'_> {
         let message = format!(
             "serial `{serial}` does not fit in 32 bits and is truncated to `{truncated}`, as in gdnsd"
         );
-        let hint = "increment future serials from the truncated value; the YYYYMMDDnn format fits, such as \
-                    `2026010100`";
+        let hint = "use serials greater than the truncated value from now on; a YYYYMMDDnn serial, such as \
+                    `2026010100`, fits in 32 bits";
         self.diagnostics.push(Diagnostic::warning(span, message).with_hint(hint));
         self.edits.push((token.range(), truncated.to_string()));
     }

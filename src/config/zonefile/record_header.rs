@@ -121,8 +121,8 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
                 truncate_token(raw)
             );
             return Err(ZoneSyntaxError::new(token.range(), message).with_hint(
-                "use a CNAME record; where a CNAME is not allowed, such as at the apex, define a \
-                 service with its own clusters",
+                "use a CNAME record, or define a service if the name cannot have a CNAME (for example, at the \
+                 zone apex)",
             ));
         }
         return Err(match suggest_record_type(raw) {

@@ -9,8 +9,8 @@ use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 const VENDOR_MARKERS: [(&str, &str, &str); 4] = [
     (
         "; AWS routing=",
-        "Route 53 routing policies that cli53 exported as comments are ignored, so every client receives \
-         all of these records",
+        "Route 53 routing policies are ignored because cli53 exported them as comments; every client \
+         receives all of these records",
         "run `steerdns import route53` to import this file with its routing policies",
     ),
     (" IN R53_ALIAS ", ALIAS_MESSAGE, ALIAS_HINT),

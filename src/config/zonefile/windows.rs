@@ -44,9 +44,7 @@ pub(super) fn detect_wins_record(
 ) -> Option<ZoneSyntaxError> {
     let token = tokens[skip_ttl_and_class(text, tokens, header_start)?];
     let keyword = WINS_TYPES.iter().find(|keyword| keyword.eq_ignore_ascii_case(token.raw_text(text)))?;
-    let message = format!(
-        "ignoring `{keyword}` record; the NetBIOS name lookups of Windows DNS Server are not supported"
-    );
+    let message = format!("ignoring `{keyword}` record; NetBIOS name lookups are not supported");
     Some(
         ZoneSyntaxError::new(token.range(), message)
             .with_hint("remove this record, and add records for any hosts that are registered only in WINS"),

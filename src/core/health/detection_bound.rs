@@ -1,6 +1,6 @@
 //! The detection bound: how long a node failure can go undetected. The goal is at most one TTL.
 //!
-//! Derived in docs/health.md, "How long a death can go unseen".
+//! Derived in docs/design.md, "Probe timing".
 
 use std::time::Duration;
 

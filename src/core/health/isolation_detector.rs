@@ -105,8 +105,8 @@ pub struct ConnectivityLoss {
 
 impl fmt::Display for ConnectivityLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let over = self.only_family.map(|family| format!(" over {}", family.name())).unwrap_or_default();
-        write!(f, "this nameserver has no connectivity{over}: probes cannot be sent ({})", self.last_error)
+        let family = self.only_family.map(|family| format!(" {}", family.name())).unwrap_or_default();
+        write!(f, "this nameserver has no{family} connectivity: probes cannot be sent ({})", self.last_error)
     }
 }
 

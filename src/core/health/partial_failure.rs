@@ -107,10 +107,7 @@ impl PartialFailureTracker {
         let message = match self.failure_bits.count_ones() {
             0 => format!("probes are failing intermittently{suffix}"),
             failures => {
-                format!(
-                    "{failures} of the last {} regular probes failed intermittently{suffix}",
-                    self.sample_count
-                )
+                format!("{failures} of the last {} regular probes failed{suffix}", self.sample_count)
             }
         };
         FailureCause::new(PARTIAL_LAYER, message)

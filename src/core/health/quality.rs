@@ -6,7 +6,7 @@
 //!                       minus the median increase of all clusters in that family, which is due to this server's network
 //! ```
 //!
-//! For the formulas and their sources, see docs/routing.md, "Quality".
+//! For the formulas and their sources, see docs/design.md, "Path quality".
 
 mod measure;
 

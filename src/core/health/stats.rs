@@ -147,8 +147,8 @@ impl HealthStats {
     /// Writes the metrics in the Prometheus text format.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let clusters = lock_ignore_poison(&self.clusters).clone();
-        let help = "Probe results by outcome. `late` means that the probe is slow but still running; `local` \
-                    means that this nameserver could not run it.";
+        let help = "Total number of probe results, by outcome. `late` means that the probe is slow but still \
+                    running; `local` means that this nameserver could not run the probe.";
         let mut probes = exposition.family("steerdns_probes_total", MetricKind::Counter, help);
         for (cluster, metrics) in &clusters {
             for (label, count) in RESULT_LABELS.into_iter().zip(&metrics.probes) {
@@ -164,7 +164,7 @@ impl HealthStats {
                 &metrics.durations,
             );
         }
-        let help = "Health status changes of node addresses, by new status.";
+        let help = "Total number of health status changes for node addresses, by new status.";
         let mut transitions =
             exposition.family("steerdns_health_transitions_total", MetricKind::Counter, help);
         for (cluster, metrics) in &clusters {
@@ -172,18 +172,19 @@ impl HealthStats {
                 transitions.add_sample(&[("cluster", cluster), ("to", label)], count.count());
             }
         }
-        let help = "Time from the start of an address's first failed probe to its removal from rotation.";
+        let help =
+            "Time from the start of the first failed probe until the address is removed from rotation.";
         exposition.write_histogram("steerdns_removal_seconds", help, &[], &self.first_failure_to_removal);
-        let help = "Time from a failed address's last successful probe to its removal from rotation. The \
-                    failure occurred within this period.";
+        let help = "Time from the last successful probe until the failed address is removed from rotation. \
+                    This is an upper bound on the time from failure to removal.";
         exposition.write_histogram(
             "steerdns_death_to_removal_seconds",
             help,
             &[],
             &self.last_success_to_removal,
         );
-        let help = "Failed addresses that stayed in rotation for longer than the service's TTL or \
-                    `detect_within`.";
+        let help = "Total number of failed addresses that stayed in rotation for longer than the service's \
+                    TTL or `detect_within`.";
         exposition
             .family("steerdns_promises_broken_total", MetricKind::Counter, help)
             .add_sample(&[], self.deadlines_missed.count());

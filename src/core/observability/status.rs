@@ -292,7 +292,8 @@ impl ServerStatus {
     pub fn one_line_summary(&self) -> String {
         match self.account.one_line_summary() {
             line if line.is_empty() => {
-                "The server runs an older version that reports only alerts, without a summary".into()
+                "No summary is available because the server runs an older version that reports only alerts"
+                    .into()
             }
             line => line,
         }

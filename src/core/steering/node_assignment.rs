@@ -348,7 +348,7 @@ mod tests {
         }
     }
 
-    /// The example in docs/routing.md. If this fails, nameservers of different versions would disagree.
+    /// Golden values. If this fails, nameservers of different versions would disagree.
     #[test]
     fn assignment_is_stable_across_versions() {
         let assignment = assignment_for(&[(1, 1), (2, 1), (1, 2)]);

@@ -1,7 +1,8 @@
 //! Hashes a client's network to one of 64 slots, which divide a policy's clients evenly.
 //!
 //! A second hash of the same network selects one of 1000 buckets, for traffic shares between clusters. Both
-//! hashes are documented and stable (docs/routing.md), so that nameservers of different versions agree.
+//! hashes must never change, so that nameservers of different versions agree. See docs/design.md, "Slots and
+//! shares".
 
 use std::net::IpAddr;
 
@@ -89,7 +90,7 @@ mod tests {
         }
     }
 
-    /// The table in docs/routing.md. If this fails, nameservers of different versions would disagree.
+    /// Golden values. If this fails, nameservers of different versions would disagree.
     #[test]
     fn slots_are_stable_across_versions() {
         let golden = [
@@ -109,7 +110,7 @@ mod tests {
         }
     }
 
-    /// The table in docs/routing.md. If this fails, nameservers of different versions would disagree.
+    /// Golden values. If this fails, nameservers of different versions would disagree.
     #[test]
     fn buckets_are_stable_across_versions() {
         let networks = [("192.0.2.0", 24), ("198.51.100.0", 24), ("203.0.0.0", 16), ("2001:db8::", 40)];

@@ -269,7 +269,7 @@ mod tests {
             }
         }
         let rejection = get_with_host("/status", "Host: evil.example:9353\r\n").await;
-        let message = "`evil.example` is no name of this listener: ask by its address, or write the name into `[admin] names`";
+        let message = "host `evil.example` is not allowed";
         assert!(rejection.contains(message), "{rejection}");
         // `/healthz` reveals nothing, and a request without Host does not come from a browser.
         assert!(get_with_host("/healthz", "Host: evil.example\r\n").await.ends_with("ok\n"));

@@ -152,8 +152,8 @@ impl FleetCredentials {
         name: &str,
         key: &impl PublicKeyData,
     ) -> Result<Base64Bytes, CredentialsError> {
-        let no_ca_key = "this nameserver does not have the fleet's CA key; run the command on the nameserver \
-            where `steerdns fleet init` was run";
+        let no_ca_key = "this nameserver does not have the fleet's CA key; run this command on the nameserver \
+                         where you ran `steerdns fleet init`";
         let authority_key = self.authority_key.as_ref().ok_or(no_ca_key)?;
         let authority_key = KeyPair::from_pkcs8_der_and_sign_algo(
             &PrivatePkcs8KeyDer::from(&*authority_key.0),

@@ -255,7 +255,7 @@ impl LocalValues {
         if self.rejected_keys.insert(key.to_owned()) {
             tracing::error!(
                 target: "steerdns::fleet::gossip",
-                "cannot publish `{key}` to the fleet: {len} bytes exceeds the limit of {MAX_ENTRY_LEN}"
+                "cannot publish `{key}` to the fleet: the entry is {len} bytes, but the limit is {MAX_ENTRY_LEN}"
             );
         }
         false

@@ -55,12 +55,14 @@ pub(super) fn lint_cluster_locations(
                 Some((point, correction)) => format!("{correction}; did you mean `{}`?", format_point(point)),
                 // Cloud providers register blocks in the United States and use them worldwide.
                 None if basis == GeolocationBasis::Registries && codes == "US" => continue,
-                None => "fix `place`, or if it is correct, locate the addresses with a geofeed; see \
-                         docs/geoip.md"
+                None => "check `place`; if it is correct, add a geofeed for the cluster's addresses, as \
+                         described in docs/geoip.md"
                     .into(),
             };
-        let message =
-            format!("cluster `{}` is far from {codes}, where GeoIP locates its addresses", cluster.key);
+        let message = format!(
+            "cluster `{}` is far from where GeoIP locates its addresses (country: {codes})",
+            cluster.key
+        );
         diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
     }
 }

@@ -62,13 +62,13 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                     warning("this rule matches no clients because no GeoIP source has AS numbers")
                         .with_hint("add an ASN database, such as GeoLite2-ASN, to `[geoip] databases`")
                 }
-                UnusedRuleReason::NoSubdivisionData => {
-                    warning("this rule matches no clients because no GeoIP source has subdivisions")
-                        .with_hint(
-                            "set `[geoip] builtin = \"regions\"` (AU, BR, CA, CN, IN, RU, US), or add a City \
-                             database to `databases`",
-                        )
-                }
+                UnusedRuleReason::NoSubdivisionData => warning(
+                    "this rule matches no clients because no GeoIP source has subdivisions",
+                )
+                .with_hint(
+                    "set `[geoip] builtin = \"regions\"`, which covers AU, BR, CA, CN, IN, RU and US, \
+                             or add a City database to `databases`",
+                ),
                 UnusedRuleReason::NoMatchingAddress
                     if has_only_unknown_subdivisions(&policy.rules[rule as usize].clients) =>
                 {
@@ -92,7 +92,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
             let others = format_count(unmatched.unexplained_count as usize, "more rule");
             Diagnostic::warning(
                 last,
-                format!("policy `{}` has {others} after this one with no matching clients", policy.key),
+                format!("policy `{}` has {others} after this one that no client matches", policy.key),
             )
         }));
     }
@@ -154,8 +154,8 @@ fn warn_unused_nodes(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
             count => format!(" (and {} in cluster `{}`)", format_count(count - 1, "other node"), cluster.key),
         };
         let message = format!(
-            "node `{}`{others} is never returned to clients because its weight of {} is too small to get any \
-             of the {SLOTS} slots",
+            "node `{}`{others} is never returned to clients because its weight of {} is too small to be \
+             assigned any of the {SLOTS} slots",
             node.key, node.weight
         );
         let min_weight = (reported < MAX_WEIGHT_SUGGESTIONS)

@@ -272,7 +272,7 @@ impl RetryBackoff {
         if self.failure_count == 0 {
             tracing::warn!(
                 target: "steerdns::courier",
-                receiver = %name, "failed to deliver a notification to receiver {name}, will retry: {error}"
+                receiver = %name, "failed to deliver a notification to receiver {name} (will retry): {error}"
             );
         }
         let backoff = RETRY_DELAYS[self.failure_count.min(RETRY_DELAYS.len() - 1)];

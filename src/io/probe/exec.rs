@@ -72,7 +72,7 @@ pub(super) async fn probe_exec(
     };
     // Without a free slot, the probe learns nothing about the target.
     let _slot = tokio::time::timeout(deadline.remaining() / 2, slots.acquire()).await.map_err(|_| {
-        local_error(&format!("limit of {limit} concurrent commands reached for this health check"))
+        local_error(&format!("this health check has reached its limit of {limit} concurrent commands"))
     })?;
     // The command's timeout starts when it gets its slot. A timeout is therefore the target's failure even
     // after waiting for a slot, so when many targets fail at once, all of them are detected.

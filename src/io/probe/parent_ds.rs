@@ -48,7 +48,8 @@ pub async fn lookup_parent_ds(
                     || nameservers.is_empty() && negative.soa.is_none() && negative.ns.is_none() => {}
             Err(NetError::Dns(DnsError::NoRecordsFound(_))) => {
                 return Err(format!(
-                    "cannot look up the DS records of {zone}: {} returned no data for the parent zone",
+                    "cannot look up the DS records of {zone}: the response from {} did not come from the \
+                 parent zone",
                     describe_servers(servers)
                 ));
             }

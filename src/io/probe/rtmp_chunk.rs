@@ -186,7 +186,7 @@ fn parse_chunk_size(body: &[u8]) -> Result<usize, &'static str> {
     // At least 1; the top bit must be zero (§5.4.1).
     match size {
         1..=0x7FFF_FFFF => Ok(size as usize),
-        _ => Err("invalid chunk size (zero or more than 31 bits)"),
+        _ => Err("invalid chunk size (expected 1 to 2147483647)"),
     }
 }
 
@@ -334,11 +334,11 @@ mod tests {
         assert_eq!(decode_error(&[0xC3]), "continuation chunk for an unknown chunk stream");
         assert_eq!(
             decode_error(&encode_message(2, 1, 0, &[0; 4])),
-            "invalid chunk size (zero or more than 31 bits)"
+            "invalid chunk size (expected 1 to 2147483647)"
         );
         assert_eq!(
             decode_error(&encode_message(2, 1, 0, &[0xFF; 4])),
-            "invalid chunk size (zero or more than 31 bits)"
+            "invalid chunk size (expected 1 to 2147483647)"
         );
         let streams: Vec<u8> =
             (3..20).flat_map(|id| encode_message(id, 20, 0, &[0; 200])[..12 + 128].to_vec()).collect();

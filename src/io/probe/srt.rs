@@ -184,7 +184,7 @@ pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Res
         CONCLUSION => Ok(()),
         REJECTION_BASE..CONCLUSION => evaluate_rejection(conclusion_reply.kind, check),
         kind => {
-            Err(ProbeError::at_layer("stream", format!("expected a conclusion, got handshake type {kind}")))
+            Err(ProbeError::at_layer("stream", format!("expected a conclusion handshake, got type {kind}")))
         }
     }
 }

@@ -143,7 +143,7 @@ mod tests {
             (libc::EHOSTUNREACH, "host unreachable"),
             (libc::ENETUNREACH, "network unreachable"),
             (libc::ETIMEDOUT, "timed out"),
-            (libc::EACCES, "forbidden by a firewall on the way"),
+            (libc::EACCES, "blocked by a firewall"),
         ];
         for (errno, message) in cases {
             let ProbeError::Target(cause) = classify_errno(errno) else {

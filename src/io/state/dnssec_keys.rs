@@ -217,7 +217,7 @@ pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result
 pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle) -> Result<(), String> {
     let (origin, key, _) = bundle.parse()?;
     if file_stem(&origin, key.public_key()) != corrupt_name {
-        return Err("the copy is a different key".into());
+        return Err("the received copy contains a different key".into());
     }
     for extension in ["key", "private"] {
         let path = state_dir.join(KEYS_DIR).join(format!("{corrupt_name}.{extension}"));
@@ -300,7 +300,9 @@ mod tests {
         }
         fs::write(&private, "Algorithm: 13").unwrap();
         assert!(
-            read_zone_keys(state_dir, &origin).unwrap_err().contains("has no `PrivateKey`; restore the key")
+            read_zone_keys(state_dir, &origin)
+                .unwrap_err()
+                .contains("has no `PrivateKey` field; restore the key")
         );
         let [corrupt, intact] =
             [state_dir, other.path()].map(|state_dir| read_key_bundles(state_dir).remove(0));

@@ -41,13 +41,14 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
         ALERTS_FILE,
         |state_dir, _| read_alerts(state_dir).map(drop),
         Some(
-            "notifications for firing alerts will be sent again, and some resolved notifications may be lost",
+            "notifications for firing alerts will be sent again, and notifications for resolved alerts may \
+             be lost",
         ),
     ),
     (
         COMMITS_FILE,
         |state_dir, _| read_commits(state_dir).map(drop),
-        Some("run `steerdns status` to check whether a rollback's commit is still pinned"),
+        Some("a commit pinned by a rollback may no longer be pinned; check `steerdns status`"),
     ),
     (
         FAILBACKS_FILE,
@@ -75,7 +76,7 @@ const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 12] = [
         COOKIE_SECRET_FILE,
         |state_dir, _| match read_cookie_secret(state_dir) {
             None if state_dir.join(COOKIE_SECRET_FILE).exists() => Err(format!(
-                "cannot load {}: unreadable or not {COOKIE_SECRET_LEN} bytes long",
+                "cannot load {}: the file is unreadable or is not {COOKIE_SECRET_LEN} bytes long",
                 state_dir.join(COOKIE_SECRET_FILE).display()
             )),
             _ => Ok(()),

@@ -32,7 +32,7 @@ pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerd
     let result = read_text(&path).and_then(|text| text.map(|text| parse_verdicts(&text, now)).transpose());
     result.map(Option::unwrap_or_default).map_err(|message| {
         let path = path.display();
-        format!("cannot load {path}: {message}; the health status of all nodes starts as unknown")
+        format!("cannot load {path}: {message}; all nodes will start with an unknown health status")
     })
 }
 

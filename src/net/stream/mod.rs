@@ -33,7 +33,7 @@ use crate::proxy_protocol::is_in_networks;
 use steerdns_core::authority::answer::counters::QueryCounters;
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
-use steerdns_core::base::metrics::{Counter, Exposition, MetricKind, counters, sum_counters};
+use steerdns_core::base::metrics::{Counter, Exposition, MetricKind, sum_counters};
 
 /// How long to pause after `accept` failed (out of file descriptors or memory) and a connection was evicted
 /// to free resources.
@@ -71,15 +71,29 @@ impl Default for ConnectionLimits {
     }
 }
 
-counters! {
-    /// The TCP connection events that are counted.
-    pub(crate) enum ConnectionEvent {
-        Accepted: "accepted_total", "Connections accepted.";
-        Evicted {cause = "evicted"}, Idle {cause = "idle"}, Stalled {cause = "stalled"}, Failed {cause = "failed"}:
-            "closed_total",
-            "Connections closed by the server, by cause: evicted (to admit a new connection), idle (no \
-             complete message in time), stalled (the client stopped reading) or failed (invalid handshake).";
-        AcceptFailed: "accept_errors_total", "Failed attempts to accept a connection.";
+/// The connection events that are counted. Not declared with `counters!`, because the help text of the
+/// metrics depends on the protocol.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ConnectionEvent {
+    Accepted,
+    Evicted,
+    Idle,
+    Stalled,
+    Failed,
+    AcceptFailed,
+}
+
+impl ConnectionEvent {
+    /// The number of variants.
+    pub(crate) const LEN: usize = ConnectionEvent::AcceptFailed as usize + 1;
+}
+
+impl<T> std::ops::Index<ConnectionEvent> for [T; ConnectionEvent::LEN] {
+    type Output = T;
+
+    #[inline]
+    fn index(&self, event: ConnectionEvent) -> &T {
+        &self[event as usize]
     }
 }
 
@@ -101,11 +115,34 @@ impl ConnectionCounters {
         sum_counters(threads, |thread| &thread.events)[ConnectionEvent::Accepted].saturating_sub(closed)
     }
 
-    /// Writes the totals over all threads as Prometheus metrics whose names start with `prefix`.
-    pub fn write_metrics(threads: &[Arc<ConnectionCounters>], prefix: &str, text: &mut Exposition) {
-        text.family(&format!("{prefix}connections"), MetricKind::Gauge, "Currently open connections.")
+    /// Writes the totals over all threads as Prometheus metrics whose names start with `prefix`. `protocol`
+    /// names the connections in the help text, such as `TLS`.
+    pub fn write_metrics(
+        threads: &[Arc<ConnectionCounters>],
+        prefix: &str,
+        protocol: &str,
+        text: &mut Exposition,
+    ) {
+        let help = format!("Currently open {protocol} connections.");
+        text.family(&format!("{prefix}connections"), MetricKind::Gauge, &help)
             .add_sample(&[], ConnectionCounters::count_open(threads));
-        ConnectionEvent::write(text, prefix, &[([], sum_counters(threads, |thread| &thread.events))]);
+        let sums = sum_counters(threads, |thread| &thread.events);
+        let help = format!("{protocol} connections accepted.");
+        text.family(&format!("{prefix}accepted_total"), MetricKind::Counter, &help)
+            .add_sample(&[], sums[ConnectionEvent::Accepted]);
+        let help = format!(
+            "{protocol} connections closed by the server, by `cause`: `evicted` (to admit a new connection), \
+             `idle` (no complete message arrived in time), `stalled` (the client stopped reading) or \
+             `failed` (invalid handshake)."
+        );
+        text.family(&format!("{prefix}closed_total"), MetricKind::Counter, &help)
+            .add_sample(&[("cause", "evicted")], sums[ConnectionEvent::Evicted])
+            .add_sample(&[("cause", "idle")], sums[ConnectionEvent::Idle])
+            .add_sample(&[("cause", "stalled")], sums[ConnectionEvent::Stalled])
+            .add_sample(&[("cause", "failed")], sums[ConnectionEvent::Failed]);
+        let help = format!("Failed attempts to accept a {protocol} connection.");
+        text.family(&format!("{prefix}accept_errors_total"), MetricKind::Counter, &help)
+            .add_sample(&[], sums[ConnectionEvent::AcceptFailed]);
     }
 }
 

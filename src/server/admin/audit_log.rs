@@ -68,7 +68,7 @@ impl AuditLog {
             }
         };
         if self.state_writer.write_blocking(AUDIT_FILE, write).is_err() {
-            tracing::error!(target: "steerdns::server::clerk", "failed to write the audit log; this entry will be retried: {entry}");
+            tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry (will retry): {entry}");
         }
     }
 
@@ -107,7 +107,10 @@ impl AuditLog {
             is_rate_limited: is_throttled,
         } = misuse;
         let mut message = match attempts {
-            1 => format!("rejected an invalid admin token (required role `{}`)", permission.as_str()),
+            1 => format!(
+                "rejected an invalid admin token (the request required role `{}`)",
+                permission.as_str()
+            ),
             _ => format!(
                 "rejected {attempts} invalid admin tokens (the last request required role `{}`)",
                 permission.as_str()

@@ -291,7 +291,7 @@ fn find_reporting_node<'p>(
         ([one], _) | ([], [one]) => Ok(*one),
         ([], []) => Err(unknown()),
         ([], _) => Err(AdminError::not_found(format!(
-            "address matches {} nodes; set `device_id` to `CLUSTER/NODE`",
+            "the reporting address matches {} nodes; set `device_id` to `CLUSTER/NODE`",
             by_address.len()
         ))),
         (several, _) => {

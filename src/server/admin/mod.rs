@@ -68,7 +68,7 @@ pub(crate) fn start_control_socket(
         Err(ControlBindError::Transient(message)) => {
             let fallback = match &config.admin {
                 Some(admin) => format!("commands are accepted only on the admin listener ({})", admin.listen),
-                None => "no commands can be accepted because `[admin]` is not configured".into(),
+                None => "commands are unavailable because `[admin]` is not configured".into(),
             };
             tracing::error!(target: "steerdns::server::desks", "{message}; state will not be saved across restarts, and {fallback}");
             stats.write_errors().record_failure(SOCKET_FILE, &message, unix_now());

@@ -226,14 +226,14 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
         let entry_name =
             manifest_entry.entry.as_ref().map_or_else(|| name.clone(), |_| placeholder_name(index));
         let entry_path = EntryPath::parse(name)
-            .ok_or_else(|| format!("the archive contains an invalid path, {name:?}"))?;
+            .ok_or_else(|| format!("the archive contains an invalid path: {name:?}"))?;
         let mut entry = entries
             .next()
             .ok_or_else(|| format!("corrupt archive (`{name}` is missing)"))?
             .map_err(corrupt)?;
         total_bytes = manifest_entry.size_bytes.saturating_add(total_bytes);
         if manifest_entry.size_bytes > MAX_FILE_BYTES || total_bytes > MAX_TOTAL_BYTES {
-            return Err(format!("the archive exceeds the backup size limit at `{name}`"));
+            return Err(format!("cannot read `{name}` from the archive: the backup size limit is exceeded"));
         }
         let matches_manifest = entry.header().entry_type() == EntryType::Regular
             && *entry.path_bytes() == *entry_name.as_bytes()

@@ -252,7 +252,10 @@ impl RestorePlan {
     /// Nothing has changed, unless the message says otherwise.
     pub fn execute(&self, replace: bool, audit_entry: &Value) -> Result<(), String> {
         if control::is_server_reachable(&self.state_dir) {
-            return Err(format!("a server is running with `state = {:?}`; stop it first", self.state_dir));
+            return Err(format!(
+                "a running server is using the state directory {:?}; stop the server first",
+                self.state_dir
+            ));
         }
         if let Some(link) = self.find_symlinked_dir() {
             let link = link.display();
@@ -297,8 +300,8 @@ impl RestorePlan {
         };
         move_into_place().map_err(|error| {
             format!(
-                "the backup was only partially restored: {error}; replaced files were renamed to \
-                 `*{displaced_suffix}`; run the restore again with `--replace`"
+                "the backup was only partially restored: {error}. The original files were renamed to \
+                 `*{displaced_suffix}`. Run the restore again with `--replace`"
             )
         })
     }

@@ -66,7 +66,7 @@ fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
 fn infer_pin_from_mirror(active: String, mirror: &GitMirror) -> Option<CommitPin> {
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let newest = mirror.branch_tip(limit).ok()?;
-    let reason: Arc<str> = format!("{COMMITS_FILE} was corrupt and may have contained a pin").into();
+    let reason: Arc<str> = format!("{COMMITS_FILE} was corrupt and may have recorded a pinned commit").into();
     (newest != active).then(|| CommitPin {
         id: active.into(),
         operator: "steerdns".into(),

@@ -237,7 +237,7 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     let active = mirror.active_commit();
     tracing::error!(
         target: "steerdns::server::first",
-        "the active commit no longer loads; trying the newest commit"
+        "failed to load the configuration from the active commit; trying the newest commit"
     );
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let result = fetch_and_activate(&mirror, None, active.as_deref(), loader, limit);

@@ -85,8 +85,8 @@ fn run_map_maintenance(work: MapCacheUpdate, requests: &PublisherSender, audit_l
         Err(MapCacheError::DatabaseChanged(path)) => {
             tracing::warn!(
                 target: "steerdns::server::upkeep",
-                "`{}` changed even though its size, modification time and final bytes are the same; \
-                 reloading it",
+                "the contents of `{}` changed without a change in size or modification time; reloading \
+                 the file",
                 path.display()
             );
             let _ = audit_log.reload_and_record(requests, "files");

@@ -19,7 +19,7 @@ impl GitSync {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
             return Err(AdminError::invalid(
-                "a reason is required, such as --why \"c0ffee routes Asia to Europe\"",
+                "a reason is required, such as `--reason \"c0ffee routes Asia to Europe\"`",
             ));
         }
         let who = if who.is_empty() { "unknown".into() } else { who };
@@ -54,7 +54,7 @@ impl GitSync {
         );
         self.persist_commits().map(|()| reply.clone()).map_err(|error| {
             AdminError::storage(format!(
-                "{reply}; failed to save the pin, so a restart would lose it (retrying): {error}"
+                "{reply}; failed to save the pin (will retry; a restart before then would lose it): {error}"
             ))
         })
     }
@@ -70,7 +70,7 @@ impl GitSync {
             AdminError::conflict(match known.is_empty() {
                 true => "no previous commit to roll back to: specify a commit ID".into(),
                 false => format!(
-                    "no known good commit precedes the active one: specify a commit ID, such as {}",
+                    "no earlier known good commit to roll back to: specify a commit ID, such as {}",
                     known.join(", ")
                 ),
             })
@@ -109,7 +109,7 @@ impl GitSync {
             None => {
                 let reason = self.status.fetch_failure.as_ref().map(|failure| failure.message.to_string());
                 reply += &format!(
-                    " as of the last successful fetch (cannot fetch it now: {})",
+                    " using the last successful fetch (the latest fetch failed: {})",
                     reason.unwrap_or_default()
                 );
                 match self.mirror.branch_tip(self.git_limit()) {
@@ -127,7 +127,8 @@ impl GitSync {
         match write_error {
             None => Ok(reply),
             Some(error) => Err(AdminError::storage(format!(
-                "{reply}; failed to save the change, so a restart would restore the pin (retrying): {error}"
+                "{reply}; failed to save the change (will retry; a restart before then would restore the \
+                 pin): {error}"
             ))),
         }
     }

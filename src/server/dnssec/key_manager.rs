@@ -169,7 +169,7 @@ impl KeyManager {
             ) {
                 Ok(None) if old_signer.is_some() => {
                     format!(
-                        "the zone's key files have disappeared from `{}`",
+                        "the zone's key files are missing from `{}`",
                         self.state_dir.join(KEYS_DIR).display()
                     )
                 }
@@ -248,8 +248,8 @@ impl KeyManager {
         (created_at > now + self.signatures.clock_lag_secs() + 86_400 && is_plausible()).then(|| {
             let days = format_count(((created_at - now) / 86_400) as usize, "day");
             format!(
-                "a key's creation time is {days} in the future; check the system clock, because \
-                 validating resolvers may reject all signatures"
+                "a key's creation time is {days} in the future, so validating resolvers may reject all \
+                 signatures; check the system clock"
             )
         })
     }

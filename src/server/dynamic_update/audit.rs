@@ -97,7 +97,7 @@ impl UpdateAuditor {
         if changed.len() > MAX_LISTED_RRSETS {
             message += &format!("; and {} more", changed.len() - MAX_LISTED_RRSETS);
         }
-        log_change(action, true, actor, &message);
+        log_change(action, true, actor, &format!("{action}: {message}"));
         if action != "update" || self.consume_audit_quota(actor) {
             self.audit_log.record(action, actor.clone(), request.clone(), Ok(message)).await;
         }
@@ -145,7 +145,8 @@ impl UpdateAuditor {
                 format_rejection(rejection)
             ),
         };
-        log_change(action, false, &actor, &message);
+        let outcome = if rejection.response.rcode == rcode::SERVFAIL { "failed" } else { "rejected" };
+        log_change(action, false, &actor, &format!("{} {outcome}: {message}", describe_action(action)));
         self.audit_log.record(action, actor, request, Err(message)).await;
     }
 }
@@ -220,6 +221,15 @@ fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String 
     }
 }
 
+/// Returns the noun that log messages use for an audit log action.
+pub(super) fn describe_action(action: &str) -> &'static str {
+    match action {
+        "challenge" => "ACME challenge update",
+        "records" => "record deletion",
+        _ => "dynamic update",
+    }
+}
+
 /// Logs a change, or its rejection if `done` is false. ACME challenges have their own log target.
 fn log_change(
     action: &str,
@@ -228,9 +238,9 @@ fn log_change(
     message: &str,
 ) {
     if action == "challenge" {
-        tracing::info!(target: "steerdns::server::challenging", done, who, from, "{action}: {message}");
+        tracing::info!(target: "steerdns::server::challenging", done, who, from, "{message}");
     } else {
-        tracing::info!(target: "steerdns::server::writing", done, who, from, "{action}: {message}");
+        tracing::info!(target: "steerdns::server::writing", done, who, from, "{message}");
     }
 }
 

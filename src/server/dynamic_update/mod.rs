@@ -161,7 +161,10 @@ impl UpdateService {
             );
             if !unconfirmed.is_empty() {
                 let unconfirmed = format_list(&unconfirmed, "and");
-                let message = format!("{action}: replication to {unconfirmed} was not confirmed");
+                let message = format!(
+                    "{unconfirmed} did not confirm receipt of the {}",
+                    audit::describe_action(action)
+                );
                 if action == "challenge" {
                     tracing::error!(target: "steerdns::server::challenging", "{message}");
                 } else {

@@ -159,7 +159,7 @@ impl UpdateService {
             [only] if !filter.includes_subdomains || filter.writer.is_some() => only,
             _ => {
                 return Err(AdminError::invalid(format!(
-                    "specify whose records to delete with `--by` ({})",
+                    "use `--by` to select the source of the records to delete: {}",
                     format_list(&writers, "or")
                 )));
             }
@@ -196,6 +196,6 @@ impl UpdateService {
         self.apply_change("records", audit.actor, audit.params, derive_edits)
             .await
             .map_err(|rejection| to_admin_error(&rejection))?;
-        Ok(format!("{message}; update clients may add deleted records again"))
+        Ok(format!("{message}; note that update clients can re-create deleted records"))
     }
 }

@@ -176,13 +176,13 @@ impl Fleet {
         let (_, differing) = self.compare_record_digests();
         let (view, now) = (lock_ignore_poison(&self.view), Instant::now());
         let up = |member: &FleetMember| u64::from(member.is_alive(now));
-        let help = "Whether another nameserver in the fleet is reachable.";
+        let help = "Whether another nameserver in the fleet is reachable (1) or not (0).";
         let mut family = text.family("steerdns_fleet_heard", metrics::MetricKind::Gauge, help);
         for (name, member) in view.members.iter() {
             family.add_sample(&[("server", name)], up(member));
         }
-        let help = "Whether fleet members differ in configuration, GeoIP databases, health status or \
-            dynamic records.";
+        let help = "Whether fleet members differ (1) or not (0) in their configuration, GeoIP databases, \
+                    health status or dynamic records.";
         let mut family = text.family("steerdns_fleet_differs", metrics::MetricKind::Gauge, help);
         for aspect in ["files", "databases", "verdicts"] {
             family.add_sample(&[("what", aspect)], u64::from(view.diverged_since.contains_key(aspect)));
@@ -240,7 +240,7 @@ impl Fleet {
                     _ => "node health status",
                 };
                 let summary = format!(
-                    "the {subject} on {} differs from the rest of the fleet",
+                    "the {subject} on {} differs from that on the other nameservers",
                     format_list(&outliers, "and")
                 );
                 conditions.push(condition(

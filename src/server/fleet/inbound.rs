@@ -106,13 +106,13 @@ impl Fleet {
             MergeOutcome::Conflict { wins, other } => {
                 let (winner, loser) = if *wins { (&envelope, &**other) } else { (&**other, &envelope) };
                 let message = format!(
-                    "concurrent fleet commands conflict: {} (issued on {}) takes precedence over {} \
-                     (issued on {}); logical clocks are {} and {}",
+                    "concurrent fleet commands conflict: {} (issued on {} at logical time {}) takes \
+                     precedence over {} (issued on {} at logical time {})",
                     format_command(winner),
                     winner.author,
+                    winner.clock,
                     format_command(loser),
                     loser.author,
-                    winner.clock,
                     loser.clock
                 );
                 tracing::warn!(target: "steerdns::server::fleet::heard", "{message}");
@@ -214,7 +214,7 @@ impl Fleet {
                 Ok("revoked the nameserver's certificate".into())
             }
             FleetCommand::Unknown => {
-                Err("command not supported by this release; only relayed to the other nameservers".into())
+                Err("this release does not support the command; it was relayed but not applied".into())
             }
         }
     }

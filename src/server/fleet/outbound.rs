@@ -170,6 +170,7 @@ impl Fleet {
         let count = view.members.iter().count() + 1;
         let mut message = match count - unreachable.len() - lagging.len() {
             _ if count == 1 => "applied on this nameserver, the only known member of the fleet".to_owned(),
+            2 if count == 2 => "propagated to both nameservers in the fleet".to_owned(),
             all if all == count => format!("propagated to all {count} nameservers in the fleet"),
             some => format!("propagated to {some} of {count} nameservers in the fleet"),
         };

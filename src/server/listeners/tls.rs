@@ -67,8 +67,8 @@ impl EncryptedListeners {
                 let bound = listen::bind_nonlocal(*address, udp, tcp).map_err(|_| error)?;
                 tracing::warn!(
                     target: "steerdns::server::encrypted",
-                    "`{address}` is not assigned to this machine yet; the `[https]` listener will serve it \
-                     as soon as it is assigned"
+                    "`{address}` is not assigned to this machine yet; the `[https]` listener will accept \
+                     connections once the address is assigned"
                 );
                 Ok(bound)
             });
@@ -245,7 +245,7 @@ async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
             Err(message) => {
                 tracing::error!(
                     target: "steerdns::server::encrypted",
-                    "failed to reload the TLS certificate, so it remains unchanged: {message}"
+                    "failed to reload the TLS certificate (keeping the current certificate): {message}"
                 );
                 last_error = message;
             }

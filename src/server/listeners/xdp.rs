@@ -86,7 +86,7 @@ impl XdpEngine {
             filter.interface.name,
             format_count(queue_count, "queue"),
             if filter.is_native { "native" } else { "generic" },
-            if filter.is_zero_copy { "zero-copy" } else { "copy mode" },
+            if filter.is_zero_copy { "zero-copy" } else { "no zero-copy" },
         );
         tracing::info!(target: "steerdns::server::xdp", "serving UDP with XDP {description}");
         stats.udp().set_xdp_active(description);
@@ -142,8 +142,10 @@ pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Resul
     let mut line = format!("UDP will use XDP on `{name}`: {queues}, {mib} MiB of locked memory");
     let missing = capabilities::missing_for_xdp();
     if !missing.is_empty() {
-        line +=
-            &format!(", provided that the server has {} (not granted to this command)", missing.join(", "));
+        line += &format!(
+            ", provided that the server has {} (missing from the current process)",
+            missing.join(", ")
+        );
     }
     Ok(line)
 }

@@ -45,7 +45,7 @@ pub(crate) fn log_security_warnings(config: &server::ServerConfig) {
     if is_root() && has_broad_capabilities() {
         tracing::warn!(
             target: "steerdns::server::user",
-            "running as root, which also applies to git and `exec` health checks; set `user` to an \
+            "running as root, so git and `exec` health checks also run as root; set `user` to an \
              unprivileged account"
         );
     }

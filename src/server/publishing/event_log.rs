@@ -31,10 +31,11 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         else {
             continue;
         };
-        let message = match certificate.renewed {
+        let status = match certificate.renewed {
             true => "TLS certificate was renewed".into(),
             false => format!("TLS certificate expires within {threshold}; renew it"),
         };
+        let message = format!("{}: {status}", format_target(&certificate.spec));
         if certificate.renewed {
             tracing::info!(
                 target: "steerdns::server::telling",
@@ -48,7 +49,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         }
         let mut details = target_details(&certificate.spec);
         details["days_left"] = days.into();
-        emit(EventKind::Certificate, &format!("{}/{}: {message}", key.cluster, key.node), details);
+        emit(EventKind::Certificate, &format!("{}/{}: {status}", key.cluster, key.node), details);
     }
     for outage in &changes.all_down {
         let family = outage.family.rtype();
@@ -57,9 +58,10 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             0 => String::new(),
             _ => format!(" (and {})", format_count(others, "other service")),
         };
+        let family_name = outage.family.name();
         let message = match outage.is_down {
-            true => format!("all nodes are down for {service} {family}{more}"),
-            false => format!("at least one node is up again for {service} {family}{more}"),
+            true => format!("all {family_name} nodes of service `{service}`{more} are down"),
+            false => format!("{family_name} nodes are available again for service `{service}`{more}"),
         };
         if outage.is_down {
             tracing::error!(target: "steerdns::server::telling", %service, family, others, "{message}");
@@ -109,21 +111,25 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         let (key, address) = (&transition.spec.key, transition.spec.format_address());
         let cause = transition.cause.as_ref().map(ToString::to_string).unwrap_or_default();
         let (from, to) = (transition.from.as_str(), transition.to.as_str());
+        let subject = format_target(&transition.spec);
         tracing::info!(
             target: "steerdns::server::telling",
             cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, verdict = %to, %cause,
-            "{from} -> {to}"
+            "{subject}: {from} -> {to}"
         );
         let suffix = if cause.is_empty() || to == "up" { String::new() } else { format!(": {cause}") };
-        let message = format!(
-            "{}/{} {} (health check \"{}\"): {from} -> {to}{suffix}",
-            key.cluster, key.node, address, key.check
-        );
+        let message = format!("{subject}: {from} -> {to}{suffix}");
         let mut details = target_details(&transition.spec);
         (details["from"], details["to"], details["cause"]) = (from.into(), to.into(), cause.into());
         emit(EventKind::Verdict, &message, details);
         stats.record_verdict_change(transition, now);
     }
+}
+
+/// Formats a probe target as the subject of a message, such as `sin/sin-1 192.0.2.11 (health check "edge")`.
+fn format_target(spec: &ProbeSpec) -> String {
+    let key = &spec.key;
+    format!("{}/{} {} (health check \"{}\")", key.cluster, key.node, spec.format_address(), key.check)
 }
 
 /// Returns the JSON fields that identify a probe target in an event.

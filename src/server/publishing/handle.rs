@@ -32,7 +32,7 @@ const RELOAD_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error returned for `--last-good` when zones come from a git repository.
 const LAST_GOOD_UNAVAILABLE: &str = "`--last-good` is not available when zones come from a Git repository; run \
-     `steerdns rollback --why …` to return to the previous commit\n";
+     `steerdns rollback --reason …` to return to the previous commit\n";
 
 impl ServerHandle {
     /// Reloads the configuration, then fetches the git repository if there is one. Returns `Err` if the
@@ -121,7 +121,7 @@ impl ServerHandle {
             match (&*server, &*reason) {
                 ("", _) => Err(AdminError::invalid("missing nameserver name")),
                 (_, "") => {
-                    Err(AdminError::invalid("a reason is required, for example `--why \"decommissioned\"`"))
+                    Err(AdminError::invalid("a reason is required, such as `--reason \"decommissioned\"`"))
                 }
                 _ => fleet.remove_member(&server, &operator, &reason).await,
             }

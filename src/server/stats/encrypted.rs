@@ -30,7 +30,7 @@ pub(crate) struct EncryptedStats {
 impl EncryptedStats {
     /// Writes the metrics of the encrypted listeners.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
-        stream::ConnectionCounters::write_metrics(&self.tls_counters, "steerdns_tls_", text);
+        stream::ConnectionCounters::write_metrics(&self.tls_counters, "steerdns_tls_", "TLS", text);
         if !self.quic_counters.is_empty() {
             quic::QuicCounters::write_metrics(&self.quic_counters, text);
         }

@@ -21,14 +21,14 @@ impl ServerStats {
     pub fn render_metrics(&self, snapshot: &Snapshot, now: Instant) -> Exposition {
         let mut text = Exposition::default();
         let version = env!("CARGO_PKG_VERSION");
-        let help = "Build information. Always 1; `version` is the steerdns version.";
+        let help = "A metric with a constant value of 1, labeled by the steerdns `version`.";
         text.family("steerdns_build_info", MetricKind::Gauge, help).add_sample(&[("version", version)], 1u64);
         if let Some(commit) = &snapshot.commit {
             let labels =
                 [("commit", &*commit.id), ("modified", if commit.is_modified { "true" } else { "false" })];
-            let help = "Git commit of the active configuration, if it is in a repository. Always 1; `commit` \
-                        is the commit ID, and `modified` is `true` if the configuration differs from that \
-                        commit.";
+            let help = "Git commit of the active configuration, if the configuration is in a repository. The \
+                        value is always 1. `commit` is the commit ID, and `modified` is `true` if the \
+                        configuration differs from that commit.";
             text.family("steerdns_commit_info", MetricKind::Gauge, help).add_sample(&labels, 1u64);
         }
         let help = "Start time of the process since the Unix epoch, in seconds.";
@@ -40,6 +40,7 @@ impl ServerStats {
         ConnectionCounters::write_metrics(
             &lock_ignore_poison(&self.tcp_counters),
             "steerdns_tcp_",
+            "TCP",
             &mut text,
         );
         if let Some(encrypted) = self.encrypted.get() {
@@ -69,8 +70,8 @@ impl ServerStats {
                     in seconds.";
         text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.probe_lag(now).as_secs_f64());
-        let help = "Whether this nameserver suspects that it is isolated from the network and has frozen the \
-                    health status of all nodes (1) or not (0).";
+        let help = "Whether this nameserver suspects that it is isolated from the network (1) or not (0). \
+                    While isolation is suspected, the health status of all nodes is frozen.";
         let is_isolated = u64::from(snapshot.isolated_since.is_some());
         text.family("steerdns_vantage_in_doubt", MetricKind::Gauge, help).add_sample(&[], is_isolated);
         let help = "Number of services whose nodes are all down in at least one address family.";
@@ -102,8 +103,8 @@ impl ServerStats {
         for (label, count) in ["taken", "refused"].into_iter().zip(counts) {
             reloads.add_sample(&[("outcome", label)], count.count());
         }
-        let help = "Whether the last reload was rejected, leaving the previous configuration active (1), or \
-                    not (0).";
+        let help = "Whether the last reload was rejected (1) or not (0). After a rejected reload, the \
+                    previous configuration remains active.";
         let rejected = u64::from(rejected.load(Ordering::Relaxed));
         text.family("steerdns_reload_refused", MetricKind::Gauge, help).add_sample(&[], rejected);
         let help = "Time when the active configuration was loaded, in seconds since the Unix epoch.";
@@ -193,8 +194,9 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let mut rise = text.family(
         "steerdns_way_rise_seconds",
         MetricKind::Gauge,
-        "Increase in the network path cost to a cluster (probe latency plus a packet loss penalty) over its \
-         baseline, in seconds, excluding any increase common to all clusters. `family` is `ipv4` or `ipv6`.",
+        "Increase in the cost of the network path to a cluster over its baseline, in seconds. The cost is \
+         the probe latency plus a penalty for packet loss. Any increase common to all clusters is excluded. \
+         `family` is `ipv4` or `ipv6`.",
     );
     for (labels, path) in paths() {
         rise.add_sample(&labels, f64::from(path.rise_ms) / 1000.0);
@@ -227,8 +229,8 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
 
 /// Writes this server's own verdict for each target: 1 if up or suspect, 0 if down, NaN if unknown.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "Health status of a node address under a health check, as probed by this nameserver: 1 if up \
-                or suspect, 0 if down, NaN if unknown.";
+    let help = "Result of a health check for a node address, as seen by this nameserver: 1 if up or \
+                suspect, 0 if down, NaN if unknown.";
     let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let up = match target_state.local_verdict.verdict {
@@ -243,8 +245,8 @@ fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes one sample for each node that has an override.
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "Active override of a node, set by a command or in the configuration. Always 1; `verdict` is \
-                `drain`, `down` (forced down) or `up` (forced up).";
+    let help = "Active override of a node, set by a command or in the configuration. The value is always 1. \
+                `verdict` is `drain`, `down` (forced down) or `up` (forced up).";
     let mut overrides = text.family("steerdns_override", MetricKind::Gauge, help);
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for (node, node_override) in cluster.nodes.iter().zip(&pools.overrides) {
@@ -281,8 +283,8 @@ fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
 
 /// Writes the seconds until each probed certificate expires, or 0 if it has expired.
 fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
-    let help = "Time until the TLS certificate last presented by a node address expires, in seconds, or 0 if \
-                it has expired.";
+    let help = "Time until a node's TLS certificate expires, in seconds, or 0 if it has expired. Refers to \
+                the certificate most recently seen at that address.";
     let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
         let Some(certificate) = target_state.certificate else { continue };

@@ -53,7 +53,7 @@ impl UdpStats {
     /// Writes the XDP metrics.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let is_failing = self.active_engine().why_not_xdp.is_some();
-        let help = "Whether UDP is served through regular sockets although XDP is configured (1) or not (0). \
+        let help = "Whether the server has fallen back from XDP to regular UDP sockets (1) or not (0). \
                     `steerdns status` shows the reason.";
         text.family("steerdns_xdp_fallback", MetricKind::Gauge, help).add_sample(&[], u64::from(is_failing));
         let received: u64 = lock_ignore_poison(&self.queues).iter().map(|queue| queue.received.count()).sum();

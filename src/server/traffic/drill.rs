@@ -181,7 +181,7 @@ impl DrillRunner {
             .collect();
         if !unserved.is_empty() && !request.force {
             return Err(AdminError::conflict(format!(
-                "clients of {} would get no usable answer: select fewer nodes, or pass `--force`",
+                "queries for {} would get no usable answer; select fewer nodes, or pass `--force`",
                 unserved.join(", ")
             )));
         }

@@ -38,7 +38,7 @@ pub(crate) async fn start_drill(
 ) -> Result<DrillDescription, AdminError> {
     let description = try_start_drill(request, handle, addresses).await;
     if !request.dry {
-        let result = description.as_ref().map(|_| format!("drill started for {}", request.length));
+        let result = description.as_ref().map(|_| format!("drill started (duration {})", request.length));
         handle
             .context
             .audit_log
@@ -112,7 +112,7 @@ pub(crate) fn resolve_selectors(
         resolve_selector(&selector, inventory).map_err(|error| AdminError::not_found(error.to_string()))
     };
     match kill.len() {
-        0 => Err(AdminError::invalid("a target is required, such as --kill sin/sin-1")),
+        0 => Err(AdminError::invalid("a target is required, such as `--kill sin/sin-1`")),
         1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
         _ => {
             Err(AdminError::invalid(format!("too many targets (maximum {MAX_KILL_TARGETS}): use a pattern")))

@@ -105,7 +105,7 @@ fn format_override_command(target: &str, request: &OverrideRequest, remaining: O
     let at_flag =
         if request.at.is_empty() { String::new() } else { format!(" --at {}", shell_quote(&request.at)) };
     format!(
-        "steerdns {} {target}{at_flag}{for_flag}{here_flag} --why {}",
+        "steerdns {} {target}{at_flag}{for_flag}{here_flag} --reason {}",
         request.verdict,
         shell_quote(&request.why)
     )
@@ -158,10 +158,10 @@ mod tests {
             .map(|((target, _), (request, remaining))| format_override_command(target, request, *remaining))
             .collect();
         let expected = [
-            "steerdns down fra --for 1h --why 'ana'\\''s disk'",
-            "steerdns drain gru --for 30m --why 'ana'\\''s disk'",
-            "steerdns drain iad --at '2027-01-15 10:00' --for 1h --why 'ana'\\''s disk'",
-            "steerdns drain sin/sin-1 --why 'ana'\\''s disk'",
+            "steerdns down fra --for 1h --reason 'ana'\\''s disk'",
+            "steerdns drain gru --for 30m --reason 'ana'\\''s disk'",
+            "steerdns drain iad --at '2027-01-15 10:00' --for 1h --reason 'ana'\\''s disk'",
+            "steerdns drain sin/sin-1 --reason 'ana'\\''s disk'",
         ];
         assert_eq!(commands, expected);
     }

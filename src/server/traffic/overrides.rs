@@ -104,8 +104,8 @@ impl OverrideEffect {
         match write_error {
             None => Ok(message),
             Some(error) => Err(AdminError::storage(format!(
-                "{message}\nthe change is {state} but could not be saved, so a restart would lose it \
-                 (retrying): {error}"
+                "{message}\nthe change is {state} but could not be saved (will retry; a restart before then \
+                 would lose it): {error}"
             ))),
         }
     }
@@ -138,7 +138,7 @@ pub(crate) fn validate_request(
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
     let reason = sanitize_line(&request.why);
     if reason.is_empty() {
-        return Err("a reason is required, such as --why \"disk replaced\"".into());
+        return Err("a reason is required, such as `--reason \"disk replaced\"`".into());
     }
     let start = match &*request.at {
         "" => None,
@@ -388,12 +388,12 @@ fn describe_shortfalls(
     let consequence = match entry.kind {
         OverrideKind::Drain => "the drained nodes stay in rotation",
         _ => {
-            "clients use the other address family if it is available; otherwise `all_down` determines the \
-             response"
+            "clients will use the other address family if available, or else get the response that \
+             `all_down` specifies"
         }
     };
     for name in &unserved {
-        let _ = write!(warnings, "\nno healthy node is left for {name}: {consequence}");
+        let _ = write!(warnings, "\nno healthy node is left to answer queries for {name}: {consequence}");
     }
     let removes_last_node = !unserved.is_empty();
     (warnings, removes_last_node)

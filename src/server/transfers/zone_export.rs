@@ -430,20 +430,20 @@ pub(crate) async fn send_notify(
             dns_notify::NOTIFY_TIMEOUTS,
             |message| request.match_response(message, unix_secs()),
         );
-        let from = source.map(|source| format!(" from {source}")).unwrap_or_default();
+        let from = source.map(|source| format!(" (source address {source})")).unwrap_or_default();
         match response.await {
             Ok(Some(0)) => {
                 tracing::info!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} acknowledged NOTIFY for {zone} serial {serial}");
                 return true;
             }
             Ok(Some(rcode)) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, rcode, "{to} rejected NOTIFY{from} for {zone} with rcode {rcode}");
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, rcode, "{to} rejected the NOTIFY for {zone}{from} with rcode {rcode}");
             }
             Ok(None) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} did not respond to NOTIFY{from} for {zone} serial {serial}")
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} did not respond to the NOTIFY for {zone} serial {serial}{from}")
             }
             Err(error) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "failed to send NOTIFY for {zone}{from} to {to}: {error}")
+                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "failed to send NOTIFY for {zone} to {to}{from}: {error}")
             }
         }
     }

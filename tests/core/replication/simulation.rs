@@ -503,7 +503,9 @@ impl FleetSimulation {
         let process = self.process_mut(index);
         process.is_waiting = process.catch_up.is_waiting(&progress, uptime);
         match ahead.filter(|_| process.is_starting && !process.is_waiting) {
-            Some(peer) => Err(format!("ns{index} returns negative answers while it is still catching up with ns{peer}")),
+            Some(peer) => {
+                Err(format!("ns{index} returns negative answers while it is still catching up with ns{peer}"))
+            }
             None => {
                 process.is_starting &= process.is_waiting;
                 Ok(())

@@ -67,7 +67,9 @@ pub(crate) fn derive_problems(events: &[(Duration, ChaosEvent)], end: Duration) 
             _ => None,
         })
         .into_iter()
-        .map(|(from, until)| ActualProblem::new("empty configuration file", from, until, &["more.example.com"])),
+        .map(|(from, until)| {
+            ActualProblem::new("empty configuration file", from, until, &["more.example.com"])
+        }),
     );
     problems
 }
@@ -89,7 +91,7 @@ fn node_down_problem(
         linger,
         keywords: node_keywords(cluster, node),
         parent_keywords: vec![
-            cluster_phrases("cluster", cluster, "is down over"),
+            cluster_phrases("cluster", cluster, "is down for"),
             cluster_phrases("Cluster", cluster, "is down: 0/"),
         ],
         ..ActualProblem::new("node down", from, until, &[])

@@ -64,7 +64,7 @@ impl UplinkFailure {
     /// Returns the problems that a server must or may report for this failure between `from` and `until`.
     fn expected_problems(self, has_canaries: bool, from: Duration, until: Duration) -> Vec<ActualProblem> {
         let kind = if has_canaries { "uplink down, with canaries" } else { "uplink down, without canaries" };
-        let keywords = ["has no connectivity", "isolated from the network", "network fault"];
+        let keywords = ["connectivity: probes cannot be sent", "isolated from the network", "network fault"];
         let mut problems = vec![ActualProblem::new(kind, from, until, &keywords)];
         if self == UplinkFailure::Packets && !has_canaries {
             // From this server's point of view, all nodes are down.

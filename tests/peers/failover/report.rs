@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::client::TTL_SECS;
 use super::nodes::FailureMode;
 
-/// The removal goals for nearby targets (docs/performance.md): for a refused connection, and for a timeout.
+/// The removal goals for nearby targets (benches/README.md): for a refused connection, and for a timeout.
 const REFUSED_GOAL: Duration = Duration::from_secs(2);
 const TIMEOUT_GOAL: Duration = Duration::from_secs(3);
 /// The tolerance in addition to machine stalls. The failure time is taken before the command that causes it

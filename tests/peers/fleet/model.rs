@@ -309,7 +309,11 @@ mod tests {
     #[test]
     fn each_side_of_a_partition_has_its_own_view() {
         assert_eq!(expected_cluster(&[FleetFault::Partition], 1, 0), (0, ClusterUsability::Up));
-        assert_eq!(expected_cluster(&[FleetFault::Partition], 1, 9).0, 0, "Japan gets its highest-ranked cluster in Europe");
+        assert_eq!(
+            expected_cluster(&[FleetFault::Partition], 1, 9).0,
+            0,
+            "Japan gets its highest-ranked cluster in Europe"
+        );
         let state = FleetState { faults: &[FleetFault::AsymmetricLoss(1, 0)], drained: &[0; 5] };
         assert_eq!(state.reachable_servers(0).len(), 5, "all servers are reachable through Asia");
         assert_eq!(

@@ -120,7 +120,10 @@ async fn nginx_accepts_the_documented_publish_checks_and_reports_its_load() {
         "flv",
     );
     let rejected = push(documented_check("nginx-rtmp", "push"), nginx.rtmp, "wrong").probe_result().await;
-    assert_eq!(rejected, "publish: connection closed after `publish`; check that the server allows the probe to publish");
+    assert_eq!(
+        rejected,
+        "publish: connection closed after `publish`; check that the server allows the probe to publish"
+    );
 
     let (proxy, roots) = start_tls_proxy(nginx.rtmp).await;
     let rtmps = CheckKind::Rtmps(rtmp_check("live", Some("probe?key=${KEY}")), tls_settings(Some(&roots)));
@@ -132,7 +135,7 @@ async fn nginx_accepts_the_documented_publish_checks_and_reports_its_load() {
 async fn documented_wrapper_reports_a_failed_ffmpeg_publish() {
     let Some(nginx) = RtmpNginx::start().await else { return };
     // Allow enough time for a busy machine.
-    let script = doc_code_blocks("A push by ffmpeg", "sh").remove(0).replace("KILL 4", "KILL 19");
+    let script = doc_code_blocks("Publish with ffmpeg", "sh").remove(0).replace("KILL 4", "KILL 19");
     let command = vec!["/bin/sh".into(), "-c".into(), script];
     let exec = CheckKind::Exec(ExecCheck { command, load_label: "load".into(), unknown_is_failure: false });
     let prober = TestProber::new(exec, nginx.rtmp).with_timeout(LONG_TIMEOUT);
@@ -178,6 +181,9 @@ async fn server_that_accepts_connections_but_no_streams_is_removed_within_one_tt
         let start = Instant::now();
         one.set_hook_behavior(HookBehavior::RequiresKey);
         wait_for_addresses(&["192.0.2.11", "192.0.2.12"]);
-        println!("hook {fault:?}: removed after {detection_time:.1?}, restored after {:.1?}", start.elapsed());
+        println!(
+            "hook {fault:?}: removed after {detection_time:.1?}, restored after {:.1?}",
+            start.elapsed()
+        );
     }
 }

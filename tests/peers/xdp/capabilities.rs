@@ -15,7 +15,7 @@ use crate::support::server_process::{ServerProcess, run_steerdns, udp_exchange, 
 
 const CAP_NET_BIND_SERVICE: u64 = 1 << 10;
 const CAP_NET_RAW: u64 = 1 << 13;
-/// The capabilities that docs/install.md grants the service.
+/// The capabilities that docs/sizing.md grants the service.
 const DOCUMENTED_CAPABILITIES: &str = "+net_bind_service,+net_raw,+net_admin,+bpf";
 
 /// Creates an XDP fixture whose directory other users can read.
@@ -63,7 +63,10 @@ fn all_threads_drop_capabilities_and_xdp_keeps_answering() {
         let fixture = readable_fixture();
         edit_config(&fixture, SERVER_V4, "0.0.0.0:53");
         let server = serve_as_service(&fixture, DOCUMENTED_CAPABILITIES, 8);
-        assert_eq!(server.wait_for_log(0, "serving UDP with XDP "), "on `near`: 1 queue, native mode, copy mode");
+        assert_eq!(
+            server.wait_for_log(0, "serving UDP with XDP "),
+            "on `near`: 1 queue, native mode, no zero-copy"
+        );
         assert!(server.cli_stdout(&["status", "--format", "text"]).contains("with XDP on `near`"));
         assert_eq!(capability_sets(&server), [CAP_NET_BIND_SERVICE]);
         assert!(is_answered_by_xdp(veth, &server));
@@ -140,12 +143,7 @@ fn check_reports_which_engine_would_answer() {
     run_with_veth(2, |_| {
         for (old, new, passes, expected) in [
             ("", "", true, "UDP will use XDP on `near`: 2 queues, 16 MiB of locked memory"),
-            (
-                "\"near\"",
-                "\"absent0\"",
-                true,
-                "UDP would use regular sockets: interface `absent0` not found",
-            ),
+            ("\"near\"", "\"absent0\"", true, "UDP would use regular sockets: interface `absent0` not found"),
             ("\"near\"", "\"lo\"", true, "`lo` is not an Ethernet interface"),
             (SERVER_V4, "127.0.0.1:53", true, "only loopback or link-local addresses"),
             ("\"xdp\"", "\"auto\"", true, "`interface` has no effect without `engine = \"xdp\"`"),

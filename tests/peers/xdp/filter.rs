@@ -103,7 +103,10 @@ fn filter_redirects_plain_udp_to_our_addresses_and_passes_everything_else() {
                 for (description, offset, bytes) in passed {
                     assert!(!redirects_patched(offset, bytes), "{description}: {query:?}");
                 }
-                assert!((14..headers).all(|len| !filter.redirects_frame(&frame[..len])), "truncated: {query:?}");
+                assert!(
+                    (14..headers).all(|len| !filter.redirects_frame(&frame[..len])),
+                    "truncated: {query:?}"
+                );
                 let frame_with_len =
                     |len: usize| TestFrame { payload: vec![0; len - headers], ..query.clone() }.to_bytes();
                 assert!(

@@ -129,7 +129,7 @@ fn generic_mode_is_used_when_the_driver_rejects_the_filter() {
         veth.set_mtu(65_000);
         let fixture = xdp_fixture(&[SERVER_V4], "");
         let (_, server) = measure_outage(veth, || fixture.start_server());
-        assert_eq!(engine_status(&server)["xdp"], "on `near`: 1 queue, generic mode, copying");
+        assert_eq!(engine_status(&server)["xdp"], "on `near`: 1 queue, generic mode, no zero-copy");
         assert!(xdp_packet_count(&server) > 0.0);
     });
 }

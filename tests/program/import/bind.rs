@@ -175,7 +175,12 @@ fn zonemd_and_keys_of_a_signed_zone_are_omitted() {
     }
     assert_contains_all(
         &diagnostics,
-        &["ZONEMD record for `example.com.` is not imported", "the DNSKEY record for", "the CDS record for", "the TYPE65534 record for"],
+        &[
+            "ZONEMD record for `example.com.` is not imported",
+            "the DNSKEY record for",
+            "the CDS record for",
+            "the TYPE65534 record for",
+        ],
     );
 }
 
@@ -223,7 +228,10 @@ fn nsd_zones_are_found_through_patterns_includes_and_the_zone_list() {
     );
     assert_contains_all(
         &diagnostics,
-        &["`notify` is not imported for `example.com.` and `example.org.`", "zone `example.net` is not imported"],
+        &[
+            "`notify` is not imported for `example.com.` and `example.org.`",
+            "zone `example.net` is not imported",
+        ],
     );
 }
 

@@ -36,10 +36,7 @@ fn gdnsd_dync_becomes_external_targets() {
         ],
     );
     assert!(!diagnostics.contains("`multi`"), "{diagnostics}");
-    assert!(
-        diagnostics.contains("`many.example.com.` has targets that get less than 0.1%"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`many.example.com.` has targets that get less than 0.1%"), "{diagnostics}");
 }
 
 #[test]
@@ -58,7 +55,10 @@ fn knot_geo_and_weighted_cnames_become_external_targets_alongside_addresses() {
     assert_clusters_toml_contains(IMPORT_CASES[7], &["share = { trial = 90, cdn-a = 10 }\n"]);
     let zone =
         generated_file(&import_test_data(ImportFormat::Knot, IMPORT_CASES[7].1, None), "example.com.zone");
-    assert!(zone.contains("; NOT IMPORTED: play  TXT") && zone.contains("; NOT IMPORTED: @     MX"), "{zone}");
+    assert!(
+        zone.contains("; NOT IMPORTED: play  TXT") && zone.contains("; NOT IMPORTED: @     MX"),
+        "{zone}"
+    );
     for part in [
         "example.com.zone:7:1: warning: `play.example.com.` is served as a CNAME, which cannot coexist with its TXT",
         "example.com.zone:5:1: warning: the MX record for `example.com.` points to `trial.example.com.`",
@@ -159,8 +159,5 @@ fn octodns_cname_pools_become_clusters_and_shares() {
         sim.bring_down(&target);
     }
     assert_answers(&sim, &[(www, "A", CLIENT_JP, "play.cdn-a.example")]);
-    assert!(
-        diagnostics.contains("`www.example.com.` has weighted targets that are used only for failover"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`www.example.com.` has weights that cannot be imported"), "{diagnostics}");
 }

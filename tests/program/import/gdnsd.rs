@@ -53,10 +53,7 @@ fn skip_first_answers_from_the_second_datacenter() {
             ("second.example.com", "A", CLIENT_US, "192.0.2.11"),
         ],
     );
-    assert!(
-        diagnostics.contains("`skip_first` is not imported"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`skip_first` is not imported"), "{diagnostics}");
 }
 
 #[test]

@@ -40,18 +40,12 @@ fn addresses_that_share_a_weight_are_reported() {
     let (sim, diagnostics) = import_and_serve(ImportFormat::Knot, CONFIG);
     let shares = answer_shares(&sim, "some.example.com", "A");
     assert!(shares["192.0.2.21"] > 30 && shares["192.0.2.22"] > 30 && shares.len() > 2, "{shares:?}");
-    assert!(
-        diagnostics.contains("`some.example.com.` returns several addresses together"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`some.example.com.` has a weighted group"), "{diagnostics}");
 }
 
 #[test]
 fn journal_only_secondary_zone_does_not_block_other_zones() {
     let (_, diagnostics) = import_and_serve(ImportFormat::Knot, CONFIG);
     let expected = "knot.conf:27:5: warning: zone `example.org.` is not imported";
-    assert!(
-        diagnostics.contains(expected) && diagnostics.contains("`knotc zone-flush`"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains(expected) && diagnostics.contains("`knotc zone-flush`"), "{diagnostics}");
 }

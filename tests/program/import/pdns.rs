@@ -68,7 +68,7 @@ fn expanded_service_name_can_match_a_wildcard() {
         ],
     );
     assert!(
-        diagnostics.contains("`wild.example.org.` has no addresses in the source configuration for clients outside"),
+        diagnostics.contains("`wild.example.org.` returns no addresses to clients outside"),
         "{diagnostics}"
     );
 }
@@ -112,7 +112,11 @@ fn ifurlup_options_become_check_settings() {
     for part in ["expect = { status = 204 }", "headers = { User-Agent = \"probe\" }", "verify = false"] {
         assert!(clusters.contains(part), "{part}: {clusters}");
     }
-    assert!(serve_imported(imported).1.contains("unsupported option `closed` for `ifurlup` in the LUA record for `a.example.com.`"));
+    assert!(
+        serve_imported(imported)
+            .1
+            .contains("unsupported option `closed` for `ifurlup` in the LUA record for `a.example.com.`")
+    );
 }
 
 #[test]

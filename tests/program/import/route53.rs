@@ -110,10 +110,7 @@ fn failover_to_geolocation_records_keeps_geo_routing() {
     }
     assert_answers(&sim, &[(play, "A", CLIENT_DE, "192.0.2.250"), (play, "A", CLIENT_US, "192.0.2.250")]);
     assert_answers(&sim, &[("near.example.com", "A", CLIENT_DE, "192.0.2.250")]);
-    assert!(
-        diagnostics.contains("`odd.example.com.` has nested routing policies"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`odd.example.com.` has nested routing policies"), "{diagnostics}");
 }
 
 #[test]
@@ -127,7 +124,8 @@ fn duplicate_zone_is_rejected_and_both_files_are_named() {
             .unwrap_err();
     let text = render_diagnostics(&errors, DiagnosticFormat::Short);
     assert!(
-        text.starts_with("private.json:1:") && text.contains("`example.com.` is also defined in `public.json`"),
+        text.starts_with("private.json:1:")
+            && text.contains("`example.com.` is also defined in `public.json`"),
         "{text}"
     );
 }
@@ -149,7 +147,7 @@ fn missing_default_location_is_reported() {
         record_sets_json(&[("www", "192.0.2.1", json!({ "GeoLocation": { "CountryCode": "KR" } }))]);
     let (_, diagnostics) = serve_imported(import_in_memory(ImportFormat::Route53, &[("z.json", &records)]));
     assert!(
-        diagnostics.contains("`www.example.com.` has no addresses in the source configuration for clients outside"),
+        diagnostics.contains("`www.example.com.` returns no addresses to clients outside"),
         "{diagnostics}"
     );
 }
@@ -257,8 +255,5 @@ fn weighted_record_with_several_addresses_is_reported() {
         json!([{ "Value": "192.0.2.1" }, { "Value": "192.0.2.2" }]);
     let (_, diagnostics) =
         serve_imported(import_in_memory(ImportFormat::Route53, &[("z.json", &records.to_string())]));
-    assert!(
-        diagnostics.contains("`www.example.com.` returns several addresses together"),
-        "{diagnostics}"
-    );
+    assert!(diagnostics.contains("`www.example.com.` has a weighted group"), "{diagnostics}");
 }

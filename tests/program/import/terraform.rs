@@ -162,7 +162,10 @@ fn google_geo_weighted_and_backup_policies_are_imported() {
     assert_eq!(sim.select_targets("primary", None)[0].spec.check.port, 8080);
     fail_cluster(&mut sim, "primary");
     assert_answers(&sim, &[("in.example.com", "A", CLIENT_JP, "192.0.2.2")]);
-    assert_contains_all(&diagnostics, &["`trickle_ratio`", "`enable_geo_fencing`", "`example.com.` is signed"]);
+    assert_contains_all(
+        &diagnostics,
+        &["`trickle_ratio`", "`enable_geo_fencing`", "`example.com.` is signed"],
+    );
 }
 
 #[test]

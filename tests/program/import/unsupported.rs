@@ -117,7 +117,11 @@ fn check_reports_routing_and_aliases_in_comments_of_an_exported_zone() {
     assert!(run.status.success(), "{stdout}");
     assert_contains_all(
         &stdout,
-        &["zone:5:15: note: Route 53 routing policies", "steerdns import route53", "steerdns import dnscontrol"],
+        &[
+            "zone:5:15: note: Route 53 routing policies",
+            "steerdns import route53",
+            "steerdns import dnscontrol",
+        ],
     );
 }
 

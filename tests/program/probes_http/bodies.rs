@@ -31,7 +31,11 @@ async fn json_value_must_match_the_expected_value() {
         ("/status", ExpectedJsonValue::String("down".into()), r#"body: `/status` is "ok" (expected "down")"#),
         ("/ready", ExpectedJsonValue::Boolean(false), "body: `/ready` is true (expected false)"),
         ("/status", ExpectedJsonValue::Boolean(true), r#"body: `/status` is "ok" (expected true)"#),
-        ("/streams/1/viewers", ExpectedJsonValue::Number(1.0), "body: `/streams/1/viewers` not found in the JSON response"),
+        (
+            "/streams/1/viewers",
+            ExpectedJsonValue::Number(1.0),
+            "body: `/streams/1/viewers` not found in the JSON response",
+        ),
     ];
     for (pointer, expected_value, expected) in cases {
         assert_eq!(probe_once(json_check(pointer, expected_value), addr).await, expected);
@@ -59,10 +63,7 @@ async fn invalid_or_oversized_json_is_reported() {
     };
     let kind = || json_check("/ready", ExpectedJsonValue::Boolean(true));
     assert_eq!(probe_once(kind(), serve_sized(65_536).await).await, "succeeded");
-    assert_eq!(
-        probe_once(kind(), serve_sized(65_537).await).await,
-        "body: exceeds the size limit of 64 KiB"
-    );
+    assert_eq!(probe_once(kind(), serve_sized(65_537).await).await, "body: exceeds the size limit of 64 KiB");
     let http2 = HttpCheck {
         version: HttpVersion::Http2,
         json: vec![("/ready".into(), ExpectedJsonValue::Boolean(true))],
@@ -103,7 +104,10 @@ fn result_with_load(used: f64) -> (String, Vec<ProbeDetail>) {
 
 /// Returns a successful probe result with a warning that the load is missing for `reason`.
 fn result_without_load(reason: &str) -> (String, Vec<ProbeDetail>) {
-    ("succeeded".into(), vec![ProbeDetail::Warning(Some(format!("cannot read the node's load: {reason}").into()))])
+    (
+        "succeeded".into(),
+        vec![ProbeDetail::Warning(Some(format!("cannot read the node's load: {reason}").into()))],
+    )
 }
 
 /// Returns an HTTP check that reads the load from the response body.

@@ -281,7 +281,11 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
     let one_frame = [FLV_HEADER, AVC_CONFIG_TAG, KEY_FRAME_TAG].concat();
     let cases = [
         (spawn_streaming_server(&one_frame, false).await, 1, "succeeded"),
-        (spawn_streaming_server(&[], false).await, 1, "media: received status 200 but no body within 2000 ms"),
+        (
+            spawn_streaming_server(&[], false).await,
+            1,
+            "media: received status 200 but no body within 2000 ms",
+        ),
         (
             spawn_streaming_server(&[], true).await,
             1,
@@ -302,7 +306,11 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
             3,
             "media: received only 1 of 3 audio or video tags within 2000 ms",
         ),
-        (spawn_streaming_server(b"<html>", true).await, 1, "media: not an FLV stream (missing `FLV` signature)"),
+        (
+            spawn_streaming_server(b"<html>", true).await,
+            1,
+            "media: not an FLV stream (missing `FLV` signature)",
+        ),
         (
             start_web_server(None, |_| async { status_response(404, "") }).await,
             1,

@@ -40,7 +40,10 @@ async fn server_must_select_an_offered_alpn_protocol() {
         |protocols| start_web_server(Some(tls_acceptor(&cert, protocols)), |_| async { ok_response("") });
     let offer = |protocol: &str| CheckKind::Tls(tls_settings(Some(&root_pem(&cert))), vec![protocol.into()]);
     assert_eq!(probe_once(offer("h2"), serve(&["http/1.1", "h2"]).await).await, "succeeded");
-    assert_eq!(probe_once(offer("h2"), serve(&[]).await).await, "tls: server did not select an ALPN protocol (offered h2)");
+    assert_eq!(
+        probe_once(offer("h2"), serve(&[]).await).await,
+        "tls: server did not select an ALPN protocol (offered h2)"
+    );
     let rejected = probe_once(offer("h2"), serve(&["http/1.1"]).await).await;
     assert!(rejected.starts_with("tls: received fatal alert"), "{rejected}");
 }

@@ -163,10 +163,7 @@ async fn failed_session_is_deleted() {
     let over_tcp = MockWhipServer::start(IceBehavior::Respond, "1 1 tcp 1 127.0.0.1 {port} typ host").await;
     let cases = [
         (silent, "ice: no response within 2000 ms"),
-        (
-            wrong_password,
-            "ice: invalid MESSAGE-INTEGRITY",
-        ),
+        (wrong_password, "ice: invalid MESSAGE-INTEGRITY"),
         (other_address, "ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: 192.0.2.7:"),
         (over_tcp, "ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: none)"),
     ];

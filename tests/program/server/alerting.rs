@@ -142,7 +142,7 @@ fn a_failing_receiver_is_retried_and_a_hanging_one_does_not_delay_others() {
     assert_eq!(statuses(&failing, 4), ["firing", "firing", "firing", "resolved"]);
     let log = server.log_messages();
     let retry_message =
-        "failed to deliver a notification to receiver failing, will retry: status 503: its own words";
+        "failed to deliver a notification to receiver failing (will retry): status 503: its own words";
     assert_eq!(
         log.iter()
             .filter(|message| message.starts_with("failed to deliver a notification to receiver failing"))

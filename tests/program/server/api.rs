@@ -216,7 +216,10 @@ fn the_cli_api_dig_events_and_log_report_the_same_cause() {
         assert!(text.lines().any(is_reason), "{source}: {text}");
     }
     let log = server.log_entries();
-    assert!(log.iter().any(|line| line["message"] == "suspect -> down" && line["cause"] == cause));
+    let is_failure = |message: &str| message.ends_with(": suspect -> down");
+    assert!(
+        log.iter().any(|line| line["message"].as_str().is_some_and(is_failure) && line["cause"] == cause)
+    );
     let answer = json["answer"].as_array().unwrap().iter().map(|address| address.as_str().unwrap());
     assert_eq!(answer.collect::<Vec<_>>(), resolve_play(&server, SINGAPORE));
     assert!(why_answer.contains(&format!(
@@ -289,7 +292,9 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
         ),
         format!("override | ana | uid {uid} | - | no node matches `sni`; did you mean `sin`?"),
         "override | bob (token ana) | 127.0.0.1 | ana | fra (1 node): up until cleared".into(),
-        "token | unknown | 127.0.0.1 | - | rejected an invalid admin token (required role `operate`)".into(),
+        "token | unknown | 127.0.0.1 | - | rejected an invalid admin token (the request required role \
+         `operate`)"
+            .into(),
         "reload | steerdns | signal | - | reloaded".into(),
     ];
     let audit_log = read_audit_log(&server);

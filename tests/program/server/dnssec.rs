@@ -76,7 +76,7 @@ fn no_key_is_generated_while_the_parent_has_a_ds_record_for_another_key() {
     write_dnssec_config(&old_fixture, "sign = true\nparent = [\"127.0.0.1:9\"]");
     let generated = run_steerdns(&["key", "generate"], &old_fixture.config_path());
     let generated = String::from_utf8(generated.stdout).unwrap();
-    let ds = generated.lines().find(|line| line.contains(" DS ")).unwrap();
+    let ds = generated.lines().last().unwrap();
     write_parent_zone(&parent_fixture, 1, ds);
     let parent_server = ServerProcess::start(&parent_fixture.config_path());
     let signing_config = format!("sign = true\nparent = [\"{}\"]\n", parent_server.addresses[0]);

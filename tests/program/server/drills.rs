@@ -158,7 +158,8 @@ fn a_real_drill_measures_removal_time_and_leaves_no_lasting_state() {
     assert_eq!(report["questions"][0]["name"], "play.live.example.com.");
     // The log attributes the failure to a drill, and it does not count as a flap.
     let log = server.log_entries();
-    let transition = log.iter().find(|line| line["message"] == "suspect -> down").unwrap();
+    let is_failure = |message: &str| message.ends_with(": suspect -> down");
+    let transition = log.iter().find(|line| line["message"].as_str().is_some_and(is_failure)).unwrap();
     assert!(transition["cause"].as_str().unwrap().starts_with("drill: simulated by "), "{transition}");
     server.wait_for_log(0, "drill started: all probes of sin/sin-1 will fail for 8s");
     server.wait_for_log(0, "drill on sin/sin-1 ended: duration elapsed");

@@ -68,7 +68,7 @@ fn a_failed_dynamic_address_is_removed_from_responses_and_shown_in_status() {
     wait_for_verdict(&server, "127-255-0-9", "down");
     wait_for_verdict(&server, &healthy_ip.replace('.', "-"), "up");
     assert_eq!(query_rdata(&server, "app", "A", GERMANY), [&*healthy_ip]);
-    assert!(server.cli_stdout(&["status", "--format", "text"]).contains("cluster ams is down over IPv4"));
+    assert!(server.cli_stdout(&["status", "--format", "text"]).contains("cluster ams is down for IPv4"));
     let explanation = server.cli_stdout(&["explain", "app.k8s.example.com", "--client", GERMANY]);
     assert!(
         explanation.contains("127.255.0.9") && explanation.contains("answer   sin-k8s (next)"),
@@ -153,7 +153,8 @@ fn operators_can_see_who_changed_what_and_why_an_update_was_refused() {
     assert_eq!(send_update(&server, "sin", &["add app 60 A 127.255.0.1", "add app 60 A 127.255.0.2"]), 0);
     assert_eq!(send_update(&server, "ams", &["add app 60 A 127.255.0.3"]), 0);
     assert_eq!(send_update(&server, "ams", &["add db 60 A 10.0.0.1"]), 5);
-    server.wait_for_log(0, "update: db.k8s.example.com. A: address is outside the `networks`");
+    server
+        .wait_for_log(0, "dynamic update rejected: db.k8s.example.com. A: address is outside the `networks`");
     let audit = server.cli_stdout(&["audit"]);
     assert!(
         audit.contains("key sin. from 127.0.0.1")

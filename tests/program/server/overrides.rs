@@ -148,7 +148,10 @@ fn an_override_of_all_nodes_prints_a_warning() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
     let message = server.cli_stdout(&[&["drain", "*"], &BY_ANA[..]].concat());
-    assert!(message.contains("no healthy node is left for play.live.example.com. A"), "{message}");
+    assert!(
+        message.contains("no healthy node is left to answer queries for play.live.example.com. A"),
+        "{message}"
+    );
     assert!(message.contains("stay in rotation"), "{message}");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     let message = server.cli_stdout(&[&["down", "*"], &BY_ANA[..]].concat());
@@ -460,8 +463,8 @@ fn exported_overrides_have_the_same_effect_in_the_configuration() {
         ["down", "up"],
     );
     assert_eq!(exported.matches("override = ").count(), 2, "{exported}");
-    assert!(exported.starts_with("# expires in "), "{exported}");
-    assert!(exported.contains("; in the configuration, it applies until you remove it\n"), "{exported}");
+    assert!(exported.starts_with("# this override expires in "), "{exported}");
+    assert!(exported.contains(", but overrides in the configuration never expire\n"), "{exported}");
     // The configuration forces sin-2 up, but the override on its cluster takes precedence.
     let pinned = |fixture: &ServerFixture| {
         let clusters = default_clusters(fixture);
@@ -511,7 +514,10 @@ fn invalid_commands_are_reported_and_change_nothing() {
         "invalid node selector `sin sin-1`: expected `cluster`, `cluster/node`, `region:name` or an IP \
          address (`*` in a name matches any characters)",
     );
-    assert_error(&["drain", "sin", "--why", " "], "a reason is required, such as --why \"disk replaced\"");
+    assert_error(
+        &["drain", "sin", "--why", " "],
+        "a reason is required, such as `--reason \"disk replaced\"`",
+    );
     let duration_error = |text: &str| {
         format!("invalid duration `{text}`: expected a value such as `30m`, `2h` or `7d`, up to one year")
     };

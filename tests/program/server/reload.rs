@@ -47,7 +47,11 @@ fn a_valid_configuration_is_applied_and_unchanged_addresses_retain_their_verdict
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.13"]);
     // sin-3 is probed at the same address as sin-1, so it inherits the verdict.
     let new_lines = server.log_entries().split_off(log_start);
-    assert!(new_lines.iter().all(|line| line["message"] != "unknown -> up"), "{new_lines:?}");
+    let is_first_result = |message: &str| message.ends_with(": unknown -> up");
+    assert!(
+        !new_lines.iter().any(|line| line["message"].as_str().is_some_and(is_first_result)),
+        "{new_lines:?}"
+    );
     let sin_2 = fetch_verdicts(&server).into_iter().find(|(node, ..)| node == "sin-2").unwrap();
     assert_eq!(sin_2.1, "down");
 }
@@ -57,22 +61,22 @@ fn a_reload_does_not_log_an_ongoing_outage_again() {
     let mut fixture = ServerFixture::new();
     fixture.backends.iter_mut().for_each(MockBackend::close);
     let server = fixture.start_warm_server();
-    server.wait_for_log(0, "all nodes are down for play.live.example.com. A");
+    server.wait_for_log(0, "all IPv4 nodes of service `play.live.example.com.` are down");
     for line in ["one", "two"] {
         fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}{line} TXT \"here\"\n"));
         assert!(server.run_cli(&["reload"]).status.success());
     }
     // The service regains a node and loses it again, which is a new event.
     fixture.backends[0].open();
-    server.wait_for_log(0, "at least one node is up again for play.live.example.com. A");
+    server.wait_for_log(0, "IPv4 nodes are available again for service `play.live.example.com.`");
     fixture.backends[0].close();
     let all_down_messages = || -> Vec<String> {
         let log = server.log_entries();
         let messages = log.iter().filter_map(|line| line["message"].as_str().map(str::to_owned));
-        messages.filter(|message| message.starts_with("all nodes are down")).collect()
+        messages.filter(|message| message.starts_with("all IPv")).collect()
     };
     wait_until("the second outage is logged", || all_down_messages().len() > 1);
-    assert_eq!(all_down_messages(), ["all nodes are down for play.live.example.com. A"; 2]);
+    assert_eq!(all_down_messages(), ["all IPv4 nodes of service `play.live.example.com.` are down"; 2]);
 }
 
 #[test]

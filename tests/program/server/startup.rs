@@ -76,9 +76,11 @@ fn a_restart_preserves_verdicts_and_their_age() {
     let server = fixture.start_server();
     let (_, verdict, age_secs) = sin_1_verdict(&server);
     assert!(verdict == "down" && age_secs >= 1 || verdict == "up", "{verdict} for {age_secs} s");
-    server.wait_for_log(0, "down -> up");
+    wait_until("the recovery is logged", || {
+        server.log_messages().iter().any(|message| message.ends_with(": down -> up"))
+    });
     assert!(
-        !server.log_messages().iter().any(|message| message.starts_with("unknown")),
+        !server.log_messages().iter().any(|message| message.contains(": unknown -> ")),
         "no node started as unknown"
     );
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
@@ -101,7 +103,7 @@ fn a_restart_after_a_crash_uses_the_persisted_state() {
     let server = fixture.start_server();
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
     assert!(
-        !server.log_messages().iter().any(|message| message.starts_with("unknown")),
+        !server.log_messages().iter().any(|message| message.contains(": unknown -> ")),
         "no node started as unknown"
     );
     assert_eq!(server.run_cli(&["reload"]).status.code(), Some(0));

@@ -192,7 +192,10 @@ fn a_node_failure_shows_in_responses_log_status_and_metrics() {
     let up = "steerdns_health_up{cluster=\"sin\",node=\"sin-1\",address=\"192.0.2.11\",check=\"edge\"}";
     assert_eq!(server.metric(up), 0.0);
     let log = server.log_entries();
-    let line = log.iter().find(|line| line["message"] == "suspect -> down").unwrap();
+    let line = log
+        .iter()
+        .find(|line| line["message"] == "sin/sin-1 192.0.2.11 (health check \"edge\"): suspect -> down")
+        .unwrap();
     assert_eq!((&line["node"], &line["cause"]), (&"sin-1".into(), &"connect: refused".into()));
     let target = &fetch_status(&server)["clusters"][1]["targets"][0];
     assert_eq!((&target["verdict"], &target["cause"]), (&"down".into(), &"connect: refused".into()));

@@ -155,7 +155,9 @@ fn a_panic_returns_servfail_and_the_connection_stays_open() {
     let response = Message::from_vec(&read_response(&mut client).unwrap()).unwrap();
     assert_eq!((response.metadata.id, response.metadata.response_code), (0xABCD, ResponseCode::ServFail));
     assert_eq!(round_trip(&mut client, 2).unwrap(), 2);
-    wait_until("the panic is counted", || server.totals().by_transport[1].event_counts()[QueryEvent::Panicked] == 1);
+    wait_until("the panic is counted", || {
+        server.totals().by_transport[1].event_counts()[QueryEvent::Panicked] == 1
+    });
 }
 
 #[test]
@@ -189,9 +191,17 @@ fn an_idle_connection_is_closed() {
     let started = Instant::now();
     assert_eq!(round_trip(&mut client, 1).unwrap(), 1);
     assert!(is_closed_by_server(&mut client));
-    assert!(started.elapsed() >= limits.idle_timeout, "closed before the idle timeout, after {:?}", started.elapsed());
-    wait_until("the idle timeout is counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
-    wait_until("the connection is released", || server.connection_metrics().contains("steerdns_tcp_connections 0\n"));
+    assert!(
+        started.elapsed() >= limits.idle_timeout,
+        "closed before the idle timeout, after {:?}",
+        started.elapsed()
+    );
+    wait_until("the idle timeout is counted", || {
+        server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n")
+    });
+    wait_until("the connection is released", || {
+        server.connection_metrics().contains("steerdns_tcp_connections 0\n")
+    });
 }
 
 #[test]
@@ -212,7 +222,9 @@ fn a_trickling_message_does_not_keep_its_connection_open() {
             _ => assert!(started.elapsed() < TIMEOUT, "still open"),
         }
     }
-    wait_until("the idle timeout is counted", || server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n"));
+    wait_until("the idle timeout is counted", || {
+        server.connection_metrics().contains("closed_total{cause=\"idle\"} 1\n")
+    });
 }
 
 #[test]
@@ -259,7 +271,9 @@ fn a_client_that_does_not_read_gets_backpressure_and_is_then_closed() {
     // How much is accepted depends on the kernel's buffers.
     let _ = (&stalled_client).write_all(&batch);
     assert_eq!(round_trip(&mut connect(server.address), 1).unwrap(), 1, "others are served meanwhile");
-    wait_until("the stalled connection is closed", || server.connection_metrics().contains("closed_total{cause=\"stalled\"} 1\n"));
+    wait_until("the stalled connection is closed", || {
+        server.connection_metrics().contains("closed_total{cause=\"stalled\"} 1\n")
+    });
     assert!(
         server.totals().by_transport[1].answered_count() < 2000,
         "the server stops reading from a client that does not read"
@@ -296,7 +310,9 @@ fn memory_use_is_bounded_for_clients_that_do_not_read() {
                 // The write returns when the server closes the connection.
                 let _ = stalled_client.write_all(&batch);
                 let closed = format!("closed_total{{cause=\"stalled\"}} {STALLED_CLIENTS}\n");
-                wait_until("the stalled connections are closed", || server.connection_metrics().contains(&closed));
+                wait_until("the stalled connections are closed", || {
+                    server.connection_metrics().contains(&closed)
+                });
             });
         }
     });
@@ -352,7 +368,11 @@ fn shutdown_drains_pending_queries() {
     assert!(is_closed_by_server(&mut idle));
     deferred.respond(&build_query(1, "later"));
     assert_eq!(message_id(&read_response(&mut active).unwrap()), 2);
-    assert_eq!(message_id(&read_response(&mut active).unwrap()), 1, "a query received before shutdown is answered");
+    assert_eq!(
+        message_id(&read_response(&mut active).unwrap()),
+        1,
+        "a query received before shutdown is answered"
+    );
     assert!(is_closed_by_server(&mut active));
     let started = Instant::now();
     server.shut_down();
@@ -387,7 +407,9 @@ fn running_out_of_file_descriptors_evicts_the_longest_idle_connection() {
     while let Ok(client) = TcpStream::connect(server.address) {
         open_connections.push(client);
     }
-    wait_until("an accept error is counted", || !server.connection_metrics().contains("accept_errors_total 0\n"));
+    wait_until("an accept error is counted", || {
+        !server.connection_metrics().contains("accept_errors_total 0\n")
+    });
     assert!(is_closed_by_server(&mut first), "the longest idle connection is evicted");
     // The loop above may have used up the descriptors that the server freed, so release some.
     open_connections.truncate(open_connections.len() / 2);

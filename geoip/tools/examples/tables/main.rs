@@ -1,5 +1,5 @@
 //! Generates the GeoIP tables that are compiled into steerdns, and measures their accuracy. See
-//! docs/geoip.md.
+//! geoip/README.md.
 //!
 //! ```text
 //! cargo run --release -p steerdns-geoip --example tables -- regions City.mmdb

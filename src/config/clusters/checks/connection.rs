@@ -35,9 +35,7 @@ pub(super) fn parse_proxy_protocol(
             CheckKind::Dns(_) => {
                 ("this `dns` check uses UDP".into(), "add `tcp = true`, or remove `proxy_protocol`")
             }
-            _ => {
-                (format!("a check of kind `{}` does not open one", kind.as_str()), "remove `proxy_protocol`")
-            }
+            _ => (format!("a check of kind `{}` does not use TCP", kind.as_str()), "remove `proxy_protocol`"),
         };
         table.reject_key(
             NAME,

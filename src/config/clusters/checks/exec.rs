@@ -64,7 +64,7 @@ fn parse_argument(arg: &ConfigValue<'_>, diagnostics: &mut Vec<Diagnostic>) -> O
         let Some((name, _)) = part.split_once('}') else {
             diagnostics.push(Diagnostic::warning(
                 arg.span.clone(),
-                "unclosed `${` in `command` is passed literally",
+                "`command` contains an unclosed `${`, which is passed to the program unchanged",
             ));
             break;
         };

@@ -131,7 +131,7 @@ pub(super) fn parse_load_source(
         (Some(_), Some(prometheus)) => {
             let diagnostic =
                 Diagnostic::error(prometheus.key_span, "`load` cannot have both `json` and `prometheus`");
-            diagnostics.push(diagnostic.with_hint("remove one of them"));
+            diagnostics.push(diagnostic.with_hint("remove either `json` or `prometheus`"));
             None
         }
     };

@@ -48,7 +48,7 @@ pub(super) fn parse_tls_settings(
     *roots = table.take("roots").and_then(|value| value.parse_path(diagnostics));
     if let Some(roots) = roots.as_ref().filter(|_| !verify) {
         let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` has no effect with `verify = false`");
-        diagnostics.push(diagnostic.with_hint("remove one of them"));
+        diagnostics.push(diagnostic.with_hint("remove `roots`, or set `verify = true`"));
     }
     CheckTlsConfig {
         sni,

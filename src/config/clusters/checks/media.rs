@@ -30,7 +30,7 @@ pub(super) fn parse_hls_check(
     let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration(diagnostics));
     if let Some(value) = max_age_value.filter(|_| !live) {
         let diagnostic = Diagnostic::error(value.key_span, "`max_age` has no effect with `live = false`");
-        diagnostics.push(diagnostic.with_hint("remove one of them"));
+        diagnostics.push(diagnostic.with_hint("remove `max_age`, or set `live = true`"));
     }
     HlsCheck { resource, live, max_age }
 }

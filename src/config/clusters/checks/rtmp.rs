@@ -13,7 +13,7 @@ pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
     if !connects {
         for key in ["app", "play", "publish"] {
             let message = format!("`{key}` has no effect with `connect = false`");
-            table.reject_key(key, &message, "remove one of them", diagnostics);
+            table.reject_key(key, &message, "remove this key, or set `connect = true`", diagnostics);
         }
     }
     let app = table.take_string("app", diagnostics).value;
@@ -26,7 +26,7 @@ pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>, diagnostics: &mut Ve
         let diagnostic =
             Diagnostic::error(value.key_span.clone(), "a check cannot have both `play` and `publish`");
         diagnostics.push(
-            diagnostic.with_hint("define two checks, and combine them in a third with `kind = \"all\"`"),
+            diagnostic.with_hint("define two separate checks, and combine them with a check of kind `all`"),
         );
     }
     RtmpCheck {

@@ -24,7 +24,8 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>, diagnostics: &mut Vec
                 value.key_span.clone(),
                 "`passphrase_file` requires `publish` or `streamid`",
             );
-            diagnostics.push(diagnostic.with_hint("add one of them, or remove `passphrase_file`"));
+            diagnostics
+                .push(diagnostic.with_hint("set `publish` or `streamid`, or remove `passphrase_file`"));
         }
     }
     let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
@@ -71,8 +72,8 @@ fn parse_stream_id(
     if !has_publish
         && (text.contains("m=publish") || text.starts_with("publish:") || text.contains(STREAM_PLACEHOLDER))
     {
-        let message = "without `publish`, all probes request the same stream and send no data; \
-                       servers reject a stream name that is already in use";
+        let message = "`publish` is not set, so every probe uses the same stream name and sends no data; \
+                       the server may reject the name as already in use";
         let hint =
             format!("add `publish = \"probe\"`, and use `{STREAM_PLACEHOLDER}` in place of the stream name");
         diagnostics.push(Diagnostic::note(value.span.clone(), message).with_hint(hint));

@@ -60,8 +60,8 @@ pub(in crate::import) fn apply_journal(
         format!("the zone file is missing {} from journal `{path}`", format_count(changes.len(), "change"));
     warn(
         message,
-        "the journal is applied and the zone file is regenerated; import again if the zone changes before \
-         the cutover",
+        "the imported zone file includes the changes from the journal; import again if the zone changes \
+         before the cutover",
     );
     // The master file parser validates the new records and drops signatures.
     let text = bind_raw::format_records(&apply_transactions(std::mem::take(&mut zone.records), changes));

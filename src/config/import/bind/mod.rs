@@ -17,8 +17,9 @@ use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
 /// The hint for zones that allow dynamic updates.
-const DYNAMIC_UPDATE_HINT: &str = "steerdns accepts updates to this zone only for ACME challenges; edit other \
-                                   records in the zone file, or use a dynamic zone (see docs/dynamic.md)";
+const DYNAMIC_UPDATE_HINT: &str = "steerdns accepts updates to this zone only for ACME challenges; to \
+                                   change other records, edit the zone file or use a dynamic zone (see \
+                                   docs/dynamic.md)";
 /// The hint for signed zones.
 const SIGNED_ZONE_HINT: &str = "the zone is imported unsigned; before you change the delegation, see \
                                 docs/dnssec.md for how to migrate a signed zone";
@@ -199,7 +200,8 @@ fn select_view<'s>(
                 format_truncated_list(zones)
             );
             let hint = format!(
-                "import it into another directory with `--view {name}`, or add steering rules for its clients"
+                "import this view into another directory with `--view {name}`, or add steering rules for \
+                 its clients"
             );
             diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint));
         }

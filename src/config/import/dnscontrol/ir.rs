@@ -81,7 +81,7 @@ pub(super) fn parse_zones(
             .any(|entry| entry.key == "cloudflare_proxy_default" && entry.value.as_str() == Some("on"));
         report_if(
             "cloudflare_proxy_default",
-            "steerdns does not proxy traffic; clients get the origin addresses, which makes them public",
+            "steerdns does not proxy traffic, so the origin addresses will be visible to clients",
             is_proxied,
         );
         let mut zone = ImportedZoneBuilder::new(origin.clone(), domain.span.clone());

@@ -113,8 +113,8 @@ impl GdnsdSiteParser<'_, '_> {
             }
             _ => {
                 let message = format!(
-                    "datacenter `{name}` refers to {}, which is undefined, nested too deeply, or another \
-                     `geoip` or `metafo` resource",
+                    "cannot import datacenter `{name}`: the referenced resource {} is undefined, is nested \
+                     too deeply, or uses the `geoip` or `metafo` plugin",
                     value.describe()
                 );
                 self.diagnostics.push(value.warning(
@@ -163,7 +163,10 @@ impl GdnsdSiteParser<'_, '_> {
                 "with `multi`, gdnsd returns a varying number of addresses for `{}`, based on their weights",
                 site.name
             );
-            let hint = format!("steerdns returns a fixed number ({answers}), selected by weight");
+            let hint = format!(
+                "steerdns returns a fixed number of addresses ({answers}) and selects them \
+                                by weight"
+            );
             self.diagnostics.push(value.warning(message, hint));
         }
         answers

@@ -107,8 +107,8 @@ fn convert_dynamic(
     if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
         add_default_site(&mut service, record, probe, diagnostics);
         let message = format!("`{}` has no catch-all rule", service.owner);
-        let hint = "steerdns returns the record's `values` to unmatched clients, as NS1 and Constellix do; \
-                    Route 53 returns no answer";
+        let hint = "steerdns returns the record's `values` to clients that match no rule; NS1 and \
+                    Constellix do the same, but Route 53 returns no answer";
         diagnostics.push(dynamic.warning(message, hint));
     }
     service
@@ -213,7 +213,7 @@ fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Optio
     if parsed.is_none() {
         diagnostics.push(geo.warning(
             format!("unknown geo code `{}`", format_value(code)),
-            "the entry is not imported because it matches no clients",
+            "the geo code is not imported because it matches no clients",
         ));
     }
     parsed.map(|()| clients)

@@ -211,8 +211,7 @@ fn is_published(
             return false;
         }
         if recipient_count < targets.len() || targets.is_empty() {
-            let message =
-                format!("record `{}` is published to only some providers", format_value(record.name));
+            let message = format!("record `{}` is not published to all providers", format_value(record.name));
             diagnostics.push(providers.warning(
                 message,
                 "the record is imported; delete it from the zone if steerdns should not serve it",

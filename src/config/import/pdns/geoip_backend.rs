@@ -137,10 +137,10 @@ fn build_zone(
                 "the `weight` of this {} record is not imported",
                 format_value(&record.record_type.to_ascii_uppercase())
             );
-            diagnostics.push(
-                Diagnostic::warning(record.span.clone(), message)
-                    .with_hint("steerdns returns all of these records to every client"),
-            );
+            diagnostics.push(Diagnostic::warning(record.span.clone(), message).with_hint(
+                "steerdns returns all records of this type to every client, regardless of \
+                                weight",
+            ));
         }
         // The backend also expands placeholders in record data.
         let has_placeholder = |data: &str| PLACEHOLDERS.iter().any(|placeholder| data.contains(placeholder));
@@ -148,7 +148,7 @@ fn build_zone(
             let message = format!("the placeholders in `{}` are not expanded", format_value(record.data));
             diagnostics.push(
                 Diagnostic::warning(record.span.clone(), message)
-                    .with_hint("replace them with a fixed value for all clients"),
+                    .with_hint("replace the placeholders with fixed values that apply to all clients"),
             );
         }
         // A name can have only one CNAME. Several weighted CNAMEs become a service.
@@ -205,7 +205,8 @@ fn build_zone(
             for placeholder in geoip_names.unsupported_placeholders(&formats) {
                 let message =
                     format!("placeholder `%{placeholder}` in service `{}` is not supported", service.owner);
-                let hint = "imported as if its value were `unknown` for all clients";
+                let hint = "the service is imported as if the placeholder expanded to `unknown` for all \
+                            clients";
                 diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             }
             if geoip_names.is_region_ambiguous(&formats) {
@@ -213,8 +214,8 @@ fn build_zone(
                     "placeholder `%re` in service `{}` can match a region in any country",
                     service.owner
                 );
-                let hint = "only regions in AU, BR, CA, CN, IN, RU and US are imported; add others to \
-                            `subdivision` in the generated rules";
+                let hint = "only regions in AU, BR, CA, CN, IN, RU and US are imported; add other regions \
+                            to `subdivision` in the generated rules";
                 diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint));
             }
             let external_name = formats
@@ -239,8 +240,8 @@ fn build_zone(
                 format_value(&entry.key)
             );
             diagnostics.push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(
-                "the service is not imported; add a cluster for each name it expands to, and rules to \
-                         select them",
+                "the service is not imported; add a cluster for each name that the service expands to, \
+                 then add rules that select those clusters",
             ));
             continue;
         }

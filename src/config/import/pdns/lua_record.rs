@@ -284,7 +284,7 @@ impl LuaConverter<'_> {
         let mut site = ImportedSite { max_answers: 1, ..ImportedSite::default() };
         for (number, (_, pair)) in (1..).zip(table_entries(values)) {
             let [(_, LuaExpr::Number(weight)), (_, LuaExpr::Str(address))] = table_entries(pair) else {
-                return Err("expected pairs of a weight and an address".into());
+                return Err("expected a list of weight and address pairs".into());
             };
             add_node(
                 &mut site.nodes,

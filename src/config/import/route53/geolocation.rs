@@ -58,7 +58,7 @@ pub(super) fn parse_geoproximity(
         let message = "geoproximity bias is not supported";
         diagnostics.push(location.warning(
             message,
-            "clients get the nearest cluster; add a rule for clients that should go elsewhere",
+            "clients are routed to the nearest cluster; add a rule to route some clients elsewhere",
         ));
     }
     let coordinates = location.get("Coordinates");
@@ -95,7 +95,8 @@ pub(super) fn parse_geolocation(
     }
     if clients == ClientMatch::default() && (continent.is_some() || code != "*") {
         let message = format!("unknown location `{}`", format_value(continent.unwrap_or(code)));
-        diagnostics.push(location.warning(message, "not imported, because it matches no clients"));
+        diagnostics
+            .push(location.warning(message, "the location is not imported because it matches no clients"));
         return None;
     }
     Some(clients)

@@ -39,8 +39,8 @@ impl Route53Converter<'_> {
                     "health check `{}` is inverted (healthy when the probe fails), which is not supported",
                     format_value(id)
                 );
-                let hint = "imported with the nodes forced up; add an `exec` check that inverts the result, then \
-                     remove `override`";
+                let hint = "the nodes are imported as forced up; add an `exec` health check that inverts \
+                            the result, then remove `override` from the nodes";
                 diagnostics.push(config.warning(message, hint));
                 Some(("up", "inverted"))
             }
@@ -88,8 +88,8 @@ impl Route53Converter<'_> {
                 let message = format!("unsupported health check type `{}`", format_value(kind));
                 diagnostics.push(config.warning(
                     message,
-                    "not imported; add a health check that probes the nodes directly, or an `exec` check \
-                     that queries AWS",
+                    "the health check is not imported; add one that probes the nodes directly, or an \
+                     `exec` health check that queries AWS",
                 ));
                 return None;
             }

@@ -109,7 +109,7 @@ pub(super) fn import_files(
             let next = root
                 .get_str("NextRecordName")
                 .map(|name| format!(" (the next record is `{}`)", format_value(name)));
-            let message = format!("the list is truncated{}", next.unwrap_or_default());
+            let message = format!("the record list is truncated{}", next.unwrap_or_default());
             let hint = "export the full list with `aws route53 list-resource-record-sets --hosted-zone-id ID`, \
                  without `--max-items`";
             diagnostics.push(Diagnostic::error(root.span.clone(), message).with_hint(hint));
@@ -148,7 +148,7 @@ pub(super) fn import_files(
     if model.zones.is_empty() && !has_errors(diagnostics) {
         diagnostics.push(
             Diagnostic::global_error("no record sets found in the input files")
-                .with_hint("export them with `aws route53 list-resource-record-sets`"),
+                .with_hint("export the record sets with `aws route53 list-resource-record-sets`"),
         );
     }
     model
@@ -270,10 +270,12 @@ pub(super) fn add_record_sets(
         }
         if is_steered(&record) {
             let message = format!(
-                "the {record_type} record for `{owner}` has a routing policy or is an alias, which is not \
-                 supported for this type"
+                "the {record_type} record for `{owner}` uses a routing policy or an alias, but neither is \
+                 supported for this record type"
             );
-            diagnostics.push(record.warning(message, "not imported; add a static record to the zone file"));
+            diagnostics.push(
+                record.warning(message, "the record is not imported; add a static record to the zone file"),
+            );
             continue;
         }
         let ttl_secs = record.get_number("TTL").unwrap_or(DEFAULT_TTL_SECS);
@@ -289,7 +291,7 @@ pub(super) fn add_record_sets(
         if record_type == "NS" && owner == zone.origin {
             diagnostics.push(record.warning(
                 format!("the NS records for `{owner}` point to the Route 53 nameservers"),
-                "replace them with your own nameservers before you change the delegation",
+                "replace the Route 53 nameservers with your own before you change the delegation",
             ));
         }
     }
@@ -315,10 +317,11 @@ fn report_record_problems(
             "the {record_type} record for `{owner}` is managed by a traffic policy, whose rules are not in \
              the export"
         );
-        let outcome = if has_data { "all clients get the exported values" } else { "not imported" };
+        let outcome =
+            if has_data { "all clients receive the exported values" } else { "the record is not imported" };
         let hint = format!(
-            "{outcome}; add a service manually (find the policy with `aws route53 \
-             get-traffic-policy-instance --id {}`, and view it with `get-traffic-policy`)",
+            "{outcome}; find the policy with `aws route53 get-traffic-policy-instance --id {}`, view it \
+             with `aws route53 get-traffic-policy`, and add an equivalent service manually",
             format_value(id)
         );
         diagnostics.push(record.warning(message, hint));
@@ -330,7 +333,7 @@ fn report_record_problems(
     if has_values && record.get("TTL").is_none() {
         diagnostics.push(record.warning(
             format!("the {record_type} record for `{owner}` has no `TTL`"),
-            "imported with a default TTL; review it in the generated files",
+            "the record is imported with a default TTL; review the TTL in the generated files",
         ));
     }
     if record.get("HealthCheckId").is_some()

@@ -155,7 +155,8 @@ impl Route53Converter<'_> {
                 "`{owner}` is an alias for `{}`, which has no {record_type} record in this zone",
                 format_value(name)
             );
-            diagnostics.push(alias.warning(message, "not imported; replace the alias with IP addresses"));
+            diagnostics
+                .push(alias.warning(message, "the alias is not imported; replace it with IP addresses"));
             return SiteRouting::default();
         }
         let mut routing = self.convert_record_set(owner, &target_records, depth + 1, diagnostics);
@@ -299,8 +300,8 @@ impl Route53Converter<'_> {
             let message = format!("`{owner}` has nested routing policies that cannot be converted");
             diagnostics.push(record.warning(
                 message,
-                "this record is not imported, so its clients get the other records; add a service for it \
-                 manually",
+                "the record is not imported, so its clients receive the remaining records; add the missing \
+                 routing manually",
             ));
         }
     }

@@ -49,10 +49,11 @@ pub(super) fn import_record_set(
     };
     if !["A", "AAAA", "CNAME"].contains(&record_type) {
         let message = format!(
-            "the {record_type} record for `{owner}` has a `routing_policy`, which is not supported for this \
-             type"
+            "the {record_type} record for `{owner}` has a `routing_policy`, which is not supported for \
+             this record type"
         );
-        diagnostics.push(value.warning(message, "not imported; add a static record to the zone file"));
+        diagnostics
+            .push(value.warning(message, "the record is not imported; add a static record to the zone file"));
         return;
     }
     let service =
@@ -134,8 +135,8 @@ fn apply_routing_policy(
         let message = format!("`enable_geo_fencing` is not imported for `{}`", service.owner);
         diagnostics.push(policy.warning(
             message,
-            "clients fail over to the next region when theirs is down; add rules with `only` to \
-                     prevent this",
+            "clients fail over to the next region when their own region is down; to prevent this, add \
+             rules that set `only`",
         ));
     }
     service
@@ -164,8 +165,8 @@ fn build_site(
             .get_number("port")
             .filter(|port| *port > 0 && string_attr(balancer, "ip_protocol") != Some("udp"));
         site.probes.extend(port.map(|port| pools::build_probe(CheckKind::Tcp, port, (5, 5, 2), balancer)));
-        let message = "Cloud DNS uses the backend health of `internal_load_balancers`, which is not available to \
-             steerdns";
+        let message = "Cloud DNS uses the backend health status of `internal_load_balancers`, but steerdns \
+                       cannot read that status";
         diagnostics.push(balancer.warning(
             message,
             "steerdns probes the load balancer addresses instead; add the backends' health check to \
@@ -183,7 +184,7 @@ fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) 
     else {
         diagnostics.push(check.warning(
             "unsupported health check type: expected HTTP, HTTPS or TCP",
-            "not imported; add a health check to zones/clusters.toml",
+            "the health check is not imported; add one to zones/clusters.toml manually",
         ));
         return None;
     };

@@ -109,8 +109,8 @@ fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diag
             );
             diagnostics.push(resource.value.warning(
                 message,
-                "anything that depends on them is not imported; import the state after `terraform \
-                         apply`",
+                "settings that depend on these values are not imported; import the state after `terraform \
+                 apply`",
             ));
         } else if !is_supported && DNS_TYPE_FRAGMENTS.iter().any(|part| resource.resource_type.contains(part))
         {
@@ -120,7 +120,9 @@ fn warn_unsupported_resources(state: &TerraformState, diagnostics: &mut Vec<Diag
     for (kind, resources) in unsupported {
         let addresses = format_truncated_list(resources.iter().map(|resource| &resource.address));
         let message = format!("unsupported resource type `{}` (used by {addresses})", format_value(kind));
-        diagnostics
-            .push(resources[0].value.warning(message, "not imported; add the records or services manually"));
+        diagnostics.push(resources[0].value.warning(
+            message,
+            "resources of this type are not imported; add the records or services manually",
+        ));
     }
 }

@@ -91,8 +91,8 @@ pub(super) fn fill_unknown_values(
             format_value(path)
         );
         diagnostics.push(global_warning(message).with_hint(
-            "plans do not show conditionals or function calls; verify the answers, or import the state after \
-             `terraform apply`",
+            "plans do not show conditionals or function calls; review the generated files, or import the \
+             state after `terraform apply`",
         ));
     }
 }

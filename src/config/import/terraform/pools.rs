@@ -67,7 +67,8 @@ pub(super) fn merge_weighted_sites(
         }
         if site.max_answers == 0 && site.nodes.len() > 1 || site.min_nodes > 1 {
             let message = format!(
-                "the addresses of `{}` share one weight, and are returned or fail as a group",
+                "the addresses of `{}` form a group that shares one weight and is returned or removed as a \
+                 whole",
                 format_value(&site.name)
             );
             diagnostics.push(context.warning(

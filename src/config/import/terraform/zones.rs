@@ -96,7 +96,10 @@ impl<'s> TerraformZones<'s> {
                 let message = format!("{visibility} zone `{origin}` and its records are not imported");
                 diagnostics.push(value.warning(
                     message,
-                    format!("import the zone into a separate directory, {preposition} `--view private`"),
+                    format!(
+                        "to import this zone, run the import again {preposition} `--view private` and \
+                             use a separate output directory"
+                    ),
                 ));
                 continue;
             }
@@ -170,13 +173,13 @@ impl<'s> TerraformZones<'s> {
         let Some(origin) = declared.clone().or_else(|| common_ancestor(&names)) else { return };
         if declared.is_none() {
             let message = format!(
-                "no zone for {} found in the input files; assuming `{origin}`",
+                "the input files contain no zone for {}; assuming `{origin}`",
                 format_truncated_list(&names)
             );
-            diagnostics.push(
-                Diagnostic::warning(span.clone(), message)
-                    .with_hint("set the zone with `--zone`, or also pass the state file that contains it"),
-            );
+            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(
+                "set the zone with `--zone`, or also pass the state file that contains the \
+                                zone",
+            ));
         }
         self.origins.insert(zone_ref, Some(origin.clone()));
         self.add_unmanaged_zone(origin, span, diagnostics);
@@ -216,10 +219,11 @@ impl<'s> TerraformZones<'s> {
             }
         };
         let Some(origin) = origin else {
-            let message = format!("no zone for `{}` found in the input files", format_value(raw));
+            let message = format!("the input files contain no zone for `{}`", format_value(raw));
             diagnostics.push(value.warning(
                 message,
-                "not imported; set the zone with `--zone`, or also pass the state file that contains it",
+                "the record is not imported; set the zone with `--zone`, or also pass the state file that \
+                 contains the zone",
             ));
             return None;
         };

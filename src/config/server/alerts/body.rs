@@ -51,7 +51,7 @@ pub(super) fn parse_form_body(
     if text.split("=+").skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
         let diagnostic = Diagnostic::warning(
             value.span.clone(),
-            "`body` contains a `+` before a number, which form encoding decodes as a space",
+            "`body` contains a `+` before a number; in form data, `+` is decoded as a space",
         );
         diagnostics.push(diagnostic.with_hint("encode the plus sign as `%2B`"));
     }
@@ -86,13 +86,20 @@ pub(super) fn template_diagnostic(
             Some(suggestion) => diagnostic.with_hint(format!("did you mean `{suggestion}`?")),
             None => diagnostic.with_hint(format!("valid placeholders: {}", format_list(names, "and"))),
         },
-        TemplateError::InvalidJson(_) if value.as_str().is_some_and(|text| text.contains("={{") && !text.contains('"')) => {
-            diagnostic.with_hint("to send a form, set `headers = { Content-Type = \"application/x-www-form-urlencoded\" }`")
+        TemplateError::InvalidJson(_)
+            if value.as_str().is_some_and(|text| text.contains("={{") && !text.contains('"')) =>
+        {
+            diagnostic.with_hint(
+                "to send a form, set `headers = { Content-Type = \"application/x-www-form-urlencoded\" }`",
+            )
         }
         TemplateError::InvalidJson(_) => diagnostic.with_hint(
-            "quote text placeholders, as in `\"{{summary}}\"`, but not `{{alerts}}`, `{{count}}` or `{{firing}}`",
+            "put quotes around text placeholders, as in `\"{{summary}}\"`; leave `{{alerts}}`, \
+             `{{count}}` and `{{firing}}` unquoted",
         ),
-        TemplateError::InvalidForm => diagnostic.with_hint("for example, `\"To=%2B15550100&Body={{summary}}\"`"),
+        TemplateError::InvalidForm => {
+            diagnostic.with_hint("for example, `\"To=%2B15550100&Body={{summary}}\"`")
+        }
         TemplateError::Unclosed => diagnostic,
     }
 }

@@ -34,7 +34,7 @@ fn parse_alert_kind(
     let Some(kind) = AlertKind::ALL.into_iter().find(|kind| kind.name() == name) else {
         let hint = match closest_match(name, AlertKind::ALL.map(AlertKind::name)) {
             Some(suggestion) => format!("did you mean `{suggestion}`?"),
-            None => "see docs/alerts.md for the list of alerts".into(),
+            None => "see docs/runbook.md for the list of alerts".into(),
         };
         diagnostics.push(
             Diagnostic::error(value.span.clone(), format!("unknown alert `{}`", value.format_redacted()))
@@ -44,11 +44,14 @@ fn parse_alert_kind(
     };
     if kind.severity() < min_severity {
         let message = format!(
-            "`{name}` is never sent to this receiver because its severity is only `{}`",
+            "`{name}` is never sent to this receiver, because the alert's severity (`{}`) is below the \
+             receiver's minimum",
             kind.severity().name()
         );
-        diagnostics
-            .push(Diagnostic::warning(value.span.clone(), message).with_hint("lower or remove `severity`"));
+        diagnostics.push(
+            Diagnostic::warning(value.span.clone(), message)
+                .with_hint("lower or remove the receiver's `severity`"),
+        );
     }
     Some(kind)
 }

@@ -73,7 +73,7 @@ pub(super) fn parse_http_receiver(
         Some(file) if !is_used && matches!(payload, RawPayload::ChatBot(..)) => {
             let diagnostic =
                 Diagnostic::error(file.key_span.clone(), "`token_file` is set, but the token is never used");
-            diagnostics.push(diagnostic.with_hint("put `{{token}}` in `url` where the token belongs"));
+            diagnostics.push(diagnostic.with_hint("add the `{{token}}` placeholder to `url`"));
         }
         Some(file) if !is_used && has_authorization => {
             let diagnostic =

@@ -93,7 +93,7 @@ fn parse_generic_rdata(rtype: u16, fields: &mut RdataCursor<'_>) -> Result<Box<[
     if out.len() != len as usize {
         return Err(ZoneSyntaxError::new(
             length_range,
-            format!("data length mismatch: declared {len}, found {}", out.len()),
+            format!("declared data length is {len}, but the actual length is {}", out.len()),
         ));
     }
     if !matches_layout(rtype, &out) {

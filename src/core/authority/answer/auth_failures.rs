@@ -141,7 +141,10 @@ impl fmt::Display for AuthFailure {
                 format_name(&claim.algorithm)
             ),
             (AuthFailureCause::UnknownKey, _) => {
-                write!(f, "unknown TSIG key `{key}` (BADKEY); the name must match a `[key]` in steerdns.toml")
+                write!(
+                    f,
+                    "unknown TSIG key `{key}` (BADKEY); the name must match a `[key]` section in steerdns.toml"
+                )
             }
             (AuthFailureCause::WrongSecret, _) => {
                 write!(

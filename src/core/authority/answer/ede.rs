@@ -24,7 +24,7 @@ pub(super) static ALL_DOWN: ExtendedError = ExtendedError { code: EDE_OTHER, tex
 /// All addresses of the queried family are down, and the other family works.
 pub(super) static FAMILY_DOWN: ExtendedError = ExtendedError {
     code: EDE_OTHER,
-    text: "all nodes are down in this address family; use the other family",
+    text: "all nodes are down for this address family; query the other family",
 };
 /// The zone should be signed, but its keys cannot be read.
 pub(super) static NO_KEYS: ExtendedError =

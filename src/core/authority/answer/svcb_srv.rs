@@ -1,6 +1,15 @@
 //! Answers HTTPS, SVCB and SRV queries for services. HTTPS and SVCB carry the addresses that A and AAAA
 //! queries would get; SRV carries the names of those nodes. The next clusters in the client's ranked list
 //! follow.
+//!
+//! Browsers make little use of the records for the next clusters. These notes come from the cited sources,
+//! not from browser tests:
+//!
+//! - Chromium skips HTTPS records with another target or port, and ignores address hints
+//!   (`ExtractHttpsResults` in `net/dns/dns_response_result_extractor.cc`).
+//! - Firefox tries the next record only if all records have ECH (`PrepareSVCBRecordsForRetry` in
+//!   `nsHttpTransaction.cpp`).
+//! - Safari follows them (<https://blog.apnic.net/2023/12/18/use-of-https-resource-records/>).
 
 use std::net::IpAddr;
 

@@ -175,8 +175,8 @@ impl DynamicZones {
                 let count = sizes.into_iter().max().unwrap_or(0);
                 if count > FAMILY_ADDRESSES_MAX {
                     warnings.push(format!(
-                        "the dynamic records of cluster `{}` in {} would require {count} probed nodes for \
-                         one health check, but the limit is {FAMILY_ADDRESSES_MAX}",
+                        "the dynamic records of cluster `{}` in {} would require one health check to probe \
+                         {count} nodes, but the limit is {FAMILY_ADDRESSES_MAX}",
                         cluster.key, served.origin
                     ));
                 }

@@ -329,13 +329,13 @@ impl SecondaryProblem {
             }
             SecondaryProblem::Ahead(secondary_serial) => {
                 format!(
-                    "has serial {secondary_serial} for {zone}, ahead of the current serial {serial}, and \
-                     will ignore changes until the serial exceeds {secondary_serial}"
+                    "has serial {secondary_serial} for {zone}, which is ahead of the current serial {serial}, \
+                     and will ignore changes until the zone's serial exceeds {secondary_serial}"
                 )
             }
             SecondaryProblem::StaleContent => {
                 format!(
-                    "has stale records for {zone} under the current serial {serial}, and will ignore \
+                    "has stale records for {zone} despite having the current serial {serial}, and will ignore \
                      changes until the serial is increased"
                 )
             }

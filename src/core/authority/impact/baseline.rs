@@ -182,7 +182,7 @@ impl<'s> ImpactBaseline<'s> {
         let spaces: Vec<f64> = plan.inventory.ids().map(space).collect();
         let source = match demand {
             DemandModel::AddressSpace => {
-                "estimated (services weighted by `demand`, client addresses equally)"
+                "estimated from each service's `demand`, with all client addresses weighted equally"
             }
             DemandModel::AnswerCounts(counts) => {
                 let (total_count, total_space): (u64, f64) = (counts.values().sum(), spaces.iter().sum());
@@ -215,7 +215,7 @@ impl<'s> ImpactBaseline<'s> {
                     peak_utilization * 100.0
                 )
             }
-            None => format!("{source}; no cluster with traffic has `capacity` set"),
+            None => format!("{source}; `capacity` is not set on any cluster that receives traffic"),
         };
     }
 

@@ -91,8 +91,8 @@ impl UnusedReason {
             }
             UnusedReason::Outranked => "other clusters rank higher for nearly all clients",
             UnusedReason::OutrankedByCountry => {
-                "other clusters rank higher for nearly all clients, which are located only by country; \
-                 set `[geoip] builtin = \"regions\"`"
+                "other clusters rank higher for nearly all clients because clients are located only by \
+                 country; set `[geoip] builtin = \"regions\"`"
             }
             UnusedReason::BelowMinNodes => "fewer than `min_nodes` nodes are healthy",
             UnusedReason::NotProbed => "the nodes have not been probed yet",

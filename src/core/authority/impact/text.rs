@@ -70,7 +70,7 @@ impl ImpactReport {
             write_service_effects(&mut out, group[0]);
         }
         if self.is_empty() {
-            out.push_str("\nno DNS answers change\n");
+            out.push_str("\nno DNS answers are affected\n");
         }
         let immediate = if self.balanced { "   on failover" } else { "" };
         out.push('\n');
@@ -234,7 +234,7 @@ fn format_failover_move(movement: &FailoverMove) -> String {
     let mut text =
         format_move([&movement.from, &movement.to], movement.outcome, &movement.part, movement.added_ms);
     if let Some(km) = movement.added_km {
-        let _ = write!(text, " (estimated from added distance: {})", format_percentiles(km, "km"));
+        let _ = write!(text, " (estimated from the added distance: {})", format_percentiles(km, "km"));
     }
     text
 }

@@ -56,7 +56,7 @@ pub fn describe_load_reporting(plan: &Plan) -> Option<String> {
     let reporting = load_reporting_clusters(plan);
     let count = reporting.iter().filter(|reports| **reports).count();
     Some(match count {
-        0 => "no cluster reports load, so load balancing moves no clients".into(),
+        0 => "no cluster reports load, so load balancing has no effect".into(),
         _ => format!("load balancing is enabled ({count}/{} clusters report load)", reporting.len()),
     })
 }

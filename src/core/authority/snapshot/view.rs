@@ -103,7 +103,7 @@ impl Snapshot {
             }
             Some(entry) if entry.unsteered_rrset(qtype).is_some() => {
                 format!(
-                    "`{name}` is not steered: its {type_name} records were not written with a cluster's key"
+                    "`{name}` is not steered: its {type_name} records were not added with a cluster's TSIG key"
                 )
             }
             Some(_) => format!("no cluster has added {type_name} records for `{name}`"),

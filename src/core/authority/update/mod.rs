@@ -29,11 +29,11 @@ static KEY_DENIED: ExtendedError = ExtendedError {
 };
 static NOT_A_CHALLENGE: ExtendedError = ExtendedError {
     code: EDE_PROHIBITED,
-    text: "only TXT records of ACME challenge names can be updated; see the zone's `[challenge]` settings",
+    text: "only TXT records for ACME challenges can be updated; see the zone's `[challenge]` settings",
 };
 static UNSUPPORTED_PREREQUISITE: ExtendedError = ExtendedError {
     code: EDE_NOT_SUPPORTED,
-    text: "prerequisites on RDATA that contains domain names are not supported",
+    text: "prerequisites are not supported for record data that contains domain names",
 };
 static TOO_MANY_TEXTS: ExtendedError =
     ExtendedError { code: EDE_PROHIBITED, text: "too many TXT records at this name" };

@@ -101,7 +101,7 @@ impl PublicKey {
         };
         if bytes.len() != algorithm.public_key_len() || ![ZSK, KSK].contains(&flags) {
             return Err(
-                "has a DNSKEY record with the wrong key length, or with flags other than 256 or 257".into()
+                "has a DNSKEY record with an invalid key length or flags (flags must be 256 or 257)".into()
             );
         }
         Ok(PublicKey { flags, algorithm, bytes: bytes.into() })

@@ -39,11 +39,7 @@ pub struct RrsetTooLargeError {
 
 impl fmt::Display for RrsetTooLargeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "a response for `{}` is too large for a DNS message (65,535 bytes, including overhead)",
-            self.owner
-        )
+        write!(f, "a response for `{}` exceeds the maximum DNS message size of 65,535 bytes", self.owner)
     }
 }
 

@@ -33,8 +33,7 @@ impl AlertSeverity {
 }
 
 /// The kinds of alert conditions, in reporting order. A new kind needs an entry in [`AlertKind::ALL`] and in
-/// the methods below, code that detects it, a row in docs/alerts.md, and a section in docs/runbook.md (both
-/// also in docs/zh).
+/// the methods below, code that detects it, and a section in both docs/runbook.md and docs/zh/runbook.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AlertKind {
     /// A service has no healthy node in any cluster, in one address family.

@@ -228,9 +228,9 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     let full = match full.len() {
         count if count == up => "all available clusters".into(),
         count if count > MAX_NAMED_CLUSTERS => {
-            format!("the {count} clusters that the affected clients may use")
+            format!("the {count} clusters available to the affected clients")
         }
-        _ => format!("{} (the affected clients may use no other cluster)", full.join(", ")),
+        _ => format!("{} (no other cluster is available to the affected clients)", full.join(", ")),
     };
     let shortfall = reranking.shortage;
     let summary = format!(
@@ -259,7 +259,7 @@ fn detect_cluster_outage(
     let family = pool.family.name();
     let details = || {
         let cause = most_common_cause([pool]).map(|cause| format!(", {cause}")).unwrap_or_default();
-        format!("(health check \"{check}\"{cause}){}", failover_note(snapshot, pool, analyzer))
+        format!("(health check \"{check}\"{cause})")
     };
     match pool.status {
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
@@ -268,12 +268,13 @@ fn detect_cluster_outage(
         PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {
             kind: AlertKind::ClusterDown,
             summary: format!(
-                "cluster {cluster} is down over {family}: {} {}{}",
+                "cluster {cluster} is down for {family}: {} {}{}{}",
                 match pool.status {
                     PoolStatus::Drained => "only drained nodes are healthy".to_owned(),
                     _ => format!("0/{} nodes healthy", pool.node_count()),
                 },
                 details(),
+                failover_note(snapshot, pool, analyzer),
                 drill_suffix(pool.targets(), pool.family)
             ),
             since: pool.unavailable_nodes().last().and_then(|(since, _)| *since),
@@ -286,10 +287,11 @@ fn detect_cluster_outage(
             Some(ClusterOutage {
                 kind: AlertKind::ClusterShort,
                 summary: format!(
-                    "cluster {cluster} has too few healthy nodes over {family}: {up} available, {needed} \
-                     required {}; unavailable: {}{}",
+                    "cluster {cluster} has too few healthy nodes for {family}: {up} available, {needed} \
+                     required {}; unavailable: {}{}{}",
                     details(),
                     names.join(", "),
+                    failover_note(snapshot, pool, analyzer),
                     drill_suffix(pool.targets(), pool.family)
                 ),
                 // Losing this node left too few.
@@ -398,7 +400,7 @@ fn all_down_condition(
     };
     AlertCondition {
         summary: sanitize_line(&format!(
-            "{subject} down over {}: no healthy nodes in any cluster{cause}{effect}{}",
+            "{subject} down for {}: no healthy nodes in any cluster{cause}{effect}{}",
             family.name(),
             group
                 .candidates

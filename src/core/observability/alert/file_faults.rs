@@ -22,7 +22,7 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
     let first = faults.iter().min_by_key(|fault| fault.since)?;
     let names: Vec<&str> = faults.iter().map(|fault| &*fault.file).collect();
     let summary = sanitize_line(&format!(
-        "a restart would lose recent changes; cannot write {} to the state directory: {}",
+        "recent changes would be lost on restart because {} cannot be written to the state directory: {}",
         names.join(", "),
         first.reason
     ));
@@ -90,7 +90,7 @@ pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = 
             labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
         },
         summary: sanitize_line(&format!(
-            "{} is unusable; still using the last known good version: {}",
+            "using the last known good version of {} because the current file is unusable: {}",
             fault.file, fault.reason
         )),
         since: fault.since,

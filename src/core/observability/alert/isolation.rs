@@ -39,7 +39,7 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
         total += usize::from(state.local_verdict.verdict != Verdict::Unknown);
     }
     format!(
-        "this nameserver may be isolated from the network: {failing} of {total} targets and most canaries \
+        "this nameserver may be isolated from the network: most canaries and {failing} of {total} targets \
          are failing; {effect}"
     )
 }
@@ -78,8 +78,8 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let first = failed.iter().map(|state| state.local_verdict.since).min()?;
     let within_secs = last.saturating_duration_since(first).as_secs() + 1;
     let summary = format!(
-        "all nodes are failing ({clusters} clusters within {within_secs}s): either a network fault at this \
-         nameserver or a global outage, such as a bad release (no canaries configured)"
+        "all nodes are failing ({clusters} clusters within {within_secs}s); without canaries, this \
+         nameserver cannot distinguish a local network fault from a global outage, such as a bad release"
     );
     Some((summary, last))
 }

@@ -74,8 +74,8 @@ fn scan_zone(
         let condition = AlertCondition {
             identity: AlertKey { kind: AlertKind::WildcardMasked, labels },
             summary: sanitize_line(&format!(
-                "{name} gets empty answers{more}: a record below it, such as an ACME challenge, prevents the \
-                 wildcard {wildcard} from matching"
+                "queries for {name}{more} get empty answers because a record below that name, such as an ACME \
+                 challenge, prevents the wildcard {wildcard} from matching"
             )),
             since: earlier(name).map_or(unix_time, |earlier| earlier.since),
             place: None,

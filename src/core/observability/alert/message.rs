@@ -135,7 +135,7 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
 /// Formats one line per listed alert, up to the length limit, and counts the omitted alerts.
 fn format_details(notification: &Notification) -> String {
     if notification.alerts.is_empty() {
-        return "details omitted because they are too long for this receiver; run steerdns status".into();
+        return "details omitted (too long for this receiver); run `steerdns status` to see them".into();
     }
     let mut text = String::new();
     for (alert, index) in notification.alerts.iter().zip(0..) {

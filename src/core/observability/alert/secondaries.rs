@@ -48,7 +48,7 @@ pub fn old_tls_conditions(
     }
     let to_condition = move |(address, zones): (IpAddr, Vec<(&Name, Instant)>)| {
         let description =
-            format!("transfers {} over TLS without the required TLS 1.3 or ALPN `dot`", zones[0].0);
+            format!("transfers {} over TLS, but does not use both TLS 1.3 and ALPN `dot`", zones[0].0);
         let since = zones.iter().map(|(_, since)| *since).min().unwrap_or(now);
         let since = unix_time.saturating_sub(now.saturating_duration_since(since));
         secondary_condition(AlertKind::SecondaryOldTls, &address, &description, zones.len() - 1, since)

@@ -28,7 +28,7 @@ impl SlowPathMonitor {
         self.overload =
             self.overload.filter(|(_, last)| now.saturating_duration_since(*last) < RECOVERY_PERIOD);
         let summary = "this nameserver is overloaded with queries that need a new DNSSEC signature or a \
-                       `_why` explanation; some are not answered, and signatures are not renewed in time";
+                       `_why` explanation; some queries go unanswered, and signatures are renewed late";
         self.overload
             .map(|(since, _)| AlertCondition::server_wide(AlertKind::QuestionsRefused, summary.into(), since))
     }

@@ -57,8 +57,8 @@ impl UnlocatedMonitor {
         let limit = if self.since.is_some() { END_SHARE } else { START_SHARE };
         self.since = (steered >= MIN_SAMPLE_SIZE && share > limit).then(|| self.since.unwrap_or(unix_time));
         let summary = format!(
-            "{:.0}% of recent queries have an unknown location and are routed to the default cluster instead \
-             of the nearest; check whether NAT or a proxy hides their source addresses",
+            "{:.0}% of recent queries come from unknown locations and are routed to the default cluster; \
+             check whether NAT or a proxy is hiding their source addresses",
             share.min(1.0) * 100.0
         );
         self.since.map(|since| AlertCondition::server_wide(AlertKind::ClientsUnlocated, summary, since))

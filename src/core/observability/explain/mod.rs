@@ -278,7 +278,9 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
 /// Describes the policy rule that determined a client's cluster order in `ranking`, or says that none
 /// matched.
 fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
-    let Some(index) = ranking.rule else { return "none matched; using the default ranking".into() };
+    let Some(index) = ranking.rule else {
+        return "none (no rule matches, so the default ranking applies)".into();
+    };
     let (keyword, clusters) = match &policy.rules[index].order {
         RuleOrder::Prefer(clusters) => ("prefer", clusters),
         RuleOrder::Only(clusters) => ("only", clusters),
@@ -303,7 +305,7 @@ fn describe_scope(
         (_, None) => "no client subnet in the query".into(),
         (AddressSource::Resolver, Some(_)) => "the client subnet was not used".into(),
         (AddressSource::Unroutable(_), _) => {
-            format!("this /{scope} is special-purpose address space with no configured prefixes")
+            format!("this /{scope} is special-purpose address space and contains no configured prefix")
         }
         (AddressSource::Subnet { scope_offset: before, .. }, _) if placement.prefix_len + before == scope => {
             format!("all clients in this /{scope} have the same cluster ranking")
@@ -369,6 +371,11 @@ fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
 }
 
 impl AnswerExplanation {
+    /// Formats the matching rule for a line that already starts with the keyword `rule`.
+    fn format_rule(&self) -> String {
+        self.rule.strip_prefix("rule ").map_or_else(|| self.rule.clone(), |rest| format!("#{rest}"))
+    }
+
     /// Formats a cluster's cost in ms, or `-` if no costs are known.
     fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
         let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
@@ -398,10 +405,10 @@ impl AnswerExplanation {
         }
         if !self.place.is_empty() {
             lines.push(format!("place {}", self.place));
-            lines.push(format!("rule {}", self.rule));
+            lines.push(format!("rule {}", self.format_rule()));
         } else if !self.location_error.is_empty() {
             lines.push(format!(
-                "place unknown ({}); costs are averages for this ranking",
+                "place unknown ({}); costs are averaged over all clients with this ranking",
                 self.location_error
             ));
         }
@@ -451,7 +458,7 @@ impl fmt::Display for AnswerExplanation {
         }
         if !self.place.is_empty() {
             writeln!(f, "place    {}", self.place)?;
-            writeln!(f, "rule     {}", self.rule)?;
+            writeln!(f, "rule     {}", self.format_rule())?;
             writeln!(f, "costs    {}", self.basis)?;
         }
         for (rank, entry) in self.list.iter().enumerate() {

@@ -66,7 +66,7 @@ impl ExplainedCluster {
     }
 }
 
-/// The current measurement of the path to a cluster, term by term. See docs/routing.md.
+/// The current measurement of the path to a cluster, term by term. See docs/design.md, "Path quality".
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ExplainedPath {
     /// The measured values.

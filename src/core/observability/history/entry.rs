@@ -242,6 +242,12 @@ impl AuditSummary {
     }
 }
 
+/// Formats the user and the origin of a change: `ana from uid 1000`. A request that names no user is recorded
+/// with its origin as the user, which is shown only once.
+pub fn format_actor(user: &str, origin: &str) -> String {
+    if user == origin { origin.to_owned() } else { format!("{user} from {origin}") }
+}
+
 /// Formats the request parameters of an audit log entry: `target=sin verdict=drain`.
 pub fn format_request_parameters(entry: &Value) -> String {
     let params = entry["asked"].as_object().into_iter().flatten();

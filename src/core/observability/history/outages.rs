@@ -181,7 +181,7 @@ impl TargetOutageTracker {
         // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
         let is_released = is_down_locally && is_same_verdict;
         let note = match (is_released, state.hold_down_until) {
-            (true, _) => Some("removed from rotation again once its cluster no longer needed it"),
+            (true, _) => Some("removed from rotation again after other nodes in the cluster recovered"),
             (false, Some(_)) => Some("in hold-down because of flapping"),
             (false, None) => None,
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::document::{ReportDocument, ReportRow, ReportSection};
-use super::entry::{DeliveryOutcome, TrafficShiftKey};
+use super::entry::{DeliveryOutcome, TrafficShiftKey, format_actor};
 use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure, TrafficShift};
 use crate::authority::impact::displaced::DisplacementReason;
@@ -81,11 +81,14 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
         report.failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp)
     {
         let deadline_note = match count_nodes(|failure| failure.late) {
-            0 => "No removal exceeded the detection target".into(),
-            count => format!("The detection target was exceeded for {}", pluralize(count, "node")),
+            0 => "No removal took longer than the configured detection target".into(),
+            count => format!(
+                "For {}, removal took longer than the configured detection target",
+                pluralize(count, "node")
+            ),
         };
         findings.push(format!(
-            "The longest time from first failed probe to removal from rotation was {slowest:.1} s. \
+            "The slowest removal from rotation took {slowest:.1} s, measured from the first failed probe. \
              {deadline_note}."
         ));
     }
@@ -112,8 +115,10 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
         "were limited to one address family (IPv4 or IPv6)",
     ));
     findings.extend(describe_shifts(|key| key.gets == "answered", "were rerouted to other clusters"));
-    findings
-        .extend(describe_shifts(|key| key.idle.is_some(), "were routed past a closer operational cluster"));
+    findings.extend(describe_shifts(
+        |key| key.idle.is_some(),
+        "were routed away from a closer operational cluster",
+    ));
     findings.extend(report.moves.is_empty().then(|| "No clients were rerouted.".into()));
     let count =
         |outcome| report.notifications.iter().filter(|entry| entry.content.outcome == outcome).count();
@@ -135,8 +140,8 @@ fn summarize_findings(report: &IncidentReport) -> Vec<String> {
         count => findings.insert(
             0,
             format!(
-                "This report is incomplete: it is based on the history recorded by {servers} and has {} \
-                 (see the last section).",
+                "This report is incomplete because the history recorded by {servers} has {}. See the last \
+                 section for details.",
                 pluralize(count, "data gap")
             ),
         ),
@@ -203,7 +208,9 @@ impl ReportSectionBuilder<'_> {
                     _ if first.stayed => "not removed".into(),
                     (Some(removal), Some(undetected)) => format!("{removal:.1} s ({undetected:.1} s)"),
                     (Some(removal), None) => format!("{removal:.1} s"),
-                    (None, _) if failures().any(|failure| failure.out.is_some()) => "when marked down".into(),
+                    (None, _) if failures().any(|failure| failure.out.is_some()) => {
+                        "removed when marked down".into()
+                    }
                     (None, _) => "was not in rotation".into(),
                 };
             let notes: BTreeSet<&str> =
@@ -233,8 +240,8 @@ impl ReportSectionBuilder<'_> {
         let columns = ["Cluster", "Nodes", "Cause", "Time to removal", "Detection target", "Downtime"];
         let mut section =
             self.build_section("Node failures", &columns, rows.collect(), "No nodes were down.");
-        let note = "Time to removal is measured from the first failed probe until the node was removed from \
-                    DNS responses. The value in parentheses is measured from the last successful probe.";
+        let note = "Time to removal is the time between the first failed probe and the node's removal from \
+                    rotation. The value in parentheses is measured from the last successful probe instead.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }
@@ -253,8 +260,8 @@ impl ReportSectionBuilder<'_> {
             rows.collect(),
             "No clients were rerouted.",
         );
-        let note = "Client percentages are relative to all clients of the service, measured by IP address \
-                    space. Clients pick up a new DNS answer within one TTL.";
+        let note = "Client percentages are shares of the IP address space of all the service's clients. \
+                    Clients pick up a new DNS answer within one TTL.";
         section.remarks.extend((!groups.is_empty()).then(|| note.into()));
         section
     }
@@ -273,7 +280,7 @@ impl ReportSectionBuilder<'_> {
             "Avoidable rerouting",
             &SHIFT_COLUMNS,
             rows.collect(),
-            "No clients were routed past a cluster that could have served them.",
+            "No clients were routed away from a cluster that could have served them.",
         )
     }
 
@@ -329,7 +336,7 @@ impl ReportSectionBuilder<'_> {
             let outcome =
                 if change.done { change.outcome.clone() } else { format!("rejected: {}", change.outcome) };
             let cells = vec![
-                format!("{} from {}", change.who, change.from),
+                format_actor(&change.who, &change.from),
                 change.what.clone(),
                 change.parameters.clone(),
                 outcome,

@@ -76,7 +76,7 @@ fn describe_skipped_best(explanation: &Value) -> String {
         "dead" => "is down",
         "drained" => "is drained",
         "withdrawn" => "has no addresses in rotation",
-        _ if !best["held_back_s"].is_null() => "is awaiting manual failback (“steerdns clear”)",
+        _ if !best["held_back_s"].is_null() => "is awaiting manual failback (run “steerdns clear”)",
         _ => return String::new(),
     };
     format!("top-ranked cluster {} {reason}; ", json_str(&best["cluster"]))
@@ -88,11 +88,13 @@ fn describe_reason(reason: &str) -> &'static str {
     match reason {
         "first" => "this is the client’s top-ranked cluster",
         "load" => "load balancing assigns the client’s slot to this cluster to prevent overload",
-        "next" => "this is the next cluster in the ranking that is healthy and accepting the client’s slot",
-        "closed" => "no healthy cluster is accepting the client’s slot, so the first healthy one is used",
+        "next" => "this is the next healthy cluster in the ranking that accepts the client’s slot",
+        "closed" => {
+            "no healthy cluster accepts the client’s slot, so the best-ranked healthy cluster is used"
+        }
         "short" => {
-            "all remaining clusters are drained or below their minimum number of healthy nodes, so the first \
-             one with a healthy node is used"
+            "all remaining clusters are drained or have too few healthy nodes, so the best-ranked cluster \
+             with a healthy node is used"
         }
         "unknown" => "no cluster is known to be up, and this one has not been probed yet",
         "serve-all" => {

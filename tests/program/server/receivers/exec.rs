@@ -102,5 +102,5 @@ fn a_server_runs_the_program_as_its_user_until_it_delivers() {
     );
     let home = User::from_name("nobody").unwrap().unwrap().dir;
     assert_eq!(fs::read_to_string(fixture.path("out/who")).unwrap(), format!("nobody {}\n", home.display()));
-    server.wait_for_log(0, "failed to deliver a notification to receiver call, will retry: exit status 1");
+    server.wait_for_log(0, "failed to deliver a notification to receiver call (will retry): exit status 1");
 }

@@ -26,7 +26,7 @@ pub(super) fn convert_geographic_routing(
         if string_list_attr(endpoint, "geo_mappings").is_empty() {
             diagnostics.push(endpoint.warning(
                 "the endpoint has no `geo_mappings`",
-                "not imported; Traffic Manager does not serve it either",
+                "the endpoint is not imported; Traffic Manager does not serve it either",
             ));
         }
         for code in string_list_attr(endpoint, "geo_mappings") {
@@ -46,7 +46,7 @@ pub(super) fn convert_geographic_routing(
             } else {
                 diagnostics.push(endpoint.warning(
                     format!("unknown location `{}`", format_value(code)),
-                    "not imported, because it matches no clients",
+                    "the location is not imported because it matches no clients",
                 ));
             }
         }

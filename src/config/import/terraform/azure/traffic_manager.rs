@@ -122,7 +122,7 @@ impl<'s> TrafficManagers<'s> {
         for endpoint in self.endpoints.get("").into_iter().flatten() {
             diagnostics.push(endpoint.value.warning(
                 "the endpoint's profile was not found in the input files",
-                "not imported; also pass the state file that contains the profile",
+                "the endpoint is not imported; also pass the state file that contains the profile",
             ));
         }
         let state = self.state;
@@ -191,7 +191,7 @@ impl<'s> TrafficManagers<'s> {
         warn_unsupported_attributes(value, PROFILE_ATTRIBUTES, diagnostics);
         if depth > MAX_PROFILE_DEPTH || self.profiles_followed > MAX_PROFILES_FOLLOWED {
             diagnostics.push(value.warning(
-                "profiles are circular or nested too deeply",
+                "profile references are circular or nested too deeply",
                 "the innermost profile is not imported",
             ));
             return SiteRouting::default();
@@ -200,7 +200,7 @@ impl<'s> TrafficManagers<'s> {
         {
             diagnostics.push(value.warning(
                 "the profile is disabled",
-                "not imported; Traffic Manager does not serve it either",
+                "the profile is not imported; Traffic Manager does not serve it either",
             ));
             return SiteRouting::default();
         }
@@ -227,7 +227,8 @@ impl<'s> TrafficManagers<'s> {
                         "several endpoints have no `priority`, so Azure orders them by creation time";
                     diagnostics.push(value.warning(
                         message,
-                        "imported with the lowest priority, in file order; review the generated policy",
+                        "these endpoints are imported with the lowest priority, in file order; review the \
+                         generated policy",
                     ));
                 }
                 routings.into_iter().for_each(|(_, routing)| combined.append_fallback(routing));
@@ -243,8 +244,9 @@ impl<'s> TrafficManagers<'s> {
                     });
                     if !routing.is_client_independent() {
                         diagnostics.push(endpoint.warning(
-                            "the endpoint's nested profile also routes by client, which cannot be converted",
-                            "not imported; add rules for the endpoint manually",
+                            "cannot convert the endpoint's nested profile because it also uses \
+                             client-dependent routing",
+                            "the endpoint is not imported; add rules for it manually",
                         ));
                     }
                     routing.is_client_independent().then_some(routing)
@@ -258,7 +260,8 @@ impl<'s> TrafficManagers<'s> {
                             "the weighted endpoint has a nested profile that routes between several sites";
                         diagnostics.push(endpoint.warning(
                             message,
-                            "only the first site is imported; add the others with `share` and rules",
+                            "only the first site is imported; add the other sites with rules that set \
+                             `share`",
                         ));
                     }
                     let weight =
@@ -295,7 +298,7 @@ impl<'s> TrafficManagers<'s> {
         if matches!(string_attr(value, "enabled endpoint_status"), Some("false" | "Disabled")) {
             diagnostics.push(value.warning(
                 format!("endpoint `{}` is disabled", format_value(name)),
-                "not imported; Traffic Manager does not serve it either",
+                "the endpoint is not imported; Traffic Manager does not serve it either",
             ));
             return SiteRouting::default();
         }
@@ -329,7 +332,8 @@ impl<'s> TrafficManagers<'s> {
                 format!("endpoint `{}` has no address or hostname in the input files", format_value(name));
             diagnostics.push(value.warning(
                 message,
-                "not imported; import the state after `terraform apply`, or add the cluster manually",
+                "the endpoint is not imported; import the state after `terraform apply`, or add the \
+                 cluster manually",
             ));
             return SiteRouting::default();
         };

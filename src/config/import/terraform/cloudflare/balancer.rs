@@ -60,7 +60,7 @@ pub(super) fn build_service(
     if string_attr(balancer, "enabled") == Some("false") {
         diagnostics.push(balancer.warning(
             format!("the load balancer for `{owner}` is disabled"),
-            "not imported; Cloudflare does not serve it either",
+            "the load balancer is not imported; Cloudflare does not serve it either",
         ));
         return None;
     }
@@ -84,12 +84,12 @@ pub(super) fn build_service(
         );
         diagnostics.push(balancer.warning(
             message,
-            "all clients get the default pools; add rules to send some clients to other pools",
+            "all clients are routed to the default pools; add rules to route some clients to other pools",
         ));
     }
     if !["off", "geo", "proximity", "random"].contains(&policy) {
         let outcome = if policy == "dynamic_latency" {
-            "clients get the nearest pool"
+            "clients are routed to the nearest pool"
         } else {
             "clients are distributed by weight only"
         };
@@ -167,7 +167,7 @@ fn build_geo_rules(
     let unknown_location = |code: &str| {
         balancer.warning(
             format!("unknown location `{}`", format_value(code)),
-            "not imported, because it matches no clients",
+            "the location is not imported because it matches no clients",
         )
     };
     for (code, ids) in pool_lists(balancer, "country_pools", "country") {
@@ -210,8 +210,8 @@ fn build_geo_rules(
             "Cloudflare regions ({}) are groups of data centers and can only be approximated",
             format_truncated_list(region_pools.iter().map(|(code, _)| code))
         );
-        let hint = "imported as the countries near those data centers; review the rules (`WNAM` requires a GeoIP \
-             database with subdivisions)";
+        let hint = "each region is imported as the countries near its data centers; review the generated \
+                    rules, and note that `WNAM` requires GeoIP data with subdivisions";
         diagnostics.push(balancer.warning(message, hint));
     }
     rules

@@ -36,8 +36,8 @@ pub(super) fn import_resource(
         let message = format!("`{owner}` is proxied by Cloudflare (`proxied`), which is not supported");
         diagnostics.push(value.warning(
             message,
-            "clients get the origin addresses instead, so the origins become public and must handle all \
-             traffic",
+            "clients receive the origin addresses instead, so the origins become public and must handle \
+             all traffic",
         ));
     }
     if resource.resource_type == BALANCER_TYPES[0] {
@@ -60,7 +60,7 @@ pub(super) fn import_resource(
         None if !resource.pending.is_empty() => {}
         None => diagnostics.push(value.warning(
             format!("cannot convert the `data` of the {record_type} record for `{owner}`"),
-            "not imported; add the record to the zone file manually",
+            "the record is not imported; add it to the zone file manually",
         )),
     }
 }

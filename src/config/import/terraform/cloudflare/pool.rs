@@ -128,14 +128,15 @@ fn convert_monitor(
         (kind, _) => {
             diagnostics.push(monitor.warning(
                 format!("unsupported monitor type `{}`", format_value(kind)),
-                "not imported; add a health check to zones/clusters.toml",
+                "the monitor is not imported; add a health check to zones/clusters.toml",
             ));
             return None;
         }
     };
     if matches!(kind, CheckKind::Https(..)) && !monitor.is_enabled("allow_insecure") {
-        let hint = "imported with `verify = false`, because only Cloudflare trusts its origin certificates; remove \
-             it if your certificates are publicly trusted";
+        let hint = "the health check is imported with `verify = false`, because Cloudflare origin \
+                    certificates are not publicly trusted; remove this setting if your nodes have publicly \
+                    trusted certificates";
         diagnostics.push(
             monitor.warning(
                 "the monitor verifies TLS certificates, but the imported health check does not",

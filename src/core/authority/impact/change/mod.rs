@@ -149,9 +149,9 @@ pub enum ObjectChangeKind {
 }
 
 impl ServiceMoves {
-    /// Formats the service names briefly: `play.live.example.com. and 2 more`.
+    /// Formats the service names briefly: `play.live.example.com. and 2 other services`.
     pub fn format_names(&self) -> String {
-        text::abbreviate_names(&self.services)
+        text::abbreviate_names(&self.services, "service")
     }
 }
 

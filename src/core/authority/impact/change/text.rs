@@ -21,7 +21,7 @@ impl ChangeReport {
         let mut parts = Vec::new();
         if !self.gone.is_empty() {
             let are = if self.gone.len() == 1 { "is" } else { "are" };
-            parts.push(format!("{} {are} NO LONGER SERVED", abbreviate_names(&self.gone)));
+            parts.push(format!("{} {are} NO LONGER SERVED", abbreviate_names(&self.gone, "name")));
         }
         let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0);
         if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
@@ -89,7 +89,7 @@ impl ChangeReport {
                 }
             }
             if others > 0 {
-                let _ = writeln!(out, "              and {others} more below 0.1%");
+                let _ = writeln!(out, "              and {others} more, each below 0.1%");
             }
         }
         for (title, changes) in self.change_sections() {
@@ -157,7 +157,7 @@ impl ChangeReport {
             let _ = writeln!(
                 out,
                 "\n{}",
-                escape_sentence(&format!("{}: {because}", abbreviate_names(&group.services)))
+                escape_sentence(&format!("{}: {because}", abbreviate_names(&group.services, "service")))
             );
         }
         for (title, changes) in self.change_sections() {
@@ -186,19 +186,23 @@ impl ChangeReport {
     }
 }
 
-/// Formats names briefly: `play.live.example.com. and 2 more`.
-pub(super) fn abbreviate_names(names: &[String]) -> String {
+/// Formats names briefly: `play.live.example.com. and 2 other services`. `noun` is singular.
+pub(super) fn abbreviate_names(names: &[String], noun: &str) -> String {
     match names {
         [] => String::new(),
         [only] => only.clone(),
-        [first, others @ ..] => format!("{first} and {} more", others.len()),
+        [first, _] => format!("{first} and 1 other {noun}"),
+        [first, others @ ..] => format!("{first} and {} other {noun}s", others.len()),
     }
 }
 
 /// Formats a message about the clients of a service group that lose their answer.
 pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
-    format!("{share} of the clients of {} {types} no longer get a usable answer", group.format_names())
+    format!(
+        "{share} of the clients of {} no longer get a usable answer to {types} queries",
+        group.format_names()
+    )
 }
 
 /// Number of moves to list if all of them are small.
