@@ -20,7 +20,7 @@ impl LargeRemoval {
     /// Returns the command that restores the previous configuration.
     pub(crate) fn rollback_command(&self) -> &'static str {
         match self.is_from_repository {
-            true => "steerdns rollback --why \"unintended removals\"",
+            true => "steerdns rollback --reason \"unintended removals\"",
             false => "steerdns reload --last-good",
         }
     }
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn truncated_summaries_keep_the_recovery_commands() {
         let description: Arc<str> = "a-long-name.live.example.com. ".repeat(50).into();
-        for (is_from_repository, rollback) in [(true, "rollback --why"), (false, "reload --last-good")] {
+        for (is_from_repository, rollback) in [(true, "rollback --reason"), (false, "reload --last-good")] {
             let removal = LargeRemoval {
                 since: Duration::ZERO,
                 description: Arc::clone(&description),

@@ -142,7 +142,7 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
     html! {
         (render_heading("Overrides", "/overrides"))
         @if overrides.is_empty() {
-            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain sin/sin-1 --for 30m --why 'new kernel'")) }
+            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain sin/sin-1 --for 30m --reason 'new kernel'")) }
         } @else {
             div.wide { table {
                 thead { tr { th scope="col" { "Target" } th scope="col" { "Action" } th scope="col" { "Reason" } th scope="col" { "Expires" } } }
