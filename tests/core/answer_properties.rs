@@ -531,8 +531,9 @@ proptest! {
         let cluster_for = |address: &IpAddr| sim.snapshot.plan.targets.iter().find(|target| target.spec.key.address == *address).unwrap().cluster;
         let addresses: BTreeSet<IpAddr> = by_resolver.into_iter().flatten().collect();
         let Some(first) = addresses.first() else {
-            // The single node of an `only` rule is down.
-            prop_assert_eq!(config.all_down, "\"servfail\"");
+            // The single node of an `only` rule is down. If it still works over IPv6, the A answer is empty.
+            let ipv6 = TestQuery { peer: client.0, ..TestQuery::new("s.x.test.", "AAAA") };
+            prop_assert!(config.all_down == "\"servfail\"" || !sets(&ipv6)[0].is_empty());
             return Ok(());
         };
         let cluster = cluster_for(first);

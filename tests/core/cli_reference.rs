@@ -8,7 +8,7 @@ use crate::support::generated_page::assert_page_is_current;
 const INTRODUCTION: &str = "\
 # Command-line reference
 
-This page is generated from the program's help. `steerdns COMMAND --help` prints the same information.
+This page is generated from the program's help. Add `--help` to a command to print the same information.
 
 - Commands that read the configuration or contact the running server accept `--config FILE`. The default is
   `./steerdns.toml`, or `/etc/steerdns/steerdns.toml` if that file does not exist.

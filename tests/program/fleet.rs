@@ -147,7 +147,7 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     let mut fleet = TestFleet::start(2, "");
     let start_time = format_rfc3339(unix_now() + Duration::from_secs(3 * 86_400));
     let output = fleet.servers[0].cli_stdout(&["drain", "sin", "--at", &start_time, "--why", "kernel"]);
-    assert!(output.ends_with("all 2 nameservers in the fleet\n"), "{output}");
+    assert!(output.ends_with("both nameservers in the fleet\n"), "{output}");
     fleet.servers[0].cli_stdout(&["up", "sin", "--why", "the check is wrong"]);
     let list_overrides = |server: &ServerProcess| {
         let status = fetch_status(server);
@@ -163,7 +163,7 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
     assert!(
         output.contains("sin: canceled the `drain` override")
-            && output.ends_with("all 2 nameservers in the fleet\n"),
+            && output.ends_with("both nameservers in the fleet\n"),
         "{output}"
     );
     assert_eq!(fleet.servers.iter().map(list_overrides).collect::<Vec<_>>(), [[], []]);
@@ -355,7 +355,7 @@ fn fleet_stays_connected_while_hundreds_of_nodes_alert_to_three_receivers() {
     hook.wait_for_requests(3 * 14);
     for (number, server) in fleet.servers.iter().enumerate() {
         let output = server.cli_stdout(&["drain", &format!("c{}", number + 1), "--why", "it is one of many"]);
-        assert!(output.ends_with("all 2 nameservers in the fleet\n"), "{output}");
+        assert!(output.ends_with("both nameservers in the fleet\n"), "{output}");
     }
     fleet.wait_until_converged();
 }
@@ -416,7 +416,7 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     let rejected = String::from_utf8_lossy(&rejected.stderr).into_owned();
     assert!(rejected.contains("`ns9`; expected `ns2` or `ns3`"), "{rejected}");
     let output = fleet.servers[0].cli_stdout(&["fleet", "remove", "ns3", "--why", "stolen"]);
-    assert!(output.ends_with("all 2 nameservers in the fleet\n"), "{output}");
+    assert!(output.ends_with("both nameservers in the fleet\n"), "{output}");
     let removed = fleet.servers.pop().unwrap();
     fleet.wait_until_converged();
     // The fleet ignores commands from the removed server, even after a restart.

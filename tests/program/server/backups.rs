@@ -100,7 +100,7 @@ fn restore_recovers_answers_verdicts_and_overrides_of_a_lost_machine() {
     let message = run_rejected(&["backup", archive_path], &fixture.config_path(), backup_dir.path());
     assert!(message.ends_with("already exists; choose a new file name for the backup\n"), "{message}");
     let output = run_steerdns(&["restore", archive_path, "--replace"], &fixture.config_path());
-    assert!(combined_output(&output).contains("a server is running"), "{}", combined_output(&output));
+    assert!(combined_output(&output).contains("stop the server"), "{}", combined_output(&output));
     let cookie = fs::read(fixture.path("state/cookie.secret")).unwrap();
     drop(server);
     for lost in ["steerdns.toml", "own.csv", "standby.key"] {

@@ -162,7 +162,7 @@ fn operators_can_see_who_changed_what_and_why_an_update_was_refused() {
         "{audit}"
     );
     let ambiguous = server.run_cli(&["records", "app.k8s.example.com", "--remove"]);
-    assert!(String::from_utf8_lossy(&ambiguous.stderr).contains("`--by` (`ams` or `sin`)"));
+    assert!(String::from_utf8_lossy(&ambiguous.stderr).contains("`ams` or `sin`"));
     assert!(
         server
             .cli_stdout(&["records", "app.k8s.example.com", "A", "127.255.0.2", "--remove"])

@@ -482,7 +482,7 @@ fn resume_works_while_the_repository_is_unreachable() {
     wait_until("two is fetched", || fetch_status(&server)["repository"]["newest"] == *two);
     fs::rename(fixture.path("upstream"), fixture.path("away")).unwrap();
     let (succeeded, message) = run_rollback(&server, &["--resume"]);
-    assert!(succeeded && message.contains("cannot fetch") && message.contains(&two[..12]), "{message}");
+    assert!(succeeded && message.contains("fetch failed") && message.contains(&two[..12]), "{message}");
     assert_eq!((query_commit(&server), query_marker(&server)), (two, "two".into()));
 }
 

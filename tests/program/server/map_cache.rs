@@ -116,7 +116,7 @@ fn a_database_changed_without_a_new_size_or_mtime_is_detected_and_read() {
 
     swap_database(&fixture, mtime);
     let server = fixture.start_warm_server();
-    server.wait_for_log(0, &format!("`{}` changed even though", fixture.path("own.mmdb").display()));
+    server.wait_for_log(0, &format!("the contents of `{}` changed", fixture.path("own.mmdb").display()));
     let is_swapped = |server: &ServerProcess| {
         resolve_play(server, GERMANY) == SINGAPORE_ADDRESSES
             && resolve_play(server, SINGAPORE) == ["203.0.113.11"]
@@ -147,7 +147,10 @@ fn changing_rules_does_not_need_the_database() {
     fixture.write_file("zones/clusters.toml", &clusters_with_rule(&fixture, "SG"));
     let log_start = server.log_line_count();
     server.run_cli(&["reload"]);
-    server.wait_for_log(log_start, &format!("`{}` changed even though", fixture.path("own.mmdb").display()));
+    server.wait_for_log(
+        log_start,
+        &format!("the contents of `{}` changed", fixture.path("own.mmdb").display()),
+    );
     let is_swapped = || {
         resolve_play(&server, GERMANY) == SINGAPORE_ADDRESSES
             && resolve_play(&server, SINGAPORE) == ["203.0.113.11"]
