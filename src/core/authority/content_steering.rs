@@ -17,6 +17,7 @@ use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::slots::SLOTS;
+use crate::steering::ttl_cap::FAIL_OPEN_TTL_SECS;
 use crate::topology::cluster::{ClusterId, OverrideKind};
 
 /// Maximum number of pathways per player. A player moves to the next one on failure, and polls again within a
@@ -151,6 +152,8 @@ fn rank_for_route(
     }
     let is_last_resort =
         clusters.is_empty() || chosen.is_some_and(|choice| choice.reason == ChoiceReason::ServeAll);
+    // Players must find a recovered cluster quickly, even if DNS returns no addresses.
+    let ttl_secs = if is_last_resort { ttl_secs.min(FAIL_OPEN_TTL_SECS) } else { ttl_secs };
     Ok(PathwayRanking { clusters, unavailable, ttl_secs, is_last_resort })
 }
 

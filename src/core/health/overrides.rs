@@ -2,6 +2,7 @@
 //! configuration or at runtime; this module stores the runtime ones.
 
 mod change;
+pub(crate) mod forecast;
 mod lifecycle;
 mod persistence;
 mod scheduled;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use crate::steering::node_assignment::{SlotTable, member_indices};
+use crate::steering::ttl_cap::{TtlCap, TtlReason};
 
 /// A pool's addresses for each slot, in wire format.
 #[derive(Clone, Debug)]
@@ -14,26 +15,25 @@ pub struct SlotAddressSets {
 }
 
 /// The position of one address set within the shared bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct AddressSetSpan {
     offset: u32,
     len: u16,
-    verdict_due: Option<Instant>,
+    /// Boxed, so that a query for a set without a cap reads only a null pointer.
+    ttl_cap: Option<Box<TtlCap>>,
 }
 
 /// The addresses of an answer.
 #[derive(Clone, Copy, Debug)]
 pub struct AddressSet<'s> {
     bytes: &'s [u8],
-    verdict_due: Option<Instant>,
+    ttl_cap: Option<&'s TtlCap>,
 }
 
 impl<'s> AddressSet<'s> {
-    /// Creates a set from concatenated wire-format addresses. If any of them is suspect (failing probes, but
-    /// not yet declared down), `verdict_due` is the earliest time at which such an address's health will be
-    /// decided.
-    pub(crate) fn new(bytes: &'s [u8], verdict_due: Option<Instant>) -> AddressSet<'s> {
-        AddressSet { bytes, verdict_due }
+    /// Creates a set from concatenated wire-format addresses and the limits on their TTL, if any.
+    pub(crate) fn new(bytes: &'s [u8], ttl_cap: Option<&'s TtlCap>) -> AddressSet<'s> {
+        AddressSet { bytes, ttl_cap }
     }
 
     /// Returns the concatenated addresses.
@@ -56,23 +56,18 @@ impl<'s> AddressSet<'s> {
         }
     }
 
-    /// Returns the TTL for these addresses. That is `ttl_secs`, but while an address is suspect (failing
-    /// probes, but not yet declared down), at most the time until its health will be decided, in whole
-    /// seconds and at least 1.
+    /// Returns the TTL for these addresses: the service's `ttl_secs`, unless a [`TtlCap`] lowers it.
     #[inline]
     pub(crate) fn effective_ttl_secs(&self, ttl_secs: u32, now: Instant) -> u32 {
-        cap_ttl(self.verdict_due, ttl_secs, now)
+        self.ttl_with_reason(ttl_secs, now).0
     }
-}
 
-/// Caps `ttl_secs` at the time until `verdict_due`, when a failing address in the answer will be declared up
-/// or down. The cap is in whole seconds and at least 1; `None` means no cap.
-#[inline]
-fn cap_ttl(verdict_due: Option<Instant>, ttl_secs: u32, now: Instant) -> u32 {
-    match verdict_due {
-        None => ttl_secs,
-        Some(verdict_due) => {
-            (verdict_due.saturating_duration_since(now).as_secs() as u32).clamp(1, ttl_secs.max(1))
+    /// Returns the TTL for these addresses and, if it is lower than the service's `ttl_secs`, the reason.
+    #[inline]
+    pub(crate) fn ttl_with_reason(&self, ttl_secs: u32, now: Instant) -> (u32, Option<TtlReason>) {
+        match self.ttl_cap {
+            None => (ttl_secs, None),
+            Some(cap) => cap.limit_ttl(ttl_secs, now),
         }
     }
 }
@@ -80,29 +75,27 @@ fn cap_ttl(verdict_due: Option<Instant>, ttl_secs: u32, now: Instant) -> u32 {
 impl SlotAddressSets {
     /// Converts to wire format the addresses that `table` selects for each slot (one of 64 equal shares of
     /// the clients). `addresses` are the cluster's addresses by index; empty if clients reach the cluster by
-    /// name. `verdict_due` returns when a suspect address will be declared up or down.
+    /// name. `ttl_cap` returns the limits on the TTL of a set, given as a mask in which bit n is address n.
     pub(crate) fn new(
         table: &SlotTable,
         addresses: &[IpAddr],
-        verdict_due: impl Fn(usize) -> Option<Instant>,
+        ttl_cap: impl Fn(u128) -> Option<TtlCap>,
     ) -> SlotAddressSets {
         let mut bytes = Vec::new();
         let mut sets = Vec::with_capacity(table.sets.len());
         for &set in &table.sets {
             let offset = bytes.len() as u32;
-            let mut earliest_due = None;
             for member in member_indices(set).map(usize::from) {
                 match addresses.get(member) {
                     Some(IpAddr::V4(v4)) => bytes.extend(v4.octets()),
                     Some(IpAddr::V6(v6)) => bytes.extend(v6.octets()),
                     None => {}
                 }
-                earliest_due = [earliest_due, verdict_due(member)].into_iter().flatten().min();
             }
             sets.push(AddressSetSpan {
                 offset,
                 len: (bytes.len() as u32 - offset) as u16,
-                verdict_due: earliest_due,
+                ttl_cap: ttl_cap(set).map(Box::new),
             });
         }
         SlotAddressSets { set_indices: table.set_indices, sets: sets.into(), bytes: bytes.into() }
@@ -130,8 +123,8 @@ impl SlotAddressSets {
     /// Returns the addresses in the answer for `slot` (one of 64 equal shares of the clients).
     #[inline]
     pub(crate) fn get(&self, slot: u8) -> AddressSet<'_> {
-        let set = self.sets[usize::from(self.set_indices[usize::from(slot & 63)])];
+        let set = &self.sets[usize::from(self.set_indices[usize::from(slot & 63)])];
         let bytes = &self.bytes[set.offset as usize..][..usize::from(set.len)];
-        AddressSet { bytes, verdict_due: set.verdict_due }
+        AddressSet { bytes, ttl_cap: set.ttl_cap.as_deref() }
     }
 }

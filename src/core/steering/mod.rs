@@ -17,6 +17,7 @@
 //! node_assignment   slot -> the nodes of a pool
 //! slow_start        how many slots a recovering cluster or node has regained
 //! pool              health checks, overrides and slow starts of a pool's members -> its state for a service
+//! ttl_cap           suspect addresses, upcoming overrides and failing open -> a lower TTL
 //! client            the address to steer by: the query's client subnet, or else the resolver's address
 //! choose            ranked list, slot, pool states -> ClusterChoice
 //! address_weights   how many clients each part of the address space represents
@@ -54,4 +55,5 @@ pub mod slots;
 pub(crate) mod slow_start;
 pub(crate) mod subnets;
 pub mod svcb_srv;
+pub(crate) mod ttl_cap;
 pub mod unused_rules;

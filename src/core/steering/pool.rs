@@ -9,6 +9,7 @@ use super::choose::{PoolAvailability, PoolStatus};
 use super::node_assignment::member_indices;
 use super::slots::SLOTS;
 use super::slow_start::{INITIAL_SLOTS, SlowStart};
+use super::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
 use crate::topology::cluster::OverrideMasks;
 
 /// The members of a pool, grouped by health check result.
@@ -42,6 +43,8 @@ pub struct PoolHealth {
     pub check_results: MemberMasks,
     /// The overrides in effect.
     pub overrides: OverrideMasks,
+    /// The overrides after each change that cached answers could outlive, earliest first.
+    pub(crate) upcoming: Vec<UpcomingOverrides>,
     /// The members in a slow start, as single-bit masks, each with the number of slots that it has regained.
     pub slow_starts: Vec<(u128, u8)>,
     /// The suspect members, as single-bit masks, each with the time at which its verdict is due.
@@ -78,6 +81,16 @@ impl PoolState {
     pub(crate) fn close(&mut self) {
         (self.availability.open_slots, self.accepting) = (0, 0);
     }
+
+    /// Returns whether clients that got the addresses in the mask `answer` may have to move when the pool
+    /// changes to the state `next`: one of the addresses is no longer served, or the pool loses clients to
+    /// other clusters.
+    fn is_answer_invalidated_by(&self, next: &PoolState, answer: u128) -> bool {
+        answer & !next.answering != 0
+            || next.availability.status > self.availability.status
+            || self.availability.open_slots & !next.availability.open_slots != 0
+            || (next.is_mostly_failing && !self.is_mostly_failing)
+    }
 }
 
 impl PoolHealth {
@@ -96,24 +109,29 @@ impl PoolHealth {
     /// Computes how usable the cluster is, and which of its addresses may be served, for a service that uses
     /// all addresses in this pool.
     pub(crate) fn state_for_all_members(&self) -> PoolState {
-        self.compute_state(u128::MAX, self.min_nodes.into())
+        self.compute_state(&self.overrides, u128::MAX, self.min_nodes.into())
     }
 
     /// Computes how usable the cluster is for a service that uses only the `selected` addresses (bit n is
     /// address n). If these are on fewer than `min_nodes` nodes, all of them are required.
     pub(crate) fn state_for_members(&self, selected: u128) -> PoolState {
-        let mut state = self.compute_state(selected, self.count_nodes(selected).min(self.min_nodes.into()));
+        let mut state = self.compute_state(&self.overrides, selected, self.required_nodes(selected));
         if state.is_mostly_failing {
             state.close();
         }
         state
     }
 
-    /// Computes how usable the `selected` addresses (bit n is address n) are as a whole, and which of them
-    /// may be served. At least `min_nodes` of their nodes must be up.
-    fn compute_state(&self, selected: u128, min_nodes: usize) -> PoolState {
-        let (results, forced) = (&self.check_results, self.overrides.forced_up);
-        let admitted = self.overrides.eligible_members() & selected;
+    /// Returns how many nodes must be up for a service that uses only the `selected` addresses.
+    fn required_nodes(&self, selected: u128) -> usize {
+        self.count_nodes(selected).min(self.min_nodes.into())
+    }
+
+    /// Computes how usable the `selected` addresses (bit n is address n) are as a whole under `overrides`,
+    /// and which of them may be served. At least `min_nodes` of their nodes must be up.
+    fn compute_state(&self, overrides: &OverrideMasks, selected: u128, min_nodes: usize) -> PoolState {
+        let (results, forced) = (&self.check_results, overrides.forced_up);
+        let admitted = overrides.eligible_members() & selected;
         let healthy = (results.up | forced) & admitted;
         // Nodes that report themselves as draining get new clients only if the cluster has no others.
         let without_draining = |up: u128| up & !(results.draining & !forced);
@@ -124,7 +142,7 @@ impl PoolHealth {
         let working = if is_below_needed { healthy | results.held_down & admitted } else { healthy };
         let accepting = without_draining(working);
         let up = if accepting == 0 { working } else { accepting };
-        let drained = (results.up | results.held_down) & self.overrides.drained & selected
+        let drained = (results.up | results.held_down) & overrides.drained & selected
             | results.regionally_down & admitted;
         let (regionally_up, unknown) = (results.regionally_up & admitted, results.unknown & admitted);
         let (status, answering) = match (admitted, up, unknown) {
@@ -169,10 +187,42 @@ impl PoolHealth {
         if bit == 0 { 0 } else { slow_start.map_or(SLOTS, |(_, slots)| *slots) }
     }
 
-    /// Returns the earliest time at which a suspect address in `mask` (one that is failing probes, but not
-    /// yet down) is due to be declared up or down.
-    pub(crate) fn earliest_verdict_due(&self, mask: u128) -> Option<Instant> {
-        self.suspects.iter().filter(|(bit, _)| mask & bit != 0).map(|(_, until)| *until).min()
+    /// Returns the limit on the TTL of the addresses in the mask `answer`, for a service that uses all
+    /// addresses in this pool.
+    pub(crate) fn ttl_cap_for_all_members(&self, answer: u128) -> Option<TtlCap> {
+        self.compute_ttl_cap(answer, |overrides| {
+            self.compute_state(overrides, u128::MAX, self.min_nodes.into())
+        })
+    }
+
+    /// Returns the limit on the TTL of the addresses in the mask `answer`, for a service that uses only the
+    /// `selected` addresses.
+    pub(crate) fn ttl_cap_for_members(&self, selected: u128, answer: u128) -> Option<TtlCap> {
+        self.compute_ttl_cap(answer, |overrides| {
+            self.compute_state(overrides, selected, self.required_nodes(selected))
+        })
+    }
+
+    /// Caps the TTL of the addresses in the mask `answer` at the time when a suspect one is due to be
+    /// declared up or down, or when an override invalidates the answer. `state_under` returns the pool's
+    /// state for the service under the given overrides.
+    fn compute_ttl_cap(
+        &self,
+        answer: u128,
+        state_under: impl Fn(&OverrideMasks) -> PoolState,
+    ) -> Option<TtlCap> {
+        if self.suspects.is_empty() && self.upcoming.is_empty() {
+            return None;
+        }
+        let suspects = self.suspects.iter().filter(|(bit, _)| answer & bit != 0);
+        let verdicts = suspects.map(|&(_, instant)| TtlDeadline { instant, reason: TtlReason::Suspect });
+        let mut current: Option<PoolState> = None;
+        let invalidation = self.upcoming.iter().find(|next| {
+            let current = current.get_or_insert_with(|| state_under(&self.overrides));
+            current.is_answer_invalidated_by(&state_under(&next.masks), answer)
+        });
+        let deadlines = verdicts.chain(invalidation.map(|next| next.deadline));
+        deadlines.min_by_key(|deadline| deadline.instant).map(TtlCap::from_deadline)
     }
 
     /// Returns the mask of addresses that are not fully in service: not up, draining, excluded by an

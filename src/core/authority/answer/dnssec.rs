@@ -203,7 +203,7 @@ impl<'q> ResponseSigner<'q> {
                 signer.cached_signature(&snapshot.signing.cache, fingerprint, unix_secs, may_sign);
             let signature = match cached_signature {
                 Some(signature) => signature,
-                // Names generated for clusters also have a lower TTL while a node is suspect.
+                // Names generated for clusters can also have a lower TTL than the signed one.
                 None if service.is_none() && is_ttl_lowered(snapshot, name, rtype, ttl_secs) => return None,
                 None if !params.may_sign => return Some(Err(MissingSignatureError)),
                 None => {

@@ -84,6 +84,15 @@ impl<'s> FamilySteering<'s> {
         Some(snapshot.addresses_for_client(self.route, &choice, &self.mapping, self.address_source, rotation))
     }
 
+    /// Returns the lowest TTL among this family's addresses in the chosen cluster and the `listed` ones, or
+    /// `None` if it has no addresses there.
+    fn lowest_ttl_secs(&self, ctx: &QueryContext<'s>, listed: &[ClusterId], rotation: u32) -> Option<u32> {
+        let chosen = self.choice.map(|choice| choice.cluster);
+        let others = listed.iter().copied().filter(|id| Some(*id) != chosen);
+        let sets = others.chain(chosen).filter_map(|id| self.cluster_addresses(ctx.snapshot, id, rotation));
+        sets.map(|set| set.effective_ttl_secs(self.route.ttl_secs, ctx.now.instant)).min()
+    }
+
     /// Returns whether a node may appear in responses of this family: it is in rotation, or its cluster is
     /// served because no healthy one is left.
     fn is_node_served(&self, snapshot: &Snapshot, id: ClusterId, node: usize) -> bool {
@@ -170,10 +179,8 @@ pub(super) fn answer_computed(
             }
         }
     }
-    let ttl_secs = each_family().filter_map(|steering| {
-        let address_set = steering.cluster_addresses(snapshot, steering.choice?.cluster, rotation)?;
-        Some(address_set.effective_ttl_secs(steering.route.ttl_secs, ctx.now.instant))
-    });
+    let listed = &ranked.ids[..ranked.len];
+    let ttl_secs = each_family().filter_map(|steering| steering.lowest_ttl_secs(ctx, listed, rotation));
     let rr_header = RecordHeader {
         owner: cursor.owner,
         rtype: query.qtype,

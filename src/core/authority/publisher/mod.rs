@@ -7,6 +7,7 @@ pub mod changes;
 mod dynamic;
 mod failback;
 mod fleet;
+mod lookahead;
 mod pending_reload;
 mod pools;
 mod probe_results;
@@ -128,7 +129,7 @@ pub struct Publisher {
     status_dirty: BTreeSet<ClusterId>,
     /// When status details that do not affect answers are next published.
     next_status_refresh: Instant,
-    /// Clusters with a slow start in progress, and when the next step is due.
+    /// When clusters are next due for a rebuild, for example for a slow start step or an upcoming override.
     next_steps: BTreeMap<ClusterId, Instant>,
     /// Groups that are recovering from an outage of all their clusters, by index. Until the given time, the
     /// first clusters to recover wait for the others, because they would otherwise get all clients.

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::failback::manual_failback_pool;
+use super::lookahead::forecast_within_ttl;
 use super::spare_capacity::SpareCapacity;
 use crate::authority::plan::{Plan, PoolKind};
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, TargetState};
 use crate::health::check::leaf_checks;
 use crate::health::failback::{FailbackTracker, PoolName, PoolSufficiency};
+use crate::health::overrides::forecast::OverrideForecast;
 use crate::health::overrides::{EffectiveOverride, OverrideStore};
 use crate::health::quorum::ProbeAssignment;
 use crate::health::state_table::{HealthTable, MemberVerdict};
@@ -18,6 +20,7 @@ use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::choose::{PoolAvailability, PoolStatus};
 use crate::steering::pool::{MemberMasks, PoolHealth};
 use crate::steering::slow_start::SlowStart;
+use crate::steering::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
 use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
 
 /// The inputs for building pools.
@@ -39,7 +42,7 @@ pub(super) struct PoolInputs<'w> {
 /// A cluster's pools and the byproducts of building them.
 pub(super) struct BuiltPools {
     pub(super) pools: ClusterPools,
-    /// When the next slow start step changes the pools, or `None` if no slow start is in progress.
+    /// When the pools must next be rebuilt, for a slow start step or an upcoming override.
     pub(super) next_step: Option<Instant>,
     /// The strengths of the pools with manual failback.
     pub(super) strengths: Vec<(PoolName, PoolSufficiency)>,
@@ -56,8 +59,9 @@ pub(super) fn build_cluster_pools(
     let cluster = plan.inventory.cluster(id);
     let effective: Vec<Option<EffectiveOverride>> =
         cluster.nodes.iter().map(|node| overrides.effective_override(cluster, node)).collect();
-    let members = IpFamily::ALL.map(|family| PoolMembers::new(cluster, family, &effective));
-    let (mut next, mut strengths) = (None, Vec::new());
+    let (forecasts, mut next) = forecast_within_ttl(plan, overrides, cluster, now);
+    let members = IpFamily::ALL.map(|family| PoolMembers::new(cluster, family, &effective, &forecasts));
+    let mut strengths = Vec::new();
     let pools = plan.pool_kinds.iter().enumerate().map(|(kind_index, kind)| {
         let members = &members[kind.family as usize];
         let (pool, step, strength) = build_pool(input, id, kind_index, kind, members);
@@ -108,19 +112,40 @@ struct PoolMembers {
     /// The index of each member's node in the cluster.
     nodes: Vec<u16>,
     overrides: OverrideMasks,
+    /// The overrides after each upcoming change, earliest first.
+    upcoming: Vec<UpcomingOverrides>,
 }
 
 impl PoolMembers {
     /// Records, for each of a cluster's addresses in `family`, which node it belongs to and which operator
-    /// override applies. `overrides` has one entry per node.
-    fn new(cluster: &Cluster, family: IpFamily, overrides: &[Option<EffectiveOverride>]) -> PoolMembers {
-        let mut members = PoolMembers { nodes: Vec::new(), overrides: OverrideMasks::default() };
+    /// override applies, now and in each of `forecasts`. `overrides` has one entry per node.
+    fn new(
+        cluster: &Cluster,
+        family: IpFamily,
+        overrides: &[Option<EffectiveOverride>],
+        forecasts: &[OverrideForecast],
+    ) -> PoolMembers {
+        let upcoming = forecasts.iter().map(|forecast| UpcomingOverrides {
+            deadline: TtlDeadline {
+                instant: forecast.instant,
+                reason: TtlReason::Override(forecast.transition),
+            },
+            masks: OverrideMasks::default(),
+        });
+        let mut members = PoolMembers {
+            nodes: Vec::new(),
+            overrides: OverrideMasks::default(),
+            upcoming: upcoming.collect(),
+        };
         for ((node, node_override), index) in cluster.nodes.iter().zip(overrides).zip(0u16..) {
             for _ in node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == family) {
                 if members.nodes.len() == FAMILY_ADDRESSES_MAX {
                     return members;
                 }
                 members.overrides.push(node_override.as_ref().map(|node_override| node_override.kind));
+                for (upcoming, forecast) in members.upcoming.iter_mut().zip(forecasts) {
+                    upcoming.masks.push(forecast.kinds[usize::from(index)]);
+                }
                 members.nodes.push(index);
             }
         }
@@ -141,14 +166,14 @@ fn build_pool(
     let PoolInputs { plan, health_table, failbacks, region, now, .. } = *input;
     let cluster = plan.inventory.cluster(id);
     let assignment = &plan.assignments[usize::from(id.0)][kind.family as usize];
-    // The answers for when all nodes are down, if runtime overrides make them differ from the configuration.
-    let last_resort =
-        (members.overrides.eligible_members() != assignment.overrides.eligible_members()).then(|| {
-            let table = assignment
-                .node_assignment
-                .build_slot_table(kind.answers, |_| members.overrides.eligible_members());
-            Arc::new(SlotAddressSets::new(&table, &assignment.addresses, |_| None))
-        });
+    // The answers for when all nodes are down, if runtime overrides may change their addresses or their TTL.
+    let eligible = members.overrides.eligible_members();
+    let is_overridden = eligible != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
+    let last_resort = is_overridden.then(|| {
+        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| eligible);
+        let ttl_cap = |answer: u128| Some(TtlCap::for_fail_open(answer, &members.upcoming));
+        Arc::new(SlotAddressSets::new(&table, &assignment.addresses, ttl_cap))
+    });
     let configured_sets = || plan.serve_all[usize::from(id.0)][kind_index].clone();
     let Some(check) = kind.effective_check(cluster) else {
         let pool = PoolAvailability { open_slots: 0, status: PoolStatus::Withdrawn };
@@ -184,6 +209,7 @@ fn build_pool(
         nodes: members.nodes.clone(),
         check_results: checked,
         overrides,
+        upcoming: members.upcoming.clone(),
         slow_starts,
         suspects: suspects.collect(),
         min_nodes: cluster.min_nodes,
@@ -199,8 +225,8 @@ fn build_pool(
         .build_slot_table(kind.answers, |slot| health.eligible_members(&state, slot));
     let pool = PoolSnapshot {
         pool: state.availability,
-        sets: SlotAddressSets::new(&table, &assignment.addresses, |member| {
-            health.earliest_verdict_due(1 << member)
+        sets: SlotAddressSets::new(&table, &assignment.addresses, |answer| {
+            health.ttl_cap_for_all_members(answer)
         }),
         fail_open_sets: last_resort,
         slots: PoolSnapshot::slots_per_node(cluster, kind.family, |member| health.slot_count(&state, member)),

@@ -35,6 +35,7 @@ use crate::steering::client_classes::RankedList;
 use crate::steering::pool::PoolHealth;
 use crate::steering::rerank::RankAdjustments;
 use crate::steering::slots::SLOTS;
+use crate::steering::ttl_cap::TtlCap;
 use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, Node};
 
 /// The pools of one cluster at one instant, by kind.
@@ -56,7 +57,7 @@ pub struct PoolSnapshot {
     /// The addresses that each slot gets: those that are up; if none are, those never probed; otherwise the
     /// drained ones.
     pub sets: SlotAddressSets,
-    /// The addresses of each slot when all nodes are down, if overrides make them differ from
+    /// The addresses of each slot when all nodes are down, if overrides make them or their TTL differ from
     /// [`Plan::serve_all`].
     pub fail_open_sets: Option<Arc<SlotAddressSets>>,
     /// For each node, how many of the 64 slots it may serve: fewer during slow start, and 0 while it is down,
@@ -434,7 +435,10 @@ impl Snapshot {
         match choice.reason {
             ChoiceReason::ServeAll => match &pool.fail_open_sets {
                 Some(fail_open_sets) => fail_open_sets.get(slot),
-                None => self.plan.serve_all[usize::from(choice.cluster.0)][usize::from(route.kind)].get(slot),
+                None => {
+                    let sets = &self.plan.serve_all[usize::from(choice.cluster.0)][usize::from(route.kind)];
+                    AddressSet::new(sets.get(slot).as_bytes(), Some(&TtlCap::FAIL_OPEN))
+                }
             },
             _ => pool.sets.get(slot),
         }

@@ -18,13 +18,15 @@ use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, Pool
 use crate::steering::client::AddressSource;
 use crate::steering::node_assignment::member_indices;
 use crate::steering::pool::PoolHealth;
+use crate::steering::ttl_cap::TtlCap;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// Maximum number of addresses in a response, which is the upper limit of `answers`.
 const ANSWERS_MAX: usize = 64;
 
-/// Space for the addresses of a response that the Snapshot has not precomputed. Starts as `None`.
-pub(crate) type AddressBuffer = Option<[u8; 16 * ANSWERS_MAX]>;
+/// Space for the addresses of a response that the Snapshot has not precomputed, and for the limits on their
+/// TTL. Starts as `None`.
+pub(crate) type AddressBuffer = Option<([u8; 16 * ANSWERS_MAX], Option<TtlCap>)>;
 
 /// A service in one address family.
 #[derive(Clone, Copy, Debug)]
@@ -210,7 +212,7 @@ impl<'s> ServiceView<'s> {
     {
         match self.nodes {
             None => self.snapshot.addresses_in_pools(pools, self.route, choice, client),
-            Some(_) => self.write_addresses(pools, choice, client, buffer.insert([0; _])),
+            Some(_) => self.write_addresses(pools, choice, client, buffer.insert(([0; _], None))),
         }
     }
 
@@ -232,18 +234,19 @@ impl<'s> ServiceView<'s> {
         cluster_members.nth(member.into())?.1.target.as_ref()
     }
 
-    /// Writes the addresses that a client gets for a dynamic name in the chosen cluster into `bytes`, and
-    /// returns them. The tuple holds the client's slot (one of 64 equal shares of the clients), whether it is
-    /// identified by subnet or resolver, and the round-robin counter.
+    /// Writes the addresses that a client gets for a dynamic name in the chosen cluster into `bytes` and
+    /// the limits on their TTL into `ttl_cap`, and returns both. The first tuple holds the client's slot (one
+    /// of 64 equal shares of the clients), whether it is identified by subnet or resolver, and the
+    /// round-robin counter.
     fn write_addresses<'b>(
         &self,
         pools: &[Arc<ClusterPools>],
         choice: &ClusterChoice,
         (slot, address_source, rotation): (u8, AddressSource, u32),
-        bytes: &'b mut [u8; 16 * ANSWERS_MAX],
+        (bytes, ttl_cap): &'b mut ([u8; 16 * ANSWERS_MAX], Option<TtlCap>),
     ) -> AddressSet<'b> {
         let slot = super::rotate_slot(self.route, slot, address_source, rotation);
-        let Some((member_mask, health)) = self.serving_members(pools, choice, slot) else {
+        let Some((member_mask, selected, health)) = self.serving_members(pools, choice, slot) else {
             return AddressSet::new(&[], None);
         };
         let assignment =
@@ -264,21 +267,22 @@ impl<'s> ServiceView<'s> {
                 IpAddr::V6(v6) => add(&v6.octets()),
             }
         }
-        AddressSet::new(
-            &bytes[..len],
-            health.earliest_verdict_due(member_mask).filter(|_| choice.reason != ChoiceReason::ServeAll),
-        )
+        *ttl_cap = match choice.reason {
+            ChoiceReason::ServeAll => Some(TtlCap::for_fail_open(member_mask, &health.upcoming)),
+            _ => health.ttl_cap_for_members(selected, member_mask),
+        };
+        AddressSet::new(&bytes[..len], ttl_cap.as_ref())
     }
 
     /// Selects the addresses of the chosen cluster that a dynamic name returns to the clients in `slot` (one
-    /// of 64 equal shares). Returns them as a mask in which bit n is the cluster's nth address, with the
-    /// health of the cluster's addresses.
+    /// of 64 equal shares). Returns them as a mask in which bit n is the cluster's nth address, with the mask
+    /// of all addresses that the name has there, and the health of the cluster's addresses.
     fn serving_members<'p>(
         &self,
         pools: &'p [Arc<ClusterPools>],
         choice: &ClusterChoice,
         slot: u8,
-    ) -> Option<(u128, &'p PoolHealth)> {
+    ) -> Option<(u128, u128, &'p PoolHealth)> {
         let (plan, cluster_index) = (&self.snapshot.plan, usize::from(choice.cluster.0));
         let health = pools[cluster_index].pools[usize::from(self.route.kind)].health.as_deref()?;
         let selected = self.member_mask(choice.cluster);
@@ -287,6 +291,7 @@ impl<'s> ServiceView<'s> {
             _ => health.eligible_members(&health.state_for_members(selected), slot & 63),
         };
         let node_assignment = &plan.assignments[cluster_index][self.route.family as usize].node_assignment;
-        Some((node_assignment.select_members(slot, plan.pool_kind(self.route).answers, usable), health))
+        let answer = node_assignment.select_members(slot, plan.pool_kind(self.route).answers, usable);
+        Some((answer, selected, health))
     }
 }

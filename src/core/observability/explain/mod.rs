@@ -1,8 +1,8 @@
-//! Explains a [`ClusterChoice`] by running the code that answers queries and reporting the reason for each
-//! step.
+//! Explains an answer by running the code that answers queries and reporting the reason for each step.
 
 mod dominant_prefix;
 mod ranking;
+mod ttl;
 
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
@@ -12,13 +12,14 @@ use serde::Serialize;
 
 use self::dominant_prefix::find_dominant_part;
 use self::ranking::{ExplainedCluster, ExplainedPath, explain_ranked_list};
+use self::ttl::explain_ttl;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
-use crate::steering::choose::{ClusterChoice, NoClusterReason};
+use crate::steering::choose::NoClusterReason;
 use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
@@ -82,6 +83,9 @@ pub struct AnswerExplanation {
     pub ttl_s: u32,
     /// The reason for that TTL.
     pub ttl_why: String,
+    /// Whether the answer has records with a lower TTL than the service's.
+    #[serde(skip)]
+    pub is_ttl_reduced: bool,
 }
 
 /// Extra data for explanations that the snapshot lacks, because answering does not need it.
@@ -150,10 +154,7 @@ pub fn explain_name(
         let path = context.paths.get(usize::from(id.0)).and_then(|paths| paths[route.family as usize]);
         policy.quality.zip(path).map(|(quality, measure)| ExplainedPath { quality, measure })
     };
-    let ttl_secs = match result {
-        Err(NoClusterReason::FamilyDown) => plan.family_down_ttl_secs(route),
-        _ => set.map_or(0, |set| set.effective_ttl_secs(route.ttl_secs, now)),
-    };
+    let ttl = explain_ttl(view, &placement, client.source, result, now);
     let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.slot));
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let (first, last) = (group.buckets.start, group.buckets.end - 1);
@@ -189,8 +190,9 @@ pub fn explain_name(
         cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
         reason: result.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
         answer: set.map(|set| parse_packed_addresses(set.as_bytes(), route.family)).unwrap_or_default(),
-        ttl_s: ttl_secs,
-        ttl_why: describe_ttl(route, ttl_secs, result),
+        ttl_s: ttl.secs,
+        ttl_why: ttl.why,
+        is_ttl_reduced: ttl.is_reduced,
     }
 }
 
@@ -316,25 +318,6 @@ fn describe_scope(
     }
 }
 
-/// Describes why the answer has the TTL `ttl_secs`.
-fn describe_ttl(
-    route: &ServiceRoute,
-    ttl_secs: u32,
-    result: Result<ClusterChoice, NoClusterReason>,
-) -> String {
-    match result {
-        Err(NoClusterReason::AllDown) => "no records to cache".into(),
-        Err(NoClusterReason::FamilyDown) => "kept short so that clients detect a recovery quickly".into(),
-        Ok(_) if ttl_secs < route.ttl_secs => {
-            format!(
-                "reduced from {}s; a suspect node will be marked up or down within {ttl_secs}s",
-                route.ttl_secs
-            )
-        }
-        Ok(_) => "service TTL".into(),
-    }
-}
-
 /// Splits concatenated address bytes into addresses of the given family.
 pub(crate) fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
     match family {
@@ -426,6 +409,7 @@ impl AnswerExplanation {
             },
             format!("answer {cluster} ({}) ttl {}: {}", self.reason, self.ttl_s, answer.join(" ")),
         ]);
+        lines.extend(self.is_ttl_reduced.then(|| format!("ttl {}: {}", self.ttl_s, self.ttl_why)));
         let penalized = self.list.iter().take(MAX_SHORT_CLUSTERS).filter(|entry| entry.penalty_ms > 0.0);
         lines.extend(penalized.filter_map(|entry| Some(format!("{} {}", entry.cluster, entry.path?))));
         let nodes = self.list.iter().flat_map(|entry| &entry.nodes);

@@ -1,0 +1,71 @@
+//! Explains the TTL of an answer.
+
+use std::time::Instant;
+
+use crate::authority::answer::multi_cluster::choose_spread_clusters;
+use crate::authority::plan::ClientMapping;
+use crate::authority::snapshot::view::ServiceView;
+use crate::health::overrides::forecast::OverrideTransition;
+use crate::steering::choose::{ClusterChoice, NoClusterReason};
+use crate::steering::client::AddressSource;
+use crate::steering::ttl_cap::TtlReason;
+
+/// The TTL of an answer, with its reason.
+pub(super) struct ExplainedTtl {
+    /// The TTL in seconds.
+    pub secs: u32,
+    /// The reason for that TTL.
+    pub why: String,
+    /// Whether the answer has records with a lower TTL than the service's.
+    pub is_reduced: bool,
+}
+
+/// Explains the TTL of the answer for the client in `mapping`, given the `result` of choosing its cluster.
+pub(super) fn explain_ttl(
+    view: ServiceView<'_>,
+    mapping: &ClientMapping<'_>,
+    source: AddressSource,
+    result: Result<ClusterChoice, NoClusterReason>,
+    now: Instant,
+) -> ExplainedTtl {
+    let ServiceView { snapshot, route, .. } = view;
+    let without_reduction = |secs: u32, why: &str| ExplainedTtl { secs, why: why.into(), is_reduced: false };
+    let choice = match result {
+        Ok(choice) => choice,
+        Err(NoClusterReason::AllDown) => return without_reduction(0, "no records to cache"),
+        Err(NoClusterReason::FamilyDown) => {
+            let secs = snapshot.plan.family_down_ttl_secs(route);
+            return without_reduction(secs, "kept short so that clients detect a recovery quickly");
+        }
+    };
+    let pools = snapshot.pools_for_client(route, mapping);
+    let (choices, count) = choose_spread_clusters(snapshot, pools, route, mapping, choice);
+    // A CNAME points to one cluster, even with `spread_answers`.
+    let count = if view.cname_target(pools, &choice, mapping.slot).is_some() { 1 } else { count };
+    let ttls = choices[..count].iter().map(|choice| {
+        let mut buffer = None;
+        let addresses = view.select_addresses(pools, choice, (mapping.slot, source, 0), &mut buffer);
+        addresses.ttl_with_reason(route.ttl_secs, now)
+    });
+    match ttls.min_by_key(|(secs, _)| *secs) {
+        Some((secs, Some(reason))) => {
+            let why = format!("reduced from {}s; {}", route.ttl_secs, describe_ttl_reason(reason, secs));
+            ExplainedTtl { secs, why, is_reduced: true }
+        }
+        _ => without_reduction(route.ttl_secs, "service TTL"),
+    }
+}
+
+/// Describes why a TTL was reduced to `secs`.
+fn describe_ttl_reason(reason: TtlReason, secs: u32) -> String {
+    match reason {
+        TtlReason::Suspect => format!("a suspect node will be marked up or down within {secs}s"),
+        TtlReason::Override(OverrideTransition::Start(kind)) => {
+            format!("a scheduled `{}` override starts in {secs}s", kind.keyword())
+        }
+        TtlReason::Override(OverrideTransition::Expiry(kind)) => {
+            format!("the `{}` override expires in {secs}s", kind.keyword())
+        }
+        TtlReason::FailOpen => "the service is failing open, so its addresses may be down".into(),
+    }
+}
