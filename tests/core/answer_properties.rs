@@ -25,6 +25,8 @@ use steerdns_core::topology::geo::location::Prefix;
 
 /// The TTL of the generated service.
 const TTL_SECS: u32 = 20;
+/// The TTL of answers that fail open.
+const FAIL_OPEN_TTL_SECS: u32 = 5;
 
 /// The parameters of a randomly generated configuration.
 #[derive(Clone, Debug)]
@@ -648,8 +650,8 @@ proptest! {
     }
 
     // An answer that contains a suspect node expires by that node's deadline (with a minimum TTL of one
-    // second). Other answers have the service's TTL. An `all_down` answer contains all nodes regardless of
-    // their health, so no deadline applies to it.
+    // second). Other answers have the service's TTL. An answer that fails open contains all nodes regardless
+    // of their health, so it has a fixed short TTL instead.
     #[test]
     fn ttl_never_exceeds_the_deadline_of_a_suspect_node(config in arb_config(), events in arb_events(), clients in prop::collection::vec(arb_client(), 1..8)) {
         let mut sim = healthy_server(config.build_plan());
@@ -666,7 +668,8 @@ proptest! {
                     Verdict::Suspect { until } => Some(until),
                     _ => None,
                 });
-                let expected = deadlines.min().map_or(TTL_SECS, |until| (until.saturating_duration_since(sim.now).as_secs() as u32).clamp(1, TTL_SECS));
+                let without_deadline = if depends_on_health { TTL_SECS } else { FAIL_OPEN_TTL_SECS };
+                let expected = deadlines.min().map_or(without_deadline, |until| (until.saturating_duration_since(sim.now).as_secs() as u32).clamp(1, TTL_SECS));
                 for record in &answer.message.answers {
                     prop_assert_eq!(record.ttl, expected, "{:?}", served);
                 }

@@ -85,6 +85,22 @@ fn players_return_gradually_to_a_recovered_cluster() {
     assert!((0..PLAYER_COUNT).all(|player| preferred_cluster(&sim, player, Some(fra), start) == sin));
 }
 
+#[test]
+fn manifest_expires_when_a_scheduled_override_starts_and_soon_when_all_clusters_are_down() {
+    let (mut sim, [sin, _]) = two_cluster_server();
+    let ttl_secs = |sim: &SimServer| request_pathways(sim, 0, Some(sin), 1_800_000_007).ttl_secs;
+    sim.schedule_override("hold-down", "sin", Some(Duration::from_secs(12)), None).unwrap();
+    assert_eq!(ttl_secs(&sim), 12);
+    sim.apply_override("clear", "sin", None).unwrap();
+    assert_eq!(u64::from(ttl_secs(&sim)), TTL_SECS);
+    for target in sim.select_targets("all", None) {
+        sim.bring_down(&target);
+    }
+    assert_eq!(ttl_secs(&sim), 5);
+    sim.apply_override("hold-down", "*", None).unwrap();
+    assert_eq!(ttl_secs(&sim), 5, "DNS returns SERVFAIL");
+}
+
 /// Otherwise, players would stay on a failed cluster for the full TTL.
 #[test]
 fn player_gets_a_shorter_ttl_while_its_cluster_is_suspect() {

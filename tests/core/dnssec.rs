@@ -312,6 +312,42 @@ fn generated_cluster_name_reuses_its_signature_across_ttls() {
 }
 
 #[test]
+fn answers_before_a_scheduled_drain_and_while_failing_open_have_valid_signatures() {
+    let mut files = config_files("sign = true");
+    let service = "[service.tv]\nclusters = [\"sin\"]\ncheck = \"edge\"\nttl = \"60s\"\nhttps = true\n";
+    files.append("zones/live.example.com.toml", service);
+    let (Snapshot { plan, signing, .. }, keys) = signed_snapshot_from_plan(files.load().unwrap().plan);
+    let mut sim = SimServer::from_plan(Arc::new(Plan { signing, ..Arc::into_inner(plan).unwrap() }));
+    sim.bring_all_up();
+    let assert_signed_ttl = |sim: &SimServer, expected_secs: u32| {
+        for qtype in ["A", "AAAA", "HTTPS"] {
+            let (query, mut buf) = (dnssec_query("tv.", qtype).to_bytes(), vec![0; 65_535]);
+            buf[..query.len()].copy_from_slice(&query);
+            let (now, peer) =
+                (QueryTime { instant: sim.now, unix_secs: START_SECS }, IpAddr::from([192, 0, 2, 53]));
+            let reply = respond(
+                &sim.snapshot,
+                &mut signing_worker(),
+                now,
+                &mut buf,
+                query.len(),
+                peer,
+                Transport::Tcp,
+            );
+            let ReplyAction::Send(len, _) = reply else { panic!("{reply:?}") };
+            verify_signatures(&buf[..len], &keys, START_SECS);
+            assert_eq!(parse_records(&buf[..len])[0].ttl_secs, expected_secs, "{qtype}");
+        }
+    };
+    sim.schedule_override("drain", "sin", Some(Duration::from_secs(12)), None).unwrap();
+    assert_signed_ttl(&sim, 12);
+    for target in sim.select_targets("sin", None) {
+        sim.bring_down(&target);
+    }
+    assert_signed_ttl(&sim, 5);
+}
+
+#[test]
 fn query_without_do_gets_the_same_answer_as_from_an_unsigned_zone() {
     let ((signed, _), mut slow_path) = (signed_snapshot("sign = true"), signing_worker());
     let plain = Snapshot::all_up(Arc::new(config_files("").load().unwrap().plan));

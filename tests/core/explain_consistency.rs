@@ -160,6 +160,14 @@ impl InterfaceViews {
         assert_eq!(why, addresses, "_why");
     }
 
+    /// Asserts that `explain` and `_why` give the same reason for a reduced TTL, which contains `expected`.
+    fn assert_ttl_reason(&self, expected: &str) {
+        let AnswerExplanation { ttl_s, ttl_why, .. } = &self.explanation;
+        assert!(ttl_why.contains(expected), "{ttl_why}");
+        assert!(self.explain_text.contains(ttl_why.as_str()), "{}", self.explain_text);
+        assert!(self.why_lines.contains(&format!("ttl {ttl_s}: {ttl_why}")), "{:?}", self.why_lines);
+    }
+
     /// Asserts that all interfaces agree on a node's verdict and its cause.
     fn assert_node_verdict(&self, node: &str, verdict: &str, cause: Option<&str>) {
         let nodes: Vec<_> = self.explanation.list.iter().flat_map(|entry| &entry.nodes).collect();
@@ -266,6 +274,7 @@ fn suspect_down_and_recovered_nodes_are_reported_consistently() {
     sim.advance(Duration::from_secs(2));
     let suspect = capture_views(&mut sim);
     suspect.assert_choice("fra", "first", &["198.51.100.21", "198.51.100.22"], 5);
+    suspect.assert_ttl_reason("suspect node");
     suspect.assert_node_verdict("fra-1", "suspect", Some("late: no response after 10 ms"));
     assert_eq!(suspect.verdict_changes.len(), 1);
     assert_eq!(suspect.status["clusters"][0]["targets"][0]["decided_within_s"], 5.0);
@@ -299,9 +308,28 @@ fn last_resort_answer_is_reported_consistently() {
         sim.bring_down(&target);
     }
     let all_down = capture_views(&mut sim);
-    all_down.assert_choice("fra", "serve-all", &["198.51.100.21", "198.51.100.22"], 20);
+    all_down.assert_choice("fra", "serve-all", &["198.51.100.21", "198.51.100.22"], 5);
+    all_down.assert_ttl_reason("failing open");
     assert!(all_down.explanation.list.iter().all(|entry| entry.pool_status == "dead"));
     assert!(all_down.why_lines.iter().any(|line| line.contains("fra") && line.contains("down 0/2")));
+}
+
+#[test]
+fn ttl_before_an_override_change_is_reported_consistently() {
+    let mut sim = start_sim();
+    let (both_nodes, seconds) = (["198.51.100.21", "198.51.100.22"], |secs| Some(Duration::from_secs(secs)));
+    sim.schedule_override("drain", "fra/fra-2", seconds(12), None).unwrap();
+    let before_drain = capture_views(&mut sim);
+    before_drain.assert_choice("fra", "first", &both_nodes, 12);
+    before_drain.assert_ttl_reason("`drain` override starts in 12s");
+
+    sim.apply_override("hold-up", "fra/fra-1", seconds(7)).unwrap();
+    for target in sim.select_targets("fra/fra-1", None) {
+        sim.bring_down(&target);
+    }
+    let before_expiry = capture_views(&mut sim);
+    before_expiry.assert_choice("fra", "first", &both_nodes, 7);
+    before_expiry.assert_ttl_reason("`up` override expires in 7s");
 }
 
 #[test]

@@ -77,6 +77,22 @@ fn steered_ttl_follows_the_health_check_and_drops_while_a_node_is_suspect() {
 }
 
 #[test]
+fn steered_ttl_ends_at_a_scheduled_drain_and_is_short_while_failing_open() {
+    let mut zone = server_with_dynamic_names();
+    let ttls = |zone: &mut DynamicZoneFixture| {
+        ["app", "solo"].map(|name| zone.query_from_network(name, "A", NEAR_AMS).message.answers[0].ttl)
+    };
+    zone.server.sim.schedule_override("drain", "ams", Some(Duration::from_secs(12)), None).unwrap();
+    assert_eq!(ttls(&mut zone), [12, 20], "only `app` has an address in `ams`");
+    zone.server.sim.apply_override("clear", "ams", None).unwrap();
+    assert_eq!(ttls(&mut zone), [20, 20]);
+    zone.set_health("203.0.113.2", false);
+    assert_eq!(ttls(&mut zone), [20, 5], "`solo` has no other address");
+    zone.server.sim.schedule_override("hold-down", "sin", Some(Duration::from_secs(3)), None).unwrap();
+    assert_eq!(ttls(&mut zone), [20, 3]);
+}
+
+#[test]
 fn updates_affect_neither_scopes_nor_other_services_of_the_cluster() {
     let mut zone = DynamicZoneFixture::new();
     let play = |zone: &mut DynamicZoneFixture| {

@@ -9,7 +9,8 @@ use steerdns_core::observability::alert::message::{format_rfc3339, humanize_rfc3
 use steerdns_io::clock::unix_now;
 
 use crate::support::fixture::{
-    SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
+    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, play_query, resolve_play,
+    wait_for_verdict,
 };
 use crate::support::mock_webhook::MockWebhook;
 use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
@@ -234,6 +235,24 @@ fn an_override_expires_and_is_reported_once() {
     assert_eq!(hook.wait_for_requests(2).remove(1).body["event"], "resolved");
     wait_until("the alert resolves", || fetch_status(&server)["alerts"] == json!([]));
     assert_eq!(hook.wait_for_requests(2).len(), 2);
+}
+
+#[test]
+fn answers_expire_when_a_scheduled_drain_starts_unless_it_is_canceled() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("5s", "1h"));
+    let server = fixture.start_warm_server();
+    let ttl_secs = || server.query(&play_query(SINGAPORE)).message.answers[0].ttl;
+    let start_time = format_rfc3339(unix_now() + Duration::from_secs(1800));
+    server.cli_stdout(&[&["drain", "sin-1", "--at", &start_time], &BY_ANA[..]].concat());
+    // On a busy machine, a node can be suspect for a moment, which lowers the TTL further.
+    wait_until("the TTL ends at the drain", || (1500..=1800).contains(&ttl_secs()));
+    wait_until("`explain` gives the reason", || {
+        let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
+        explanation.contains("a scheduled `drain` override starts in")
+    });
+    server.cli_stdout(&["clear", "sin-1"]);
+    wait_until("the TTL is restored", || ttl_secs() == 3600);
 }
 
 #[test]
