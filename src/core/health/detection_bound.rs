@@ -12,6 +12,15 @@ pub(crate) const REPROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// batch, plus one loop iteration of each worker thread.
 pub const MAX_PUBLICATION_DELAY: Duration = Duration::from_millis(100);
 
+/// The shortest TTL whose detection bound a check can meet without false positives on distant paths.
+pub const SHORT_TTL: Duration = Duration::from_secs(5);
+/// The `interval` of a connection or HTTP check that detects a failure within [`SHORT_TTL`].
+pub const SHORT_TTL_INTERVAL: Duration = Duration::from_millis(500);
+/// The `timeout` that goes with [`SHORT_TTL_INTERVAL`]. An HTTPS probe takes three round trips, so at an RTT
+/// of 300 ms it needs over 2 s if a packet is retransmitted or the node takes 1 s to respond. A shorter
+/// timeout makes such a node look partially failing.
+pub const SHORT_TTL_TIMEOUT: Duration = Duration::from_millis(2200);
+
 /// The maximum time from a node becoming unresponsive to the first response without its address, broken down
 /// by phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +32,10 @@ pub struct DetectionBound {
     /// The time in which re-probes start one after another. It has one interval more than `fall` requires, as
     /// slack for the prober's timers.
     pub reprobes: Duration,
-    /// The time until the last re-probe times out.
+    /// The time in which `fall` regular probes start, plus the same slack. They continue while the address is
+    /// suspect, so this replaces the three phases above if it is shorter.
+    pub regular_probes: Duration,
+    /// The time until the last probe times out.
     pub timeout: Duration,
     /// The time for the verdict to reach the worker threads.
     pub publication: Duration,
@@ -38,6 +50,7 @@ impl DetectionBound {
             // A probe is late after twice its typical duration. At worst, it times out first.
             lateness: if check.fall > 1 { check.timeout } else { Duration::ZERO },
             reprobes: REPROBE_INTERVAL * check.fall.saturating_sub(1),
+            regular_probes: check.interval * check.fall + REPROBE_INTERVAL,
             timeout: check.timeout,
             publication: MAX_PUBLICATION_DELAY,
         }
@@ -55,7 +68,17 @@ impl DetectionBound {
     /// Returns the maximum time from a node becoming unresponsive to the first DNS response without it: the
     /// sum of all phases.
     pub fn total(&self) -> Duration {
-        self.interval + self.lateness + self.reprobes + self.timeout + self.publication
+        self.last_reprobe_start().min(self.regular_probes) + self.timeout + self.publication
+    }
+
+    /// Returns whether regular probes confirm a failure sooner than re-probes do in the worst case.
+    pub fn is_set_by_regular_probes(&self) -> bool {
+        self.regular_probes < self.last_reprobe_start()
+    }
+
+    /// Returns the maximum time from a node becoming unresponsive to the start of the last re-probe.
+    fn last_reprobe_start(&self) -> Duration {
+        self.interval + self.lateness + self.reprobes
     }
 }
 
@@ -74,6 +97,16 @@ mod tests {
         let defaults = make_check(1, 2500, 5);
         assert_eq!(DetectionBound::worst_case(&defaults).total(), Duration::from_millis(6900));
         assert_eq!(DetectionBound::worst_case_without_reprobes(&defaults), Duration::from_millis(7600));
+    }
+
+    #[test]
+    fn regular_probes_meet_the_short_ttl_even_without_reprobes() {
+        let defaults = HealthCheck::new("c", CheckKind::Tcp, 80);
+        assert!(!DetectionBound::worst_case(&defaults).is_set_by_regular_probes());
+        let check = HealthCheck { interval: SHORT_TTL_INTERVAL, timeout: SHORT_TTL_TIMEOUT, ..defaults };
+        assert!(DetectionBound::worst_case(&check).is_set_by_regular_probes());
+        assert_eq!(DetectionBound::worst_case(&check).total(), SHORT_TTL);
+        assert_eq!(DetectionBound::worst_case_without_reprobes(&check), SHORT_TTL);
     }
 
     #[test]
