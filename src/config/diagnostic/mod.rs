@@ -28,8 +28,8 @@ pub struct SourceSpan {
 /// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The configuration still loads. Earlier releases did not report the problem, so only
-    /// `check --strict=new` fails.
+    /// The configuration still loads. The finding is informational, or earlier releases did not report it, so
+    /// only `check --strict=new` fails.
     Note,
     /// The configuration still loads, but `check --strict` fails.
     Warning,

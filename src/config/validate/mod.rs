@@ -14,6 +14,7 @@
 //! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
 //! coverage          whether each service's policy has clusters, addresses and checks
 //! detection_time    whether failures are detected within one TTL
+//! detection_hint    health check settings that would detect them in time
 //! probes            check names in a node's `probe`; one probe port shared by several services
 //! expectations      whether the clusters and nodes in expectations exist
 //! receivers         the region filters of alert receivers
@@ -54,6 +55,7 @@ mod acme;
 mod check_secrets;
 mod checks;
 mod coverage;
+mod detection_hint;
 mod detection_time;
 mod dnssec;
 mod dynamic;
