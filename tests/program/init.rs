@@ -148,13 +148,30 @@ fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
         "{output}"
     );
     let new = dir.path().join("new");
-    assert_check_is_clean(&new);
+    let notes = check_diagnostics(&new);
+    let is_accepted_delay = |note: &String| note.contains("note: ") && note.contains("`detect_within`");
+    assert!(notes.len() == 2 && notes.iter().all(is_accepted_delay), "one for each stream check: {notes:?}");
     let clusters = read_file(&new, "zones/clusters.toml");
     for part in
         ["# 广州；", "can-2 = [\"192.0.2.3\"]", "place = \"San José, CR\"", "path = \"/ok?x=\\\"1\\\"\""]
     {
         assert!(clusters.contains(part), "{part}: {clusters}");
     }
+}
+
+#[test]
+fn joining_a_fleet_only_adds_a_note_about_the_voting_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} --cluster sin=192.0.2.1"));
+    assert_eq!(code, 0, "{output}");
+    assert_check_is_clean(dir.path());
+    let fleet = "[fleet]\nname = \"ns1\"\nlisten = \"127.0.0.1:7946\"\npeers = [\"127.0.0.2:7946\"]\n";
+    fs::write(dir.path().join("steerdns.toml"), read_file(dir.path(), "steerdns.toml") + fleet).unwrap();
+    let diagnostics = check_diagnostics(dir.path());
+    assert!(
+        matches!(&diagnostics[..], [note] if note.contains("note: ") && note.contains("exceeds the TTL of 5s")),
+        "{diagnostics:?}"
+    );
 }
 
 #[test]
@@ -179,7 +196,8 @@ fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
         let check = clusters.lines().skip_while(|line| !line.starts_with("[check.")).skip(1);
         let check = check.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("host"));
         let check: Vec<_> = check.map(|line| line.split('#').next().unwrap().trim()).collect();
-        assert_eq!((check[0], &check[1..]), (&*format!("kind = \"{kind}\""), keys), "{flags}");
+        let keys = [keys, &["interval = \"500ms\"", "timeout = \"2.2s\"", "rise = 10"][..]].concat();
+        assert_eq!((check[0], &check[1..]), (&*format!("kind = \"{kind}\""), &keys[..]), "{flags}");
     };
     std::thread::scope(|scope| cases.into_iter().for_each(|case| _ = scope.spawn(move || run(case))));
 }

@@ -3,16 +3,24 @@
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::comments::{CHINESE, ENGLISH, TemplateComments};
 use super::input::kind_for_port;
 use super::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitNameserver, InitService};
 use crate::clusters::location::{format_city, format_point};
+use crate::text::duration::format_duration;
+use steerdns_core::health::detection_bound::{SHORT_TTL, SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
 
 /// The column at which trailing comments start.
 const COMMENT_COLUMN: usize = 36;
 /// Placeholder nameserver addresses, used if the operator gives none (RFC 5737).
 const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4Addr::new(203, 0, 113, 53)];
+/// The `rise` that goes with [`SHORT_TTL_INTERVAL`], so that a node must still pass its probes for about 5 s
+/// before it returns to rotation.
+const SHORT_TTL_RISE: u32 = 10;
+/// The `detect_within` of a service with a stream check: 6.9 s for the default timing, plus 2 s for a fleet.
+const STREAM_DETECT_WITHIN: Duration = Duration::from_secs(9);
 
 impl InitConfig {
     /// Renders the configuration and zone files that `steerdns init` creates. Returns each path, relative to
@@ -108,6 +116,13 @@ impl InitConfig {
         if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
             lines.push(append_comment("verify = false", comments.any_certificate));
         }
+        if !service.has_stream_check() {
+            lines.extend([
+                append_comment(format_duration_key("interval", SHORT_TTL_INTERVAL), comments.interval),
+                append_comment(format_duration_key("timeout", SHORT_TTL_TIMEOUT), comments.timeout),
+                append_comment(format!("rise = {SHORT_TTL_RISE}"), comments.rise),
+            ]);
+        }
         lines.join("\n") + "\n"
     }
 
@@ -163,8 +178,12 @@ impl InitConfig {
         for service in &self.services {
             let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
             let header = append_comment(format!("[service.{key}]"), &self.service_fqdn(service));
-            let ttl = append_comment("ttl = \"20s\"", comments.ttl);
+            let ttl = append_comment(format_duration_key("ttl", SHORT_TTL), comments.ttl);
             text += &format!("\n{header}\ncheck = \"{}\"\n{ttl}\n", service.check_key());
+            if service.has_stream_check() {
+                let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
+                text += &format!("{}\n", append_comment(detect_within, comments.detect_within));
+            }
             if is_mixed {
                 text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
             }
@@ -224,6 +243,12 @@ impl InitService {
     fn check_key(&self) -> &str {
         if self.name == "@" { "apex" } else { &self.name }
     }
+
+    /// Returns whether the service's check fetches a stream. Such a check keeps the default timing, because
+    /// its probes are slower and cost the node more.
+    fn has_stream_check(&self) -> bool {
+        matches!(self.kind, "hls" | "flv")
+    }
 }
 
 /// Appends an aligned comment to a TOML line.
@@ -231,6 +256,11 @@ fn append_comment(line: impl AsRef<str>, comment: &str) -> String {
     let line = line.as_ref();
     let padding = COMMENT_COLUMN.saturating_sub(line.trim_start().chars().count()).max(2);
     format!("{line}{:padding$}# {comment}", "")
+}
+
+/// Formats a TOML line that sets `key` to `duration`.
+fn format_duration_key(key: &str, duration: Duration) -> String {
+    format!("{key} = {}", format_toml_string(format_duration(duration)))
 }
 
 /// Formats a TOML string. JSON escapes are also valid in TOML.
