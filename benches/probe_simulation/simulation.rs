@@ -84,14 +84,29 @@ pub(crate) struct SimPath {
 
 pub(crate) const TCP_SEGMENTS: &[u32] = &[];
 pub(crate) const HTTP_SEGMENTS: &[u32] = &[1];
+/// The server's part of a TLS 1.3 handshake takes three segments, and the HTTP response takes one.
+pub(crate) const HTTPS_SEGMENTS: &[u32] = &[3, 1];
+/// An RTMP check with `connect = false` ends after S0, S1 and S2.
+pub(crate) const RTMP_HANDSHAKE_SEGMENTS: &[u32] = &[3];
 /// S0, S1 and S2 take three segments, and the result of `connect` takes one.
 pub(crate) const RTMP_SEGMENTS: &[u32] = &[3, 1];
 
 impl SimPath {
-    /// Simulates a probe that starts at `start` on the path's own clock. Returns its duration, or `None` if
-    /// it exceeds `timeout`.
-    fn probe_duration(&self, rng: &mut SimRng, start: Duration, timeout: Duration) -> Option<Duration> {
-        let mut elapsed = self.exchange_duration(rng, start, Duration::from_secs(1), 1, timeout)?;
+    /// Simulates a probe that starts at `start` on the path's own clock. Returns the time that it takes to
+    /// connect, or `None` if every attempt within `timeout` is lost.
+    fn connect_duration(&self, rng: &mut SimRng, start: Duration, timeout: Duration) -> Option<Duration> {
+        self.exchange_duration(rng, start, Duration::from_secs(1), 1, timeout)
+    }
+
+    /// Simulates the rest of a probe that started at `start` and connected after `elapsed`. Returns the whole
+    /// probe's duration, or `None` if it exceeds `timeout`.
+    fn probe_duration(
+        &self,
+        rng: &mut SimRng,
+        start: Duration,
+        mut elapsed: Duration,
+        timeout: Duration,
+    ) -> Option<Duration> {
         for segments in self.response_segments {
             let first_wait = self.rtt + (self.rtt * 2).max(Duration::from_millis(200));
             elapsed += self.exchange_duration(rng, start + elapsed, first_wait, *segments, timeout)?;
@@ -145,6 +160,10 @@ pub(crate) enum FailureMode {
     Silent,
     /// It responds to connections with a TCP reset.
     Refusing,
+    /// It accepts connections but does not respond to requests.
+    Hung,
+    /// It responds to requests with an error.
+    Erroring,
 }
 
 /// Which requests a partially failing server fails.
@@ -169,6 +188,10 @@ pub(crate) struct ProbeSimulation {
     pub(crate) probes_started: u64,
     /// The number of transitions from up to suspect.
     pub(crate) suspect_count: u64,
+    /// The number of times that a server in rotation was marked down, including for partial failure.
+    pub(crate) removal_count: u64,
+    /// How long the servers take to respond to a request, in addition to the time on the network.
+    pub(crate) response_delay: Duration,
     /// The longest time that a server stayed suspect past its announced deadline.
     pub(crate) max_overdue: Duration,
     /// Whether reports for the publisher are collected in `reports`.
@@ -197,7 +220,12 @@ struct ProbeCompletion {
     probe: ProbeId,
     result: SimResult,
     server: u32,
+    /// When the probe times out unless it has connected.
     deadline: Instant,
+    /// When the probe connects, if it does.
+    connected_at: Option<Instant>,
+    /// When the probe times out once it has connected.
+    connected_deadline: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -249,6 +277,8 @@ impl ProbeSimulation {
             failures: Vec::new(),
             probes_started: 0,
             suspect_count: 0,
+            removal_count: 0,
+            response_delay: Duration::ZERO,
             max_overdue: Duration::ZERO,
             collects_reports: false,
             reports: Vec::new(),
@@ -431,6 +461,10 @@ impl ProbeSimulation {
             let server = ProbeSimulation::server_index(&change.spec);
             self.suspect_count +=
                 u64::from(matches!((change.from, change.to), (Verdict::Up, Verdict::Suspect { .. })));
+            self.removal_count += u64::from(matches!(
+                (change.from, change.to),
+                (Verdict::Up | Verdict::Suspect { .. }, Verdict::Down)
+            ));
             if change.from == Verdict::Down {
                 self.recovered_at[server as usize] = Some(self.now);
             }
@@ -443,13 +477,24 @@ impl ProbeSimulation {
 
     /// Returns when and how a probe that starts now will complete if its server stays up.
     fn simulate_probe(&mut self, probe: ProbeId, server: u32, timeout: Duration) -> ProbeCompletion {
-        let deadline = self.now + timeout;
+        let connected_timeout = self.check.extended_timeout(timeout);
+        let (deadline, connected_deadline) = (self.now + timeout, self.now + connected_timeout);
         // Offset the servers widely, so that their paths do not lose the same packets.
         let start = self.now - self.start_time + Duration::from_millis(7919) * server;
-        let elapsed = self.path.probe_duration(&mut self.rng, start, timeout);
+        let connect_time = self.path.connect_duration(&mut self.rng, start, timeout);
+        let elapsed = connect_time
+            .and_then(|time| self.path.probe_duration(&mut self.rng, start, time, connected_timeout));
+        let connected_at = connect_time.filter(|time| *time <= timeout).map(|time| self.now + time);
+        let elapsed = elapsed
+            .map(|elapsed| elapsed + self.response_delay)
+            .filter(|elapsed| connected_at.is_some() && *elapsed <= connected_timeout);
         let request_count = &mut self.request_counts[server as usize];
         *request_count += 1;
         let (time, result) = match (elapsed, self.faults[server as usize]) {
+            // The prober cannot distinguish packet loss after connecting from a hung server.
+            (None, _) if connected_at.is_some() && self.check.kind != CheckKind::Tcp => {
+                (connected_deadline, SimResult::Hung)
+            }
             (None, _) => (deadline, SimResult::Unanswered),
             (Some(elapsed), Some(PartialFault::RandomErrors(probability)))
                 if self.rng.next_f64() < probability =>
@@ -466,25 +511,28 @@ impl ProbeSimulation {
             }
             (Some(elapsed), _) => (self.now + elapsed, SimResult::Succeeded(elapsed)),
         };
-        ProbeCompletion { time, probe, result, server, deadline }
+        ProbeCompletion { time, probe, result, server, deadline, connected_at, connected_deadline }
     }
 
     /// Adjusts a probe's completion if its server fails in the meantime. A response sent before the failure
     /// still arrives.
     fn apply_outage(&self, completion: ProbeCompletion) -> ProbeCompletion {
-        let response_sent_at = completion.time - self.path.rtt / 2;
-        match (completion.result, self.outages[completion.server as usize]) {
-            (SimResult::Succeeded(_), Some((failed_at, FailureMode::Silent)))
-                if response_sent_at >= failed_at =>
-            {
-                ProbeCompletion { time: completion.deadline, result: SimResult::Unanswered, ..completion }
+        let (SimResult::Succeeded(_), Some((failed_at, failure_mode))) =
+            (completion.result, self.outages[completion.server as usize])
+        else {
+            return completion;
+        };
+        let was_sent_before_failure = |arrival: Instant| arrival - self.path.rtt / 2 < failed_at;
+        let (time, result) = match failure_mode {
+            _ if was_sent_before_failure(completion.time) => return completion,
+            FailureMode::Silent if completion.connected_at.is_some_and(was_sent_before_failure) => {
+                (completion.connected_deadline, SimResult::Unanswered)
             }
-            (SimResult::Succeeded(_), Some((failed_at, FailureMode::Refusing)))
-                if response_sent_at >= failed_at =>
-            {
-                ProbeCompletion { result: SimResult::Refused, ..completion }
-            }
-            _ => completion,
-        }
+            FailureMode::Silent => (completion.deadline, SimResult::Unanswered),
+            FailureMode::Refusing => (completion.time, SimResult::Refused),
+            FailureMode::Hung => (completion.connected_deadline, SimResult::Hung),
+            FailureMode::Erroring => (completion.time, SimResult::Error),
+        };
+        ProbeCompletion { time, result, ..completion }
     }
 }

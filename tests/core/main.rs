@@ -62,6 +62,7 @@ mod rerank;
 mod scenarios;
 mod scheduled_overrides;
 mod secondaries;
+mod short_ttl;
 mod static_answers;
 mod xdp_frames;
 mod zonefile_typos;
