@@ -60,7 +60,8 @@ async function main() {
       await waitUntil(`${name} plays`, async () => {
         // In Chromium 156, about one in thirty new MediaSources never opens.
         if (Date.now() - started > 10000 && (await playbackTime(page)) === 0) started = await start();
-        return manifestLog[token].length > 0 && (await playbackTime(page)) > 0;
+        // The first manifest leaves an HLS player on the playlist's pathway, and the second moves it to a cluster.
+        return manifestLog[token].length > 1 && (await playbackTime(page)) > 0;
       });
       return page;
     }));

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::encrypted::{parse_json_response, start_encrypted_server};
-use crate::support::fixture::{SERVICES_TOML, ZONE_TEXT, resolve_play, wait_for_verdict};
+use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ZONE_TEXT, resolve_play, wait_for_verdict};
 use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::wait_until;
 
@@ -48,6 +48,45 @@ fn manifest_ranks_clusters_and_drops_a_failed_one() {
         (&status["players"][0]["cluster"], &status["players"][0]["bits_per_s"]),
         (&json!(current), &json!(4e6))
     );
+}
+
+/// hls.js never starts if its pathway changes while it loads the first segment.
+#[test]
+fn starting_player_keeps_its_own_pathway_until_the_second_manifest() {
+    let (_fixture, _server, clients) = start_encrypted_server("");
+    let fetch = |query: &str, headers: &str| {
+        let request = format!(
+            "GET /steering/play.live.example.com{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n"
+        );
+        parse_json_response(clients.send_https_request(request.as_bytes()))
+    };
+    let (direct, proxied) = ("", "Via: 1.1 proxy\r\n");
+    let start = format!("?base=dns&edns_client_subnet={SINGAPORE}");
+    let url = "https://localhost/steering/play.live.example.com";
+    for (headers, report, reload_prefix) in [
+        (direct, "_HLS_pathway=dns", url),
+        (direct, "_DASH_pathway=%22dns%22", url),
+        (proxied, "_HLS_pathway=dns", ""),
+    ] {
+        let first = fetch(&format!("{start}&{report}"), headers);
+        assert_eq!(pathway_priority(&first), ["dns", "sin", "fra"], "{first}");
+        assert_eq!(first["TTL"], 10, "the first segment may take longer than the service's TTL");
+        assert_eq!(first["PATHWAY-CLONES"].as_array().unwrap().len(), 2, "video.js ignores later clones");
+        let reload = first["RELOAD-URI"].as_str().unwrap().strip_prefix(reload_prefix).unwrap();
+        assert!(reload.starts_with(&start), "{reload}");
+        let second = fetch(&format!("{reload}&{report}"), headers);
+        assert_eq!(pathway_priority(&second), ["sin", "fra", "dns"], "{second}");
+        assert_eq!(second["RELOAD-URI"].is_string(), headers == direct, "{second}");
+    }
+    // Shaka Player and `queryBeforeStart` report no pathway at first. Behind a proxy, the later requests of
+    // DASH players have no state, and Shaka Player cannot resolve a relative `RELOAD-URI`.
+    for (headers, report) in [(direct, ""), (proxied, ""), (proxied, "_DASH_pathway=dns")] {
+        let manifest = fetch(&format!("{start}&{report}"), headers);
+        assert_eq!(pathway_priority(&manifest), ["sin", "fra", "dns"], "{manifest}");
+        assert_eq!(manifest["RELOAD-URI"].is_string(), headers == direct, "{manifest}");
+    }
+    let from_cluster = fetch(&format!("?base=fra&edns_client_subnet={SINGAPORE}&_HLS_pathway=fra"), direct);
+    assert_eq!(pathway_priority(&from_cluster), ["sin", "fra"]);
 }
 
 #[test]

@@ -11,8 +11,15 @@
 //! due     the time at which the player should reload
 //! ```
 //!
+//! A player that reports its base in its first request is already loading from there, and hls.js never starts
+//! if its pathway changes during the first segment. The first manifest of such a player lists the base first.
+//! A player that reports no pathway (Shaka Player, and DASH with `queryBeforeStart`) waits for the manifest
+//! or switches safely, so it gets its cluster immediately.
+//!
 //! Behind a proxy, only the player knows its URL. Shaka Player does not accept a relative reference, so
 //! `RELOAD-URI` is omitted there. Players then reuse the same URL, with the proxy's path and their tokens.
+//! The exception is the first manifest of an HLS player on its base. Its `RELOAD-URI` is only a query string,
+//! without which the second request would look like the first, and the player would never leave its base.
 //!
 //! A player that can continue always gets a manifest, whatever is down: after an error, some players retry in
 //! a tight loop and others never retry.
@@ -49,6 +56,9 @@ const WARMUP_POLLS: u32 = 40;
 const WARMUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum TTL of a manifest built before the first probes have finished.
 const WARMUP_TTL_SECS: u32 = 5;
+/// The minimum TTL of a manifest that keeps a starting player on its base. The next manifest moves the
+/// player, so even a slow first segment must have loaded by then.
+const STARTUP_TTL_SECS: u32 = 10;
 /// The maximum number of pathways read from one report. A manifest has fewer.
 const MAX_REPORTED_PATHWAYS: usize = 16;
 /// The maximum number of the player's own URL parameters that `RELOAD-URI` repeats.
@@ -75,7 +85,8 @@ pub(super) async fn handle_get(
     let inventory = &snapshot.plan.inventory;
     let base_param = request.non_empty_param("base");
     let assumed_last_request = now.unix_secs.saturating_sub(2 * u64::from(context.config.max_ttl_secs));
-    let PlayerReport { base, used, current } = parse_player_report(request, inventory, assumed_last_request);
+    let PlayerReport { base, used, current, is_starting_on_base } =
+        parse_player_report(request, inventory, assumed_last_request);
     let subnet = select_client_subnet(
         request.non_empty_param("edns_client_subnet"),
         request.client.endpoints.peer.ip(),
@@ -117,11 +128,16 @@ pub(super) async fn handle_get(
         );
     }
     let ttl_secs = apply_polling_backoff(ttl_secs, parse_time_param(request, "due"), now.unix_secs);
-    let (priority, clones) = build_priority_and_clones(inventory, &pathway_set, base);
+    let ttl_secs = if is_starting_on_base { ttl_secs.max(STARTUP_TTL_SECS) } else { ttl_secs };
+    let (mut priority, clones) = build_priority_and_clones(inventory, &pathway_set, base);
+    if is_starting_on_base {
+        priority.sort_by_key(|id| *id != base);
+    }
     let mut manifest = json!({ "VERSION": 1, "TTL": ttl_secs, "PATHWAY-PRIORITY": priority });
-    if let Some(url) = &request.url {
-        manifest["RELOAD-URI"] =
-            (url.clone() + &build_reload_query(&request.query_string, base, now.unix_secs, ttl_secs)).into();
+    if let Some(url) = request.url.as_deref().or(is_starting_on_base.then_some("")) {
+        manifest["RELOAD-URI"] = (url.to_owned()
+            + &build_reload_query(&request.query_string, base, now.unix_secs, ttl_secs))
+            .into();
     }
     // An empty list is an error for media3.
     if !clones.is_empty() {
@@ -143,6 +159,8 @@ struct PlayerReport<'a> {
     /// The player's current cluster and the Unix time of its previous request, in seconds. `None` if it is
     /// just starting playback, or uses a pathway that is not a cluster.
     current: Option<(ClusterId, u64)>,
+    /// Whether this is the first request of a player that is loading from `base`, which is not a cluster.
+    is_starting_on_base: bool,
 }
 
 /// Parses from a Content Steering request's query parameters which clusters (pathways) a video player has
@@ -158,6 +176,9 @@ fn parse_player_report<'a>(
         request.non_empty_param("base").or(reported.first().map(|(key, _)| *key)).unwrap_or(DEFAULT_PATHWAY);
     let is_reload = parse_time_param(request, "due").is_some();
     let is_playing = is_reload || reported.iter().any(|(key, _)| *key != base);
+    // Behind a proxy, DASH players get no `RELOAD-URI`, so any of their requests may be a later one.
+    let is_first_request = !is_playing && (request.url.is_some() || request.param("_HLS_pathway").is_some());
+    let is_starting_on_base = is_first_request && !reported.is_empty() && inventory.find_id(base).is_none();
     // In its first request, a player only reports where it would start, and has not measured anything.
     if !is_reload && request.url.is_some() {
         reported.clear();
@@ -168,7 +189,7 @@ fn parse_player_report<'a>(
         .collect();
     let last_request = parse_time_param(request, "asked").unwrap_or_default().max(assumed_last_request);
     let current = used.last().filter(|_| is_playing).map(|(id, _)| (*id, last_request));
-    PlayerReport { base, used, current }
+    PlayerReport { base, used, current, is_starting_on_base }
 }
 
 /// Parses the query parameter `key` as a Unix time in seconds, as set by `RELOAD-URI`.
