@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::encrypted::{parse_json_response, start_encrypted_server};
-use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ZONE_TEXT, resolve_play, wait_for_verdict};
+use crate::support::encrypted::{EncryptedClient, HTTPS_TOML, write_certificate};
+use crate::support::fixture::{
+    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, resolve_play, wait_for_verdict,
+};
 use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::wait_until;
 
@@ -87,6 +90,33 @@ fn starting_player_keeps_its_own_pathway_until_the_second_manifest() {
     }
     let from_cluster = fetch(&format!("?base=fra&edns_client_subnet={SINGAPORE}&_HLS_pathway=fra"), direct);
     assert_eq!(pathway_priority(&from_cluster), ["sin", "fra"]);
+}
+
+#[test]
+fn node_pathways_move_a_player_off_a_failed_node() {
+    let mut fixture = ServerFixture::new();
+    write_certificate(&fixture);
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{HTTPS_TOML}pathways = \"nodes\"\n"));
+    fixture.write_file("zones/live.example.com.toml", &format!("expose = \"nodes\"\n{SERVICES_TOML}"));
+    let server = fixture.start_warm_server();
+    let clients = EncryptedClient::new(&server);
+    let path = format!(
+        "/steering/play.live.example.com?base=dns&edns_client_subnet={SINGAPORE}&due=1&_HLS_pathway=sin-1.sin"
+    );
+    let fetch = || parse_json_response(clients.get(&path));
+    wait_until("all nodes are listed", || {
+        pathway_priority(&fetch()) == ["sin-1.sin", "sin-2.sin", "fra-1.fra", "dns"]
+    });
+    let clone = json!({ "BASE-ID": "dns", "ID": "sin-1.sin",
+        "URI-REPLACEMENT": { "HOST": "sin-1.sin.live.example.com", "PARAMS": {} } });
+    assert_eq!(fetch()["PATHWAY-CLONES"][0], clone);
+
+    fixture.backends[0].close();
+    wait_until("the failed node is removed", || {
+        pathway_priority(&fetch()) == ["sin-2.sin", "fra-1.fra", "dns"]
+    });
+    let status: Value = serde_json::from_str(&server.admin_get("/status")).unwrap();
+    assert_eq!(status["players"][0]["cluster"], "sin", "a node's players count for its cluster");
 }
 
 #[test]

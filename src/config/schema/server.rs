@@ -7,6 +7,7 @@ use super::key::ValueType::{
 use super::key::{TableSchema, ValueType, enum_keywords, optional_key, required_key, required_key_unless};
 use crate::server::RemovalPolicy;
 use crate::server::https::ClientHeader;
+use steerdns_core::authority::content_steering::PathwayMode;
 use steerdns_core::dns::wire::tsig::TsigAlgorithm;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
@@ -328,14 +329,21 @@ static HTTPS: TableSchema = TableSchema::new(&[
         Duration("1s", "1d"),
         "20s",
         "Maximum TTL of Content Steering manifests. If a service has a lower `ttl`, that value is used \
-         instead.",
+         instead. The first manifest of a starting HLS player has a TTL of at least 10 seconds.",
     ),
     optional_key(
         "drain",
         Duration("0s", "1d"),
         "5m",
         "Period over which Content Steering gradually moves active players away from a drained cluster or \
-         back to a recovered cluster.",
+         node, or back to a recovered cluster.",
+    ),
+    optional_key(
+        "pathways",
+        Enum(&enum_keywords(&PathwayMode::ALL)),
+        "clusters",
+        "Whether Content Steering manifests list clusters or individual nodes. With `nodes`, players also \
+         leave a single node that is down or drained. This requires `expose = \"nodes\"` in the zone.",
     ),
 ]);
 

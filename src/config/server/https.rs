@@ -8,6 +8,7 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{SpannedValue, TableReader, reject_duplicates};
 use crate::text::networks::take_prefix_list;
 use crate::text::values::{parse_listen_address, take_ttl};
+use steerdns_core::authority::content_steering::PathwayMode;
 use steerdns_core::steering::client::unroutable_prefix_len;
 use steerdns_core::topology::geo::location::Prefix;
 
@@ -34,8 +35,10 @@ pub struct HttpsConfig {
     pub max_connections: u32,
     /// Maximum TTL of steering manifests, in seconds. Players that poll too often get a longer one.
     pub ttl_secs: u32,
-    /// How long players take to leave a drained cluster, or to fail back to a better one.
+    /// How long players take to leave a drained cluster or node, or to fail back to a better cluster.
     pub drain: Duration,
+    /// Whether steering manifests list clusters or nodes.
+    pub pathways: PathwayMode,
 }
 
 /// A header in which a proxy passes the client address.
@@ -161,6 +164,7 @@ pub(super) fn parse_https(
         max_connections: table.take_integer("connections", diagnostics),
         ttl_secs: take_ttl(&mut table, &span, diagnostics).value,
         drain: table.take_duration("drain", diagnostics),
+        pathways: table.take_enum("pathways", &PathwayMode::ALL, diagnostics),
     };
     if !listen_is_empty && https.idle_timeout.as_secs() <= https.ttl_secs.into() {
         let message = format!(

@@ -13,6 +13,7 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::SpannedValue;
 use crate::zone_config::expose::{ClusterAnswerMode, RawExposeConfig};
 use crate::zone_config::{RawAllDown, RawService, ServicePolicy, ZoneConfig};
+use steerdns_core::authority::content_steering::PathwayMode;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::{Record, rtype};
 use steerdns_core::health::check::CheckKind;
@@ -48,6 +49,27 @@ pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec
             zone.record_spans.push(expose.span.clone());
         }
         zone.steering.services.extend(exposed.services);
+    }
+}
+
+/// Reports `pathways = "nodes"` in `[https]` if no zone has node names, and notes each zone that has only
+/// cluster names.
+pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let https = config.server.https.as_ref();
+    let Some(https) = https.filter(|https| https.value.pathways == PathwayMode::Nodes) else { return };
+    let hint =
+        "set `expose = \"nodes\"`, or `names = \"nodes\"` in the `expose` table, in the zone's `.toml` file";
+    let exposes = || config.zones.iter().filter_map(|zone| zone.steering.expose.as_ref());
+    if exposes().any(|expose| expose.include_nodes) {
+        let message = "players in this zone are steered between clusters despite `pathways = \"nodes\"`, \
+                       because the zone has no node hostnames";
+        let without_nodes = exposes().filter(|expose| !expose.include_nodes);
+        diagnostics.extend(
+            without_nodes.map(|expose| Diagnostic::note(expose.span.clone(), message).with_hint(hint)),
+        );
+    } else if !(0..config.zones.len()).any(|zone_index| config.has_syntax_errors(zone_index)) {
+        let message = "`pathways = \"nodes\"` requires node hostnames, but no zone exposes them";
+        diagnostics.push(Diagnostic::error(https.span.clone(), message).with_hint(hint));
     }
 }
 

@@ -118,6 +118,7 @@ pub(crate) fn validate_config(
 ) -> Option<ValidatedConfig> {
     dynamic::require_nodes(&mut config, diagnostics);
     expose::add_exposed_names(&mut config, diagnostics);
+    expose::check_node_pathways(&config, diagnostics);
     dnssec::cap_soa_expire(&mut config, diagnostics);
     let key_index = ids::KeyIndex::new(&config.clusters);
     let inventory = build_inventory(&config.clusters, &key_index, diagnostics);

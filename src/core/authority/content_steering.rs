@@ -2,35 +2,94 @@
 //!
 //! The order matches DNS: first the cluster that DNS returns for the client, then the others in its ranked
 //! list that have healthy nodes. Players know clusters as *pathways*, identified by their keys, and reach
-//! them by the names that `expose` creates.
+//! them by the names that `expose` creates. With [`PathwayMode::Nodes`], each node is a pathway instead.
+
+mod nodes;
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use self::nodes::NodeRanker;
 use crate::authority::answer::worker::QueryTime;
 use crate::authority::plan::{Plan, ServiceRoute};
-use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::authority::snapshot::Snapshot;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::rtype;
+use crate::health::overrides::EffectiveOverride;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::slots::SLOTS;
 use crate::steering::ttl_cap::FAIL_OPEN_TTL_SECS;
-use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::cluster::{ClusterId, Inventory, OverrideKind};
 
 /// Maximum number of pathways per player. A player moves to the next one on failure, and polls again within a
 /// TTL.
 const PATHWAYS_MAX: usize = 8;
 
-/// The ranked clusters for one player. If there are none, the player keeps the pathway of its playlist.
+/// What players know as pathways.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PathwayMode {
+    /// Each cluster is a pathway.
+    #[default]
+    Clusters,
+    /// Each node that has a hostname is a pathway.
+    Nodes,
+}
+
+impl PathwayMode {
+    /// Both modes, with their configuration keywords.
+    pub const ALL: [(&str, PathwayMode); 2] =
+        [("clusters", PathwayMode::Clusters), ("nodes", PathwayMode::Nodes)];
+}
+
+/// The settings for ranking pathways.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PathwaySettings {
+    /// Whether pathways are clusters or nodes.
+    pub mode: PathwayMode,
+    /// How long players take to leave a drained cluster or node, or to return to a better cluster.
+    pub drain_time: Duration,
+}
+
+/// A cluster or one of its nodes, as a source that a player can load from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pathway {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The node's index in the cluster, or `None` for the whole cluster.
+    pub node: Option<usize>,
+}
+
+impl Pathway {
+    /// Looks up the pathway with this [ID](Pathway::id). A node that no longer exists counts as its cluster.
+    pub fn parse(inventory: &Inventory, id: &str) -> Option<Pathway> {
+        let (node_key, cluster_key) = id.split_once('.').unwrap_or(("", id));
+        let cluster = inventory.find_id(cluster_key)?;
+        let node = inventory.cluster(cluster).nodes.iter().position(|node| &*node.key == node_key);
+        Some(Pathway { cluster, node })
+    }
+
+    /// Returns the ID by which players know the pathway: `<cluster>` or `<node>.<cluster>`. Players ignore a
+    /// clone whose ID they already know, so an ID must always stand for the same hostname. Keys contain no
+    /// dots, so IDs are unique.
+    pub fn id(self, inventory: &Inventory) -> String {
+        let cluster = inventory.cluster(self.cluster);
+        match self.node {
+            Some(node) => format!("{}.{}", cluster.nodes[node].key, cluster.key),
+            None => cluster.key.to_string(),
+        }
+    }
+}
+
+/// The ranked pathways for one player. If there are none, the player keeps the pathway of its playlist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathwayRanking {
-    /// The clusters, best first, each with the host name that its viewers use.
-    pub clusters: Vec<(ClusterId, Name)>,
-    /// The other clusters in the client's ranked list, which currently get no clients.
-    pub unavailable: Vec<(ClusterId, Name)>,
+    /// The pathways, best first, each with the host name that its viewers use.
+    pub available: Vec<(Pathway, Name)>,
+    /// The other pathways in the client's ranked list, which currently get no clients.
+    pub unavailable: Vec<(Pathway, Name)>,
     /// How long the order is valid, in seconds: as long as the client's DNS answer.
     pub ttl_secs: u32,
     /// Whether all clusters are down, so that the service returns unhealthy nodes or nothing.
@@ -44,9 +103,9 @@ pub struct SteeredPlayer {
     pub address: IpAddr,
     /// The network to use as the client subnet. If `None`, the player's address is used like a resolver's.
     pub network: Option<ClientSubnet>,
-    /// The cluster that the player currently uses, and the Unix time in seconds of its last request. `None`
+    /// The pathway that the player currently uses, and the Unix time in seconds of its last request. `None`
     /// if it is starting or uses none of the clusters.
-    pub current_cluster: Option<(ClusterId, u64)>,
+    pub current_pathway: Option<(Pathway, u64)>,
 }
 
 /// Why a player gets no pathways.
@@ -58,8 +117,8 @@ pub enum PathwayError {
     NotExposed,
 }
 
-/// Ranks the clusters ("pathways" in Content Steering) that a video player should use for `service`. Players
-/// leave a drained cluster gradually over `drain_time`, and return to a better one at the same pace. All
+/// Ranks the pathways that a video player should use for `service`. Players leave a drained cluster or node
+/// gradually, and return to a better cluster at the same pace. They keep their node while it is healthy. All
 /// other players go where DNS sends them.
 ///
 /// # Errors
@@ -68,7 +127,7 @@ pub fn rank_pathways(
     snapshot: &Snapshot,
     service: &Name,
     player: SteeredPlayer,
-    drain_time: Duration,
+    settings: PathwaySettings,
     now: QueryTime,
 ) -> Result<PathwayRanking, PathwayError> {
     let plan = &*snapshot.plan;
@@ -79,7 +138,7 @@ pub fn rank_pathways(
     let mut results = routes
         .into_iter()
         .flatten()
-        .map(|route| rank_for_route(snapshot, plan.route(route), player, drain_time, now));
+        .map(|route| rank_for_route(snapshot, plan.route(route), player, settings, now));
     let first = results.next().unwrap_or(Err(PathwayError::UnknownService));
     // If no cluster is up in one address family, players may still reach them over the other.
     match (&first, results.next()) {
@@ -88,13 +147,13 @@ pub fn rank_pathways(
     }
 }
 
-/// Ranks the clusters that a video player should use (Content Steering), following the DNS preference order
+/// Ranks the pathways that a video player should use (Content Steering), following the DNS preference order
 /// of `route`, which covers one address family.
 fn rank_for_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
     player: SteeredPlayer,
-    drain_time: Duration,
+    settings: PathwaySettings,
     now: QueryTime,
 ) -> Result<PathwayRanking, PathwayError> {
     let plan = &*snapshot.plan;
@@ -105,12 +164,23 @@ fn rank_for_route(
     let (list, first) = snapshot.current_ranking(route, &mapping);
     // Load or path quality currently determines this client's order.
     let is_reranked = first > 0 || !std::ptr::eq(list, &*mapping.list.clusters);
-    let schedule = SwitchSchedule { slot: mapping.slot & (SLOTS - 1), drain_time };
-    let retained = player.current_cluster.filter(|&(cluster, since)| {
+    let schedule = SwitchSchedule { slot: mapping.slot & (SLOTS - 1), drain_time: settings.drain_time };
+    let node_ranker = (settings.mode == PathwayMode::Nodes).then_some(NodeRanker {
+        snapshot,
+        route,
+        pools,
+        chosen,
+        address_source: client.source,
+        schedule,
+        now: now.instant,
+    });
+    let retained = player.current_pathway.filter(|&(Pathway { cluster, node }, since)| {
+        let keeps_node =
+            node_ranker.as_ref().zip(node).is_none_or(|(ranker, node)| ranker.keeps_player(cluster, node));
         let pools = &pools[usize::from(cluster.0)];
         let pool = pools.pools[usize::from(route.kind)].pool;
         let keeps_player = match pool.status {
-            PoolStatus::Drained => !schedule.is_drain_due(pools, now.instant),
+            PoolStatus::Drained => !schedule.is_drain_due(&pools.overrides, now.instant),
             // DNS sends this client to a better cluster that was out of rotation. Moving all players at once
             // would hit its cold caches.
             PoolStatus::Up => {
@@ -120,9 +190,9 @@ fn rank_for_route(
             }
             _ => false,
         };
-        list.contains(&cluster) && keeps_player
+        list.contains(&cluster) && keeps_player && keeps_node
     });
-    let retained = retained.map(|(cluster, _)| cluster);
+    let retained = retained.map(|(pathway, _)| pathway.cluster);
     // The order is valid as long as the DNS answers for both the player's current cluster and the chosen one.
     let current_choice = retained.map(|cluster| ClusterChoice { cluster, reason: ChoiceReason::Next });
     let ttl_secs = chosen.into_iter().chain(current_choice).fold(route.ttl_secs, |min_ttl_secs, choice| {
@@ -138,13 +208,15 @@ fn rank_for_route(
     order.extend(others);
     let available_count = order.len();
     order.extend(list);
-    let (mut clusters, mut unavailable): (Vec<(ClusterId, Name)>, _) = (Vec::new(), Vec::new());
+    let (mut clusters, mut unavailable): (Vec<(Pathway, Name)>, _) = (Vec::new(), Vec::new());
+    let origin = &plan.served_zones[route.zone as usize].origin;
     for (index, id) in order.into_iter().enumerate() {
         if clusters.len() + unavailable.len() < PATHWAYS_MAX
-            && clusters.iter().chain(&unavailable).all(|(listed, _)| *listed != id)
-            && let Some(host) = exposed_hostname(plan, route, id)
+            && clusters.iter().chain(&unavailable).all(|(listed, _)| listed.cluster != id)
+            && let Some(host) = exposed_subdomain(plan, origin, &plan.inventory.cluster(id).key)
         {
-            if index < available_count { &mut clusters } else { &mut unavailable }.push((id, host));
+            let pathway = Pathway { cluster: id, node: None };
+            if index < available_count { &mut clusters } else { &mut unavailable }.push((pathway, host));
         }
     }
     if clusters.is_empty() && unavailable.is_empty() {
@@ -154,16 +226,18 @@ fn rank_for_route(
         clusters.is_empty() || chosen.is_some_and(|choice| choice.reason == ChoiceReason::ServeAll);
     // Players must find a recovered cluster quickly, even if DNS returns no addresses.
     let ttl_secs = if is_last_resort { ttl_secs.min(FAIL_OPEN_TTL_SECS) } else { ttl_secs };
-    Ok(PathwayRanking { clusters, unavailable, ttl_secs, is_last_resort })
+    let mut ranking = PathwayRanking { available: clusters, unavailable, ttl_secs, is_last_resort };
+    if let Some(ranker) = node_ranker {
+        ranker.expand_clusters(&mut ranking, player.current_pathway.map(|(pathway, _)| pathway));
+    }
+    Ok(ranking)
 }
 
-/// Returns the name that `expose` creates for a cluster, `<cluster>.<zone>`. For a CDN this name is a CNAME,
-/// because a CDN identifies customers by their own names, not by the one that it assigned. Returns `None` if
-/// the zone lacks the name; a wildcard match does not count.
-fn exposed_hostname(plan: &Plan, route: &ServiceRoute, id: ClusterId) -> Option<Name> {
-    let name = plan.served_zones[route.zone as usize]
-        .origin
-        .prepend_label(plan.inventory.cluster(id).key.as_bytes())?;
+/// Returns `<key>.<parent>`, the name that `expose` creates for a cluster below its zone, or for a node below
+/// its cluster. For a CDN this name is a CNAME, because a CDN identifies customers by their own names, not by
+/// the one that it assigned. Returns `None` if the zone lacks the name; a wildcard match does not count.
+fn exposed_subdomain(plan: &Plan, parent: &Name, key: &str) -> Option<Name> {
+    let name = parent.prepend_label(key.as_bytes())?;
     let query_name = QueryName::from_wire(name.as_wire());
     if !plan.zones.has_exact_name(&query_name) {
         return None;
@@ -177,6 +251,7 @@ fn exposed_hostname(plan: &Plan, route: &ServiceRoute, id: ClusterId) -> Option<
 }
 
 /// When the players of one slot switch clusters, given that all players switch over `drain_time`.
+#[derive(Clone, Copy)]
 struct SwitchSchedule {
     slot: u8,
     drain_time: Duration,
@@ -189,11 +264,10 @@ impl SwitchSchedule {
         self.drain_time.as_secs_f64() * f64::from(self.slot) / f64::from(SLOTS)
     }
 
-    /// Returns whether this slot's video players are due to have left the drained cluster whose state is
-    /// `pools`. Players are divided into 64 slots that leave one after another over `drain_time`.
-    fn is_drain_due(&self, pools: &ClusterPools, now: Instant) -> bool {
-        let drained =
-            pools.overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
+    /// Returns whether this slot's video players are due to have left the drained nodes that have these
+    /// `overrides`. Players are divided into 64 slots that leave one after another over `drain_time`.
+    fn is_drain_due(&self, overrides: &[Option<EffectiveOverride>], now: Instant) -> bool {
+        let drained = overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
         // An override from the configuration has no known start time.
         let since = drained
             .filter_map(|effective| effective.runtime.as_ref())

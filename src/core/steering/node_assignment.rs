@@ -151,11 +151,17 @@ impl NodeAssignment {
         SlotTable { set_indices, sets }
     }
 
+    /// Returns the indices of all addresses, in the order of preference of `slot` (one of 64 equal shares of
+    /// the clients).
+    #[inline]
+    pub(crate) fn member_order(&self, slot: u8) -> &[u8] {
+        &self.orders[usize::from(slot % SLOTS) * self.member_count..][..self.member_count]
+    }
+
     /// Selects the first `max_addresses` addresses of `up_mask`, in the order of preference of `slot` (one of
     /// 64 equal shares of the clients). In both masks, bit n is address n.
     pub(crate) fn select_members(&self, slot: u8, max_addresses: u8, up_mask: u128) -> u128 {
-        let order = &self.orders[usize::from(slot % SLOTS) * self.member_count..][..self.member_count];
-        let up_mask = order.iter().filter(|&&member| up_mask >> member & 1 == 1);
+        let up_mask = self.member_order(slot).iter().filter(|&&member| up_mask >> member & 1 == 1);
         up_mask.take(usize::from(max_addresses)).fold(0, |set, member| set | 1 << member)
     }
 }

@@ -1,9 +1,9 @@
 //! Content Steering: the manifest that HLS and DASH players reload during playback
 //! (draft-pantos-content-steering, ETSI TS 103 998).
 //!
-//! The playlist only needs one pathway, its *base*; the clusters are clones of it with other hosts. The
-//! server keeps no per-player state. `RELOAD-URI` is the player's URL with its own parameters, plus the state
-//! that the next manifest depends on:
+//! The playlist only needs one pathway, its *base*; clusters or nodes are clones of it with other hosts.
+//! The server keeps no per-player state. `RELOAD-URI` is the player's URL with its own parameters, plus the
+//! state that the next manifest depends on:
 //!
 //! ```text
 //! base    the playlist's pathway
@@ -40,10 +40,10 @@ use super::{
 };
 use crate::handler::CachedClock;
 use steerdns_core::authority::content_steering::{
-    PathwayError, PathwayRanking, SteeredPlayer, rank_pathways,
+    Pathway, PathwayError, PathwayRanking, SteeredPlayer, rank_pathways,
 };
 use steerdns_core::dns::wire::edns::ClientSubnet;
-use steerdns_core::topology::cluster::{ClusterId, Inventory};
+use steerdns_core::topology::cluster::Inventory;
 
 /// The media type of the manifest.
 const MANIFEST_TYPE: &str = "application/vnd.apple.steering-list";
@@ -99,10 +99,10 @@ pub(super) async fn handle_get(
     }
     let network = subnet.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
     let player =
-        SteeredPlayer { address: request.client.endpoints.peer.ip(), network, current_cluster: current };
+        SteeredPlayer { address: request.client.endpoints.peer.ip(), network, current_pathway: current };
     let pathway_set = parse_domain_name(service).map_err(|_| PathwayError::UnknownService);
-    let pathway_set = pathway_set
-        .and_then(|name| rank_pathways(&snapshot, &name, player, context.config.drain_period, now));
+    let pathway_set =
+        pathway_set.and_then(|name| rank_pathways(&snapshot, &name, player, context.config.pathways, now));
     let (pathway_set, ttl_secs) = match (pathway_set, base_param) {
         (Ok(pathway_set), _) => {
             let ttl_secs = pathway_set.ttl_secs.min(context.config.max_ttl_secs);
@@ -119,9 +119,9 @@ pub(super) async fn handle_get(
         }
     };
     let player_ip = network.and_then(|network| network.address()).unwrap_or(player.address);
-    for (id, throughput) in used {
+    for (pathway, throughput) in used {
         context.config.player_stats.record_report(
-            &inventory.cluster(id).key,
+            &inventory.cluster(pathway.cluster).key,
             player_ip,
             throughput,
             now.unix_secs,
@@ -131,13 +131,12 @@ pub(super) async fn handle_get(
     let ttl_secs = if is_starting_on_base { ttl_secs.max(STARTUP_TTL_SECS) } else { ttl_secs };
     let (mut priority, clones) = build_priority_and_clones(inventory, &pathway_set, base);
     if is_starting_on_base {
-        priority.sort_by_key(|id| *id != base);
+        priority.sort_by_key(|id| id != base);
     }
     let mut manifest = json!({ "VERSION": 1, "TTL": ttl_secs, "PATHWAY-PRIORITY": priority });
     if let Some(url) = request.url.as_deref().or(is_starting_on_base.then_some("")) {
-        manifest["RELOAD-URI"] = (url.to_owned()
-            + &build_reload_query(&request.query_string, base, now.unix_secs, ttl_secs))
-            .into();
+        let query = build_reload_query(&request.query_string, base, now.unix_secs, ttl_secs);
+        manifest["RELOAD-URI"] = format!("{url}{query}").into();
     }
     // An empty list is an error for media3.
     if !clones.is_empty() {
@@ -153,13 +152,14 @@ pub(super) async fn handle_get(
 struct PlayerReport<'a> {
     /// The pathway of the player's playlist.
     base: &'a str,
-    /// The clusters that the player has used since its last request, with their throughputs in bit/s. The
+    /// The pathways that the player has used since its last request, with their throughputs in bit/s. The
     /// current one is last.
-    used: Vec<(ClusterId, Option<f64>)>,
-    /// The player's current cluster and the Unix time of its previous request, in seconds. `None` if it is
-    /// just starting playback, or uses a pathway that is not a cluster.
-    current: Option<(ClusterId, u64)>,
-    /// Whether this is the first request of a player that is loading from `base`, which is not a cluster.
+    used: Vec<(Pathway, Option<f64>)>,
+    /// The player's current pathway and the Unix time of its previous request, in seconds. `None` if it is
+    /// just starting playback, or uses a pathway that is neither a cluster nor a node.
+    current: Option<(Pathway, u64)>,
+    /// Whether this is the first request of a player that is loading from `base`, and `base` is neither a
+    /// cluster nor a node.
     is_starting_on_base: bool,
 }
 
@@ -178,17 +178,18 @@ fn parse_player_report<'a>(
     let is_playing = is_reload || reported.iter().any(|(key, _)| *key != base);
     // Behind a proxy, DASH players get no `RELOAD-URI`, so any of their requests may be a later one.
     let is_first_request = !is_playing && (request.url.is_some() || request.param("_HLS_pathway").is_some());
-    let is_starting_on_base = is_first_request && !reported.is_empty() && inventory.find_id(base).is_none();
+    let is_starting_on_base =
+        is_first_request && !reported.is_empty() && Pathway::parse(inventory, base).is_none();
     // In its first request, a player only reports where it would start, and has not measured anything.
     if !is_reload && request.url.is_some() {
         reported.clear();
     }
     let used: Vec<_> = reported
         .into_iter()
-        .filter_map(|(key, throughput)| Some((inventory.find_id(key)?, throughput)))
+        .filter_map(|(key, throughput)| Some((Pathway::parse(inventory, key)?, throughput)))
         .collect();
     let last_request = parse_time_param(request, "asked").unwrap_or_default().max(assumed_last_request);
-    let current = used.last().filter(|_| is_playing).map(|(id, _)| (*id, last_request));
+    let current = used.last().filter(|_| is_playing).map(|(pathway, _)| (*pathway, last_request));
     PlayerReport { base, used, current, is_starting_on_base }
 }
 
@@ -214,7 +215,7 @@ fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) ->
     reload_query + &format!("&asked={unix_secs}&due={}", unix_secs + u64::from(ttl_secs))
 }
 
-/// Parses the Content Steering pathways (cluster names) that a video player has used since its last request,
+/// Parses the Content Steering pathways (their IDs) that a video player has used since its last request,
 /// with their throughputs in bit/s. The current one is last. `param` looks up a query parameter. DASH players
 /// list several pathways, and some quote the values.
 fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(&'a str, Option<f64>)> {
@@ -227,28 +228,30 @@ fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(
     reports.filter(|(key, _)| !key.is_empty()).take(MAX_REPORTED_PATHWAYS).collect()
 }
 
-/// Builds a Content Steering manifest's `PATHWAY-PRIORITY` (cluster names, best first) and `PATHWAY-CLONES`
-/// (copies of the playlist's pathway `base` with each cluster's hostname). Clusters that are out of rotation
+/// Builds a Content Steering manifest's `PATHWAY-PRIORITY` (pathway IDs, best first) and `PATHWAY-CLONES`
+/// (copies of the playlist's pathway `base` with each pathway's hostname). Pathways that are out of rotation
 /// get a clone too, because video.js ignores clones added later.
-fn build_priority_and_clones<'p>(
-    inventory: &'p Inventory,
+fn build_priority_and_clones(
+    inventory: &Inventory,
     pathway_set: &PathwayRanking,
-    base: &'p str,
-) -> (Vec<&'p str>, Vec<Value>) {
+    base: &str,
+) -> (Vec<String>, Vec<Value>) {
     let mut clones = Vec::new();
-    let mut priority: Vec<&str> =
-        pathway_set.clusters.iter().map(|(id, _)| &*inventory.cluster(*id).key).collect();
-    for (id, host) in pathway_set.clusters.iter().chain(&pathway_set.unavailable) {
-        let key = &*inventory.cluster(*id).key;
-        if key != base {
+    let mut priority: Vec<String> =
+        pathway_set.available.iter().map(|(pathway, _)| pathway.id(inventory)).collect();
+    for (pathway, host) in pathway_set.available.iter().chain(&pathway_set.unavailable) {
+        let id = pathway.id(inventory);
+        if id != base {
             let host = host.to_string();
             let replacement = json!({ "HOST": host.trim_end_matches('.'), "PARAMS": {} });
-            clones.push(json!({ "BASE-ID": base, "ID": key, "URI-REPLACEMENT": replacement }));
+            clones.push(json!({ "BASE-ID": base, "ID": id, "URI-REPLACEMENT": replacement }));
         }
     }
     // With a single entry, hls.js would not fail over by itself when segments fail.
-    if !priority.contains(&base) && (inventory.find_id(base).is_none() || priority.len() <= 1) {
-        priority.push(base);
+    if priority.iter().all(|id| id != base)
+        && (Pathway::parse(inventory, base).is_none() || priority.len() <= 1)
+    {
+        priority.push(base.to_owned());
     }
     (priority, clones)
 }

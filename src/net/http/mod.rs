@@ -24,7 +24,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -49,6 +48,7 @@ use crate::stream::{CloseReason, ConnectionLimits, ThreadResponder, answer_singl
 use steerdns_config::server::https::ClientHeader;
 use steerdns_core::authority::answer::counters::QueryCounters;
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
+use steerdns_core::authority::content_steering::PathwaySettings;
 use steerdns_core::topology::geo::location::Prefix;
 
 type HttpResponse = hyper::Response<Full<Bytes>>;
@@ -76,8 +76,8 @@ pub struct HttpListenerConfig {
     /// The maximum TTL of steering manifests, in seconds. Players that poll too often, or request a service
     /// that no longer exists, get a longer one.
     pub max_ttl_secs: u32,
-    /// How long players take to leave a drained cluster.
-    pub drain_period: Duration,
+    /// What the pathways of steering manifests are, and how fast players leave drained ones.
+    pub pathways: PathwaySettings,
     /// Statistics reported by players.
     pub player_stats: Arc<PlayerStats>,
 }

@@ -19,6 +19,7 @@ use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
 use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
+use steerdns_core::authority::content_steering::PathwaySettings;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::http::HttpListenerConfig;
@@ -123,7 +124,7 @@ impl EncryptedListeners {
             proxies,
             client_header,
             max_ttl_secs: ttl_secs,
-            drain_period: drain,
+            pathways: PathwaySettings { mode: settings.pathways, drain_time: drain },
             ..HttpListenerConfig::default()
         };
         let mut listener_stats = EncryptedStats {

@@ -63,6 +63,8 @@ pub struct PoolSnapshot {
     /// For each node, how many of the 64 slots it may serve: fewer during slow start, and 0 while it is down,
     /// draining or excluded, or while other clusters take over the pool's clients.
     pub slots: Box<[u8]>,
+    /// The addresses that are drained but pass their check, as a mask in which bit n is the nth address.
+    pub(crate) drained_but_up: u128,
     /// When the pool failed, if it has recovered and awaits manual failback. Until then it is served only if
     /// no other cluster is up.
     pub failback_pending: Option<Instant>,
@@ -224,6 +226,7 @@ impl Snapshot {
                     sets,
                     fail_open_sets: None,
                     slots,
+                    drained_but_up: assignment.overrides.drained,
                     failback_pending: None,
                     is_mostly_failing: false,
                     is_forced_up: false,
