@@ -318,8 +318,9 @@ static SERVICE: TableSchema = TableSchema {
             Integer(1, 8),
             "1",
             "Number of clusters to include in each answer. If this is greater than 1, the answer contains \
-             the best node from each of the nearest clusters, and `answers` is ignored. Use this for \
-             players that try the next address when a connection fails.",
+             the best node from each of the nearest clusters, and `answers` is ignored. The nearest \
+             cluster comes first only for clients that query directly (HTTPDNS). Resolvers shuffle records, \
+             so a value of 2 sends up to half of their clients to the second cluster.",
         ),
         optional_key(
             "all_down",

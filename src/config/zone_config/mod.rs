@@ -241,7 +241,7 @@ fn parse_service(
         .and_then(|value| Some(value.with_span(value.parse_duration(diagnostics)?)));
     let check = table.take("check").and_then(|value| value.parse_reference(diagnostics));
     let max_answers = table.take_integer("answers", diagnostics);
-    let spread_answers = table.take_integer("spread_answers", diagnostics);
+    let spread_answers = take_spread_answers(&mut table, diagnostics);
     let all_down = table.take("all_down").and_then(|value| parse_all_down(&value, diagnostics));
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES, diagnostics));
     let sticky = table.take_bool("sticky", diagnostics);
@@ -279,6 +279,24 @@ fn parse_service(
         bindings,
         is_exposed: false,
     })
+}
+
+/// Takes a service's `spread_answers`, and notes its effect on routing if it is above 1.
+fn take_spread_answers(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> u8 {
+    let span = table.peek("spread_answers").map(|value| value.key_span);
+    let count: u8 = table.take_integer("spread_answers", diagnostics);
+    if let Some(span) = span.filter(|_| count > 1) {
+        let percent = 100.0 * f64::from(count - 1) / f64::from(count);
+        let message = format!(
+            "resolvers shuffle records, so `spread_answers = {count}` sends up to {percent:.0}% of clients to \
+             a more distant cluster while their nearest cluster is healthy"
+        );
+        diagnostics.push(Diagnostic::note(span, message).with_hint(
+            "use `spread_answers` only if clients query steerdns directly (HTTPDNS) or the added latency is \
+             acceptable",
+        ));
+    }
+    count
 }
 
 /// The values of `ipv6`.

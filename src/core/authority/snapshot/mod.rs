@@ -2,6 +2,7 @@
 
 pub mod name_groups;
 mod outage;
+mod spread;
 pub(crate) mod view;
 
 use std::sync::Arc;

@@ -3,10 +3,12 @@
 //!
 //! ```text
 //! moves     which clients move between which clusters, by country and autonomous system
+//! answer    how clients move when the clusters in their answer change
 //! objects   which records, services, clusters and DNSSEC settings are added, removed or changed
 //! text      formats the report as text and Markdown
 //! ```
 
+mod answer;
 mod moves;
 mod objects;
 mod text;
@@ -75,6 +77,10 @@ pub struct ServiceMoves {
     /// The cause of the moves, if it is a change of the RTT table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub because: Option<String>,
+    /// The services' `spread_answers`, if it is above 1 before or after the change. The shares of moved
+    /// clients are then upper bounds, because they depend on whether resolvers shuffle records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spread_answers: Option<SpreadChange>,
     /// Clients that move to another cluster.
     pub moved: ShareBreakdown,
     /// Clients that lose their answer.
@@ -84,6 +90,17 @@ pub struct ServiceMoves {
     /// The share of clients at each cluster before the change.
     #[serde(skip)]
     shares_before: BTreeMap<String, f64>,
+}
+
+/// The value of `spread_answers` in both configurations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct SpreadChange {
+    /// The number of clusters in an answer before the change.
+    #[serde(rename = "was")]
+    pub before: u8,
+    /// The number of clusters in an answer after the change.
+    #[serde(rename = "is")]
+    pub after: u8,
 }
 
 /// Clients that a configuration change moves from one cluster to another.
@@ -105,6 +122,10 @@ pub struct ConfigMove {
     pub countries: Vec<OriginShare>,
     /// The top autonomous systems of these clients, if a database has AS numbers.
     pub asns: Vec<OriginShare>,
+    /// The share of clients that make this move, by the cluster that came first in their old answer. A
+    /// running server counts their queries under that cluster.
+    #[serde(skip)]
+    shares_by_first_cluster: BTreeMap<String, f64>,
 }
 
 /// A country or autonomous system, with its share of a move.
@@ -232,7 +253,8 @@ fn add_query_shares(
             group.shares_before.iter().map(|(cluster, share)| query_count(cluster, *share)).sum();
         let [mut moved, mut lost] = [0.0; 2];
         for movement in &mut group.moves {
-            let queries = query_count(movement.from.as_deref().unwrap_or_default(), movement.part.share);
+            let shares = movement.shares_by_first_cluster.iter();
+            let queries = shares.fold(0.0, |sum, (cluster, share)| sum + query_count(cluster, *share));
             let queries = if total > 0.0 { (queries / total).min(1.0) } else { 0.0 };
             movement.part.queries = Some(queries);
             *(if movement.gets == "answered" { &mut moved } else { &mut lost }) += queries;

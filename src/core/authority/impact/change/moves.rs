@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{ConfigMove, DiffSide, OriginShare, ServiceMoves};
+use super::answer::{KeyedAssignment, ListAnswer};
+use super::{ConfigMove, DiffSide, OriginShare, ServiceMoves, SpreadChange};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
 use crate::authority::impact::client_weights::ClientShare;
 use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
@@ -34,13 +35,17 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
     for ((name, family), new) in steered_routes(&after.snapshot.plan) {
         let Some(old) = old_routes.get(&(name.clone(), family)) else { continue };
         let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
+        let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
         let services = groups
-            .entry(MoveGroupKey { maps: [old.map, new.map], assignments })
+            .entry(MoveGroupKey { maps: [old.map, new.map], assignments, spread })
             .or_insert((new, BTreeMap::new()));
         services.1.entry(name.to_string()).or_default().push(new.rtype_name());
     }
     let moves = groups.into_iter().flat_map(
-        |(MoveGroupKey { maps, assignments: [old_assignments, new_assignments] }, (route, services))| {
+        |(
+            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread },
+            (route, services),
+        )| {
             let [old, new] = [(before, maps[0]), (after, maps[1])]
                 .map(|(side, map)| &side.snapshot.plan.maps[usize::from(map)]);
             let has_same_split = old.policy_map.split == new.policy_map.split;
@@ -76,6 +81,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
             let summary = ServiceMoves {
                 shares_before: cluster_shares,
                 because,
+                spread_answers: (spread.before.max(spread.after) > 1).then_some(spread),
                 ..summarize_flows(flows, &mut path_costs, (after, route), &assigner, has_clients)
             };
             // Most services have both types; those with only one are reported separately.
@@ -112,6 +118,11 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
 }
 
 impl DiffSide<'_> {
+    /// Returns the maximum number of clusters in an answer of `route`.
+    fn spread_answers(&self, route: &ServiceRoute) -> u8 {
+        self.snapshot.plan.services[route.service.0 as usize].spread_answers
+    }
+
     /// Returns the policy that `map` was compiled from.
     fn policy(&self, map: &RoutingMap) -> &Policy {
         let mut policies = self.snapshot.plan.policies.iter();
@@ -128,12 +139,13 @@ impl DiffSide<'_> {
     }
 }
 
-/// What services must share for their clients to move identically: both maps, and the cluster that serves
-/// each list.
+/// What services must share for their clients to move identically: both maps, the clusters that serve
+/// each list, and `spread_answers`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MoveGroupKey {
     maps: [u16; 2],
-    assignments: [Rc<[KeyedAssignment]>; 2],
+    assignments: [Rc<[ListAnswer]>; 2],
+    spread: SpreadChange,
 }
 
 /// A representative route of a group, and the record types of each service by name.
@@ -155,9 +167,6 @@ fn count_clients_in_ranges(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
     ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum()
 }
 
-/// What the clients of a list get. The cluster is an index into [`DiffAssigner::keys`].
-type KeyedAssignment = ClientAssignment<u16>;
-
 /// Determines which cluster serves each list, with cluster indexes that are comparable across both plans.
 struct DiffAssigner<'s> {
     sides: [&'s DiffSide<'s>; 2],
@@ -165,8 +174,8 @@ struct DiffAssigner<'s> {
     keys: Vec<Arc<str>>,
     /// For each plan and cluster, the index of its key.
     key_indexes: [Vec<u16>; 2],
-    /// Cached results. Most services of a platform have the same answers.
-    cache: HashMap<(usize, ChoiceKey), Rc<[KeyedAssignment]>>,
+    /// Cached results, by side, route and `spread_answers`. Most services of a platform have the same answers.
+    cache: HashMap<(usize, ChoiceKey, u8), Rc<[ListAnswer]>>,
 }
 
 impl<'s> DiffAssigner<'s> {
@@ -188,21 +197,23 @@ impl<'s> DiffAssigner<'s> {
         DiffAssigner { sides, keys, key_indexes, cache: HashMap::new() }
     }
 
-    /// Returns the cluster assigned to the clients of each preference list of `route`, in the old (`side` 0)
-    /// or new (1) plan. With all nodes up, all clients of a list get the same one.
-    fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[KeyedAssignment]> {
+    /// Returns the clusters assigned to the clients of each preference list of `route`, in the old (`side` 0)
+    /// or new (1) plan. With all nodes up, all clients of a list get the same ones.
+    fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[ListAnswer]> {
         let DiffAssigner { sides, key_indexes, cache, .. } = self;
-        let assignments =
-            cache.entry((side, sides[side].snapshot.plan.choice_key(route))).or_insert_with(|| {
-                let snapshot = sides[side].snapshot;
-                let lists = &snapshot.plan.maps[usize::from(route.map)].policy_map.lists;
-                let assign = |list| {
-                    assign_slot(snapshot.service_view(route), list, 0)
-                        .0
-                        .map_cluster(|id| key_indexes[side][usize::from(id.0)])
-                };
-                lists.iter().zip(0..).map(assign).collect()
+        let (snapshot, spread) = (sides[side].snapshot, sides[side].spread_answers(route));
+        let assignments = cache.entry((side, snapshot.plan.choice_key(route), spread)).or_insert_with(|| {
+            let lists = &snapshot.plan.maps[usize::from(route.map)].policy_map.lists;
+            let key_index = |id: ClusterId| key_indexes[side][usize::from(id.0)];
+            let answers = lists.iter().zip(0..).map(|list| {
+                let others = snapshot.clusters_in_answer(route, list).into_iter().skip(1);
+                ListAnswer {
+                    first: assign_slot(snapshot.service_view(route), list, 0).0.map_cluster(key_index),
+                    others: others.map(|id| ClientAssignment::Healthy(key_index(id))).collect(),
+                }
             });
+            answers.collect()
+        });
         Rc::clone(assignments)
     }
 
@@ -238,9 +249,9 @@ impl<'s> DiffAssigner<'s> {
     /// Returns the share of `map`'s clients that each cluster serves, by cluster name. `assignments` has the
     /// cluster for each of the map's preference lists. The shares add up to 1 unless some clients get no
     /// answer.
-    fn cluster_shares(&self, map: &RoutingMap, assignments: &[KeyedAssignment]) -> BTreeMap<String, f64> {
+    fn cluster_shares(&self, map: &RoutingMap, assignments: &[ListAnswer]) -> BTreeMap<String, f64> {
         let mut shares = BTreeMap::new();
-        for (list, assignment) in assignments.iter().enumerate() {
+        for (list, assignment) in assignments.iter().map(|answer| &answer.first).enumerate() {
             if let (ClientAssignment::Healthy(_), Some(key)) =
                 (assignment, self.assigned_cluster_name(*assignment))
             {
@@ -262,12 +273,14 @@ struct DiffFlow {
     by_path: HashMap<(u32, [u32; 2]), ClientShare>,
     /// Shares by location, as an index into [`LocationTable::locations`].
     by_location: HashMap<u32, ClientShare>,
+    /// Shares by the cluster that came first in the old answer.
+    by_first_cluster: BTreeMap<KeyedAssignment, ClientShare>,
 }
 
 /// Walks the old and new map side by side and accumulates the clients whose assignment differs.
 struct MapSweep<'s> {
-    old_assignments: &'s [KeyedAssignment],
-    new_assignments: &'s [KeyedAssignment],
+    old_assignments: &'s [ListAnswer],
+    new_assignments: &'s [ListAnswer],
     path_costs: &'s [PathCosts<'s>; 2],
     locations: &'s LocationTable,
     flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
@@ -291,12 +304,10 @@ impl MapSweep<'_> {
             loop {
                 let ((from, from_len), (to, to_len)) = (old.get(key), new.get(key));
                 let last = last_key_in_prefix(key, from_len.max(to_len)).min(end);
-                let (old_assignment, new_assignment) =
-                    (self.old_assignments[from as usize], self.new_assignments[to as usize]);
                 if is_split {
                     self.add_split_range(family, policy_map, [from, to], (key, last), total);
-                } else if old_assignment != new_assignment {
-                    self.add_range(family, (old_assignment, new_assignment), (key, last), total);
+                } else {
+                    self.compare_answers(family, [from, to], (key, last), total);
                 }
                 if last == end {
                     break;
@@ -319,27 +330,33 @@ impl MapSweep<'_> {
         for (old_parts, from) in old.bucket_lists(from) {
             for (new_parts, to) in new.bucket_lists(to) {
                 let overlap = old_parts.start.max(new_parts.start)..old_parts.end.min(new_parts.end);
-                let (old_assignment, new_assignment) =
-                    (self.old_assignments[from as usize], self.new_assignments[to as usize]);
-                if old_assignment != new_assignment && !overlap.is_empty() {
+                if !overlap.is_empty() {
                     // Scale the share down by scaling the total up.
-                    self.add_range(
-                        family,
-                        (old_assignment, new_assignment),
-                        range,
-                        total / bucket_fraction(&overlap),
-                    );
+                    self.compare_answers(family, [from, to], range, total / bucket_fraction(&overlap));
                 }
             }
         }
     }
 
+    /// Records the moves of the clients in an address range whose old and new ranked lists are `from` and
+    /// `to`, as a share of `total` clients.
+    fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], range: (u64, u64), total: f64) {
+        let (old_answers, new_answers) = (self.old_assignments, self.new_assignments);
+        let (old, new) = (&old_answers[from as usize], &new_answers[to as usize]);
+        if old != new {
+            for (key, fraction) in old.moves_to(new) {
+                self.add_range(family, key, old.first, range, total / fraction);
+            }
+        }
+    }
+
     /// Records that the clients in the address range `first..=last` move between the old and new cluster
-    /// assignments in `key`, as a share of `total` clients.
+    /// assignments in `key`, as a share of `total` clients. `first_cluster` came first in their old answer.
     fn add_range(
         &mut self,
         family: IpFamily,
         key: (KeyedAssignment, KeyedAssignment),
+        first_cluster: KeyedAssignment,
         (first, last): (u64, u64),
         total: f64,
     ) {
@@ -351,6 +368,7 @@ impl MapSweep<'_> {
         };
         let share = range_share(first, last);
         flow.share.add(share);
+        flow.by_first_cluster.entry(first_cluster).or_default().add(share);
         let mut add_location = |location_id, first, last| {
             let (share, marks) = (
                 range_share(first, last),
@@ -441,7 +459,11 @@ fn summarize_flows(
                 Some((cost_ms(1, to, (location_id, marks))? - old_cost, share.combined_share(has_clients)))
             });
             let top = |name: &dyn Fn(u32) -> Option<String>| top_origins(&flow, has_clients, name);
+            let first_clusters = flow.by_first_cluster.iter().filter_map(|(first, share)| {
+                Some((assigner.assigned_cluster_name(*first)?, share.combined_share(has_clients)))
+            });
             ConfigMove {
+                shares_by_first_cluster: first_clusters.collect(),
                 from: assigner.assigned_cluster_name(from),
                 to: assigner.assigned_cluster_name(to),
                 gets: to.outcome_label(),
@@ -464,6 +486,7 @@ fn summarize_flows(
         moves,
         shares_before: BTreeMap::new(),
         because: None,
+        spread_answers: None,
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::{ChangeReport, ConfigMove, ObjectChange, ObjectChangeKind, OriginShare, ServiceMoves};
+use super::{
+    ChangeReport, ConfigMove, ObjectChange, ObjectChangeKind, OriginShare, ServiceMoves, SpreadChange,
+};
 use crate::authority::impact::text::{
     NO_CLUSTER, VISIBLE_SHARE_MIN, describe_outcome, format_heading, format_move, format_percent,
     format_percentiles, format_share,
@@ -31,8 +33,10 @@ impl ChangeReport {
         if let Some(group) = self.most_moved_group() {
             let queries = self.queries.map(|share| format!(" ({} of queries)", format_percent(share)));
             let (share, queries) = (format_percent(self.moved), queries.unwrap_or_default());
+            let (bound, verb) =
+                if group.spread_answers.is_some() { ("up to ", "may move") } else { ("", "move") };
             parts.push(format!(
-                "{share} of the clients of {}{queries} move to another cluster",
+                "{bound}{share} of the clients of {}{queries} {verb} to another cluster",
                 group.format_names()
             ));
         }
@@ -63,13 +67,17 @@ impl ChangeReport {
                 format_heading(&group.services, &group.types.join(" and "), &group.policy)
             );
             if group.moved.share > 0.0 {
-                let _ = writeln!(out, "  moved       {}", format_share(&group.moved));
+                let bound = if group.spread_answers.is_some() { "up to " } else { "" };
+                let _ = writeln!(out, "  moved       {bound}{}", format_share(&group.moved));
             }
             if group.unanswered.share > 0.0 {
                 let _ = writeln!(out, "  UNANSWERED  {}", format_share(&group.unanswered));
             }
             if let Some(because) = &group.because {
                 let _ = writeln!(out, "  cause       {because}");
+            }
+            if let Some(spread) = group.spread_answers {
+                let _ = writeln!(out, "  note        {}", describe_spread(spread));
             }
             let (listed, others) = select_listed_moves(&group.moves);
             for movement in listed {
@@ -153,12 +161,10 @@ impl ChangeReport {
                 let _ = writeln!(out, "| {heading} | and {others} more | | <0.1% each |{none} | |");
             }
         }
-        for (group, because) in self.moves.iter().filter_map(|group| Some((group, group.because.as_ref()?))) {
-            let _ = writeln!(
-                out,
-                "\n{}",
-                escape_sentence(&format!("{}: {because}", abbreviate_names(&group.services, "service")))
-            );
+        for group in &self.moves {
+            for note in group.because.iter().cloned().chain(group.spread_answers.map(describe_spread)) {
+                let _ = writeln!(out, "\n{}", escape_sentence(&format!("{}: {note}", group.format_names())));
+            }
         }
         for (title, changes) in self.change_sections() {
             let _ = writeln!(out, "\n<details><summary>{title} ({})</summary>\n\n```diff", changes.len());
@@ -202,6 +208,15 @@ pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     format!(
         "{share} of the clients of {} no longer get a usable answer to {types} queries",
         group.format_names()
+    )
+}
+
+/// Explains why `spread_answers` moves clients although their nearest cluster may be unchanged.
+fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
+    let value =
+        if before == after { format!("is {after}") } else { format!("changes from {before} to {after}") };
+    format!(
+        "`spread_answers` {value}; resolvers shuffle records, so clients may use any cluster in an answer"
     )
 }
 
