@@ -63,6 +63,7 @@ mod scenarios;
 mod scheduled_overrides;
 mod secondaries;
 mod short_ttl;
+mod segment_mismatch;
 mod spread_answers;
 mod static_answers;
 mod xdp_frames;

@@ -30,6 +30,7 @@ mod query_loop;
 mod receivers;
 mod rejected_updates;
 mod reload;
+mod segment_mismatch;
 mod startup;
 mod status;
 mod systemd;

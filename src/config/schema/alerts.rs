@@ -86,7 +86,8 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "alerts",
         NonEmptyList(&Text("alert name", "ClusterDown")),
         "",
-        "Send only these alerts. See the [runbook](runbook.md) for their names.",
+        "Send only these alerts. See the [runbook](runbook.md) for their names. `SegmentsDiffer` is sent only \
+         if it is listed here.",
     ),
     optional_key(
         "regions",

@@ -11,6 +11,7 @@
 //! state_table      the publisher's view of all targets of a Plan
 //! quorum           combines the votes of all nameservers of a fleet into one verdict
 //! failback         clusters that have failed and wait for a manual failback
+//! segments         the HLS segments that each target lists, for comparison between nodes
 //! quality          latency and loss to each cluster    TargetResult -> PathQuality (PathStats for each target)
 //! ```
 
@@ -37,6 +38,7 @@ pub mod quality;
 pub mod quorum;
 pub(crate) mod reprobe_budget;
 pub mod scheduler;
+pub mod segments;
 pub mod stalls;
 pub mod state_machine;
 pub mod state_table;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::segments::SegmentWindow;
+
 /// A detail that a probe collects in addition to its result. It never changes a verdict.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeDetail {
@@ -23,6 +25,8 @@ pub enum ProbeDetail {
         /// How many seconds the target's clock is ahead; negative if it is behind.
         ahead_secs: i64,
     },
+    /// The newest segments in the target's HLS playlist.
+    Segments(SegmentWindow),
     /// A one-line warning about the target. `None` clears the previous warning.
     Warning(Option<Arc<str>>),
 }

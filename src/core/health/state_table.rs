@@ -434,6 +434,8 @@ impl HealthTable {
             ProbeDetail::Drain(drain) => entry.self_report.drain = *drain,
             // Clock offsets are used to check this machine's clock. They say nothing about the target.
             ProbeDetail::Clock { .. } => return None,
+            // Segments matter only in comparison with other targets, which `SegmentTracker` provides.
+            ProbeDetail::Segments(_) => return None,
             ProbeDetail::Warning(warning) => entry.self_report.warning.clone_from(warning),
         }
         (entry.self_report != before).then_some((id, CertificateChange::Other))

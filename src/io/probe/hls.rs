@@ -9,6 +9,7 @@ use super::ProbeContext;
 use super::error::ProbeError;
 use super::hls_playlist::{self, HlsPlaylist, MediaPlaylist};
 use super::hls_position::PositionTracker;
+use super::hls_segments::segment_window;
 use super::http_body::BodyReader;
 use super::http_client::{HttpOrigin, ProbeRequest};
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -26,7 +27,8 @@ const MAX_STALE_TARGET_DURATIONS: u32 = 3;
 /// Maximum redirects followed per playlist. MediaMTX sends one to test whether the player stores cookies.
 const MAX_REDIRECTS: usize = 5;
 
-/// Fetches the playlist, or the first variant of a master playlist, and checks that it has advanced.
+/// Fetches the playlist, or the first variant of a master playlist, and checks that it has advanced. If it
+/// has, adds its newest segments to `details`.
 pub(super) async fn probe_hls(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
@@ -55,7 +57,9 @@ pub(super) async fn probe_hls(
     };
     let mut positions = lock_ignore_poison(&probe.target_state.playlist_positions);
     positions.discount_stall(probe.deadline.stall_time());
-    validate_playlist(check, &media, fetched.age, &mut positions, Instant::now())
+    validate_playlist(check, &media, fetched.age, &mut positions, Instant::now())?;
+    details.extend(segment_window(&fetched.text, &fetched.path, &media).map(ProbeDetail::Segments));
+    Ok(())
 }
 
 /// A fetched playlist.

@@ -79,6 +79,17 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     Ok(HlsPlaylist::Media(media))
 }
 
+/// Iterates over the URIs of the segments that [`parse_playlist`] counts in a media playlist, oldest first.
+pub(super) fn segment_uris(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
+    let mut expects_segment = false;
+    lines.filter(move |line| {
+        expects_segment |=
+            line.starts_with(b"#EXTINF") && matches!(line.get(b"#EXTINF".len()), None | Some(b':'));
+        !line.is_empty() && !line.starts_with(b"#") && std::mem::take(&mut expects_segment)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{any, prop, proptest};
@@ -159,6 +170,8 @@ mod tests {
             if let Ok(HlsPlaylist::Media(media)) = parse_playlist(format!("#EXTM3U\n{lines}").as_bytes()) {
                 assert!(media.segments + media.parts <= lines.lines().count() as u64);
                 media.next_sequence();
+                let text = format!("#EXTM3U\n{lines}");
+                assert_eq!(segment_uris(text.as_bytes()).count() as u64, media.segments);
             }
         }
     }

@@ -8,7 +8,8 @@
 //!     tls       performs the handshake and records when the server's certificate expires
 //!     http      one request through http_client (HTTP/1.1 or HTTP/2); http_body and http_load read the response
 //!     rtmp      handshake, then `connect` -> `_result` (amf, rtmp_chunk); rtmp_play waits for media; rtmp_publish sends test_frame
-//!     hls       fetches a playlist or its first variant (hls_playlist, uri_reference), and checks that it advances (hls_position)
+//!     hls       fetches a playlist or its first variant (hls_playlist, uri_reference), and checks that it advances (hls_position);
+//!               hls_segments identifies its newest segments
 //!     flv       plays a stream until media tags arrive (flv_tags)
 //!     whip      sends OPTIONS, or starts a session: an offer (sdp) and one connectivity check (ice)
 //!     grpc      calls the health service
@@ -37,6 +38,7 @@ mod grpc;
 mod hls;
 mod hls_playlist;
 mod hls_position;
+mod hls_segments;
 mod http;
 mod http_body;
 mod http_client;

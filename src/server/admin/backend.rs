@@ -154,7 +154,8 @@ impl AdminBackend for ServerBackend {
                 .map_err(|error| AdminError::not_found(error.to_string()))
         };
         let selector = target.map(resolve_target).transpose()?;
-        Ok(status::target_statuses(&snapshot, selector.as_ref(), Instant::now()))
+        let mismatches = self.context.stats.segment_mismatches(&snapshot, Instant::now());
+        Ok(status::target_statuses(&snapshot, &mismatches, selector.as_ref(), Instant::now()))
     }
 
     /// Returns the active compiled configuration as JSON.

@@ -221,6 +221,7 @@ async fn run_alerting(
                 collect_server_conditions(&snapshot_cell, &stats, &inputs, &mut slow_path_monitor, now);
             server_wide.extend(unlocated.update(stats.answer_counts(), Instant::now(), now));
             server_wide.extend(masked.update(&snapshot, Instant::now(), now));
+            server_wide.extend(stats.segment_mismatches(&snapshot, Instant::now()).conditions(now));
             server_wide.extend(fleet.alert_conditions(now));
             server_wide.extend(restored_conditions.active_conditions(
                 &snapshot,

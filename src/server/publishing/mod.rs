@@ -169,6 +169,9 @@ impl PublishingTask {
                 ProberMessage::Detail(spec, ProbeDetail::Clock { ahead_secs }) => {
                     self.context.stats.clock_monitor().record_node_offset(&spec.key, ahead_secs, now);
                 }
+                ProberMessage::Detail(spec, ProbeDetail::Segments(window)) => {
+                    self.context.stats.record_segments(&spec, window, now);
+                }
                 ProberMessage::Detail(spec, detail) => {
                     lock_quality(&self.context.quality).record_detail(&spec, &detail, now);
                     self.publisher.handle_event(PublisherEvent::ProbeDetail(spec, detail), now);

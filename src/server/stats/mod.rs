@@ -31,6 +31,7 @@ use steerdns_core::health::clock_skew::ClockSkewDetector;
 use steerdns_core::health::probe_lag::ProbeLag;
 use steerdns_core::health::quality::PathQualityByFamily;
 use steerdns_core::health::scheduler::{TargetResult, VerdictChange};
+use steerdns_core::health::segments::{SegmentTracker, SegmentWindow};
 use steerdns_core::health::stats::HealthStats;
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::FailureTimeline;
@@ -38,6 +39,7 @@ use steerdns_core::observability::alert::active::ActiveAlerts;
 use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
 use steerdns_core::observability::alert::file_faults::FileFault;
 use steerdns_core::observability::alert::git_sync::GitSyncState;
+use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::signing::SigningFault;
 use steerdns_core::observability::alert::unlocated::AnswerCounts;
 use steerdns_core::steering::rerank::RankAdjustments;
@@ -77,6 +79,8 @@ pub struct ServerStats {
     corrupt_state_files: Mutex<Vec<FileFault>>,
     /// Evidence about the system clock from nodes and state files.
     clock_monitor: Mutex<ClockSkewDetector>,
+    /// The HLS segments that each probed node lists.
+    segments: Mutex<SegmentTracker>,
     /// Current problems with signed zones.
     zone_faults: Mutex<Vec<SigningFault>>,
     /// The version of each zone that the secondaries have.
@@ -142,6 +146,7 @@ impl ServerStats {
             unusable_files: Mutex::default(),
             corrupt_state_files: Mutex::default(),
             clock_monitor: Mutex::new(ClockSkewDetector::new(now)),
+            segments: Mutex::default(),
             zone_faults: Mutex::default(),
             secondaries: Mutex::default(),
             lagging_secondaries: Mutex::default(),
@@ -401,6 +406,18 @@ impl ServerStats {
     /// state files.
     pub(crate) fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {
         lock_ignore_poison(&self.clock_monitor)
+    }
+
+    /// Records the HLS segments that a probe found.
+    pub(crate) fn record_segments(&self, spec: &ProbeSpec, window: SegmentWindow, now: Instant) {
+        lock_ignore_poison(&self.segments).record_window(spec, window, now);
+    }
+
+    /// Finds the nodes that list different HLS segments although a client can be sent to both.
+    pub(crate) fn segment_mismatches(&self, snapshot: &Snapshot, now: Instant) -> SegmentMismatches {
+        // The lock is released before the comparison, because the publishing task must not wait for it.
+        let windows = lock_ignore_poison(&self.segments).steady_windows(now);
+        SegmentMismatches::new(snapshot, &windows)
     }
 
     /// Returns why some encrypted listener addresses are closed, and since when in Unix time.

@@ -21,6 +21,7 @@ use steerdns_core::observability::alert::git_sync::GitSyncState;
 use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::alert::notification::Alert;
+use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::viewer_impact::ViewerImpactAnalyzer;
 use steerdns_core::observability::status::{self, ServerStatus};
@@ -91,6 +92,7 @@ impl ServerStats {
     fn cluster_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::ClusterStatus> {
         let balance = lock_ignore_poison(&self.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
+        let mismatches = self.segment_mismatches(snapshot, now);
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
         let cluster = |(index, ((cluster, pools), nodes)): (
@@ -130,7 +132,11 @@ impl ServerStats {
                     .zip(nodes.states)
                     .map(|(node, state)| status::NodeStatus { node: Arc::clone(&node.key), state })
                     .collect(),
-                targets: pools.targets.iter().map(|state| target_status(state, snapshot, now)).collect(),
+                targets: pools
+                    .targets
+                    .iter()
+                    .map(|state| target_status(state, snapshot, &mismatches, now))
+                    .collect(),
             }
         };
         clusters.enumerate().map(cluster).collect()
@@ -154,6 +160,7 @@ impl ServerStats {
 /// nodes if `selector` is `None`.
 pub(crate) fn target_statuses(
     snapshot: &Snapshot,
+    mismatches: &SegmentMismatches,
     selector: Option<&NodeSelector>,
     now: Instant,
 ) -> Vec<status::TargetStatus> {
@@ -165,7 +172,7 @@ pub(crate) fn target_statuses(
         selector.is_none_or(|selector| selector.matches_node(cluster, node)).then(|| status::TargetStatus {
             cluster: Arc::clone(&cluster.key),
             region: Some(cluster.region.clone()),
-            ..target_status(state, snapshot, now)
+            ..target_status(state, snapshot, mismatches, now)
         })
     });
     selected.collect()
@@ -200,7 +207,12 @@ fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
 }
 
 /// Builds the status of one probe target, leaving its cluster and region empty.
-fn target_status(state: &TargetState, snapshot: &Snapshot, now: Instant) -> status::TargetStatus {
+fn target_status(
+    state: &TargetState,
+    snapshot: &Snapshot,
+    mismatches: &SegmentMismatches,
+    now: Instant,
+) -> status::TargetStatus {
     let id = state.target.cluster;
     let node = &snapshot.plan.inventory.cluster(id).nodes[usize::from(state.target.node)];
     let effective = snapshot.pools[usize::from(id.0)].overrides.get(usize::from(state.target.node));
@@ -229,7 +241,12 @@ fn target_status(state: &TargetState, snapshot: &Snapshot, now: Instant) -> stat
         certificate_ends_soon: state.certificate.map(|certificate| certificate.is_expiring_soon()),
         load: state.self_report.load,
         drain: state.self_report.drain,
-        warning: state.self_report.warning.as_deref().map(Into::into),
+        warning: state
+            .self_report
+            .warning
+            .as_deref()
+            .or(mismatches.warning_for(&state.target.spec.key))
+            .map(Into::into),
     }
 }
 

@@ -133,13 +133,15 @@ pub enum AlertKind {
     UpdatesRejected,
     /// A wildcard of a dynamic zone does not cover a name, because there are records below that name.
     WildcardMasked,
+    /// Nodes that a service can return to the same client list different HLS segments.
+    SegmentsDiffer,
     /// Not a real problem: an operator is testing a receiver.
     Test,
 }
 
 impl AlertKind {
     /// All kinds except [`AlertKind::Test`].
-    pub const ALL: [AlertKind; 46] = [
+    pub const ALL: [AlertKind; 47] = [
         AlertKind::AllDown,
         AlertKind::NamesDown,
         AlertKind::VantageInDoubt,
@@ -186,6 +188,7 @@ impl AlertKind {
         AlertKind::ClientsUnlocated,
         AlertKind::UpdatesRejected,
         AlertKind::WildcardMasked,
+        AlertKind::SegmentsDiffer,
     ];
 
     /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
@@ -237,6 +240,7 @@ impl AlertKind {
             AlertKind::ClientsUnlocated => "ClientsUnlocated",
             AlertKind::UpdatesRejected => "UpdatesRejected",
             AlertKind::WildcardMasked => "WildcardMasked",
+            AlertKind::SegmentsDiffer => "SegmentsDiffer",
             AlertKind::Test => "Test",
         }
     }
@@ -290,6 +294,7 @@ impl AlertKind {
             | AlertKind::Ipv6Incomplete
             | AlertKind::CommitPinned
             | AlertKind::SecondaryOldTls
+            | AlertKind::SegmentsDiffer
             | AlertKind::Test => AlertSeverity::Info,
         }
     }
@@ -301,8 +306,14 @@ impl AlertKind {
         matches!(self, AlertKind::AllDown | AlertKind::AnswersRemoved) || self.is_scheduled()
     }
 
-    /// Returns whether conditions of this kind concern a single nameserver, so that no other fleet member can
-    /// report them.
+    /// Returns whether alerts of this kind are advice on a setup that may have been like this for a long
+    /// time. They go only to receivers that list them in `alerts`, and are not repeated.
+    pub(crate) fn is_advisory(self) -> bool {
+        self == AlertKind::SegmentsDiffer
+    }
+
+    /// Returns whether conditions of this kind concern a single nameserver or what only it has observed, so
+    /// that no other fleet member can report them.
     pub fn is_server_local(self) -> bool {
         matches!(
             self,
@@ -324,6 +335,7 @@ impl AlertKind {
                 | AlertKind::StateLost
                 | AlertKind::ClientsUnlocated
                 | AlertKind::UpdatesRejected
+                | AlertKind::SegmentsDiffer
                 | AlertKind::Test
         )
     }

@@ -6,12 +6,12 @@ use super::condition::{AlertKind, AlertLabel, AlertSeverity};
 use super::notification::Alert;
 
 /// Selects the alerts for a receiver. An alert must match all three criteria. The default matches every
-/// alert.
+/// alert that is not [advisory](AlertKind::is_advisory).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertFilter {
     /// The minimum severity.
     pub min_severity: AlertSeverity,
-    /// The accepted kinds; empty means all.
+    /// The accepted kinds; empty means all except advisory ones.
     pub kinds: Vec<AlertKind>,
     /// The accepted regions of the affected cluster; empty means all. An alert without a cluster, such as
     /// `AllDown`, matches every region.
@@ -27,7 +27,7 @@ impl AlertFilter {
             None => alert.identity.label(AlertLabel::Cluster).is_none(),
         };
         kind.severity() >= self.min_severity
-            && (self.kinds.is_empty() || self.kinds.contains(&kind))
+            && (self.kinds.contains(&kind) || (self.kinds.is_empty() && !kind.is_advisory()))
             && (self.regions.is_empty() || is_in_region)
     }
 }

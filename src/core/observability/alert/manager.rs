@@ -5,7 +5,7 @@
 //! pending   --`hold` elapsed, and `group_wait` of the first in its group--> reported
 //!           --inhibited by a more severe condition--> pending: its hold restarts
 //!           --the condition clears--> (none)
-//! reported  --`repeat` elapsed--> reported again
+//! reported  --`repeat` elapsed--> reported again, unless the alert is advisory
 //!           --the condition clears--> ending
 //! ending    --the condition is active again--> reported: no notification
 //!           --`resolve_after` elapsed, and `group_wait` unless its whole group cleared--> (none): reported as resolved
@@ -337,7 +337,7 @@ impl AlertManager {
             let AlertPhase::Reported { group, reported_at, cleared_at } = &alert.phase else { continue };
             let (last, members) = groups.entry(Arc::clone(group)).or_default();
             *last = (*last).max(*reported_at);
-            if cleared_at.is_none() && !alert.condition.is_inhibited {
+            if cleared_at.is_none() && !alert.condition.is_inhibited && !key.kind.is_advisory() {
                 members.push(key.clone());
             }
         }

@@ -35,6 +35,7 @@ pub mod receiver;
 pub mod rejected;
 pub mod runbook;
 pub mod secondaries;
+pub mod segment_mismatch;
 pub mod signing;
 pub mod slow_path;
 pub mod summary;

@@ -272,6 +272,7 @@ impl SummaryContext<'_> {
             return match self.problems {
                 [] if self.snapshot.is_warming_up => String::new(),
                 [] => self.format_all_healthy(),
+                [note, ..] if !note.viewers.are_viewers_served() => capitalize(&note.summary),
                 [note, ..] => format!("No problems (note: {})", note.summary),
             };
         };

@@ -321,7 +321,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             AlertKind::ClusterDown | AlertKind::ClusterShort => {
                 self.cluster_down_impact(label(AlertLabel::Cluster))
             }
-            AlertKind::NodePartlyFailing => ViewerImpact::MaybeErrors,
+            AlertKind::NodePartlyFailing | AlertKind::SegmentsDiffer => ViewerImpact::MaybeErrors,
             AlertKind::ClusterHeldBack => ViewerImpact::Rerouted,
             AlertKind::ClusterFlapping => ViewerImpact::Flapping,
             AlertKind::CapacityShort | AlertKind::ClusterOverloaded => ViewerImpact::OverloadedNodes,

@@ -116,7 +116,7 @@ pub struct TargetStatus {
     pub load: Option<f64>,
     /// Whether the node itself has requested no new clients.
     pub drain: bool,
-    /// A warning reported by the node.
+    /// A warning reported by the node, or one about its HLS segments.
     pub warning: Option<String>,
 }
 
