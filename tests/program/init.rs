@@ -175,6 +175,21 @@ fn joining_a_fleet_only_adds_a_note_about_the_voting_time() {
 }
 
 #[test]
+fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = "--cluster sin=192.0.2.1,192.0.2.2 --service play=hls/a.m3u8 --service ingest=rtmp";
+    let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
+    assert_eq!(code, 0, "{output}");
+    assert_check_is_clean(dir.path());
+    let services = read_file(dir.path(), "zones/live.example.com.toml");
+    let is_sticky = |name: &str| {
+        let table = services.split("[service.").find(|table| table.starts_with(name)).unwrap();
+        table.contains("\nanswers = 1\nsticky = true ")
+    };
+    assert!(is_sticky("play") && !is_sticky("ingest"), "{services}");
+}
+
+#[test]
 fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
     let (any_status, any_certificate) = ("expect = { status = \"any\" }", "verify = false");
     let cases: [(&str, &str, &[&str]); 9] = [

@@ -25,6 +25,7 @@ pub(super) struct TemplateComments {
     pub(super) ttl: &'static str,
     pub(super) detect_within: &'static str,
     pub(super) ipv6: &'static str,
+    pub(super) sticky: &'static str,
     pub(super) zone: &'static str,
     pub(super) serial: &'static str,
     pub(super) example: &'static str,
@@ -58,6 +59,7 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
     detect_within: "a stream check can take longer than `ttl` to detect a failure; includes fleet voting",
     ipv6: "some clusters lack IPv6, so AAAA answers use the nearest IPv6 cluster; \"off\" disables AAAA \
            answers",
+    sticky: "keeps each player on one node, because nodes may name their HLS segments differently",
     zone: "Static records. The parent zone needs the same NS records and glue addresses.",
     serial: "serial, refresh, retry, expire, negative caching TTL",
     example: "placeholder: replace with the nameserver's public address",
@@ -87,6 +89,7 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     ttl: "Local DNS 缓存解析结果的时长；调大可减少查询量，但故障切换会变慢",
     detect_within: "拉流检查发现故障的耗时可能超过 `ttl`；已包含多台权威 DNS 投票的时间",
     ipv6: "部分集群没有 IPv6：AAAA 返回最近的有 IPv6 的集群；也可设为 \"off\"",
+    sticky: "让每个播放器固定访问一个节点，因为各节点的 HLS 切片名可能不同",
     zone: "静态记录。父域里要配置同样的 NS 记录和 glue 记录。",
     serial: "序列号、刷新、重试、过期、否定缓存 TTL",
     example: "示例地址：请改为权威服务器的公网地址",

@@ -187,6 +187,9 @@ impl InitConfig {
             if is_mixed {
                 text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
             }
+            if service.kind == "hls" {
+                text += &format!("answers = 1\n{}\n", append_comment("sticky = true", comments.sticky));
+            }
         }
         text
     }
