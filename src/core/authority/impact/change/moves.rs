@@ -174,7 +174,7 @@ struct DiffAssigner<'s> {
     keys: Vec<Arc<str>>,
     /// For each plan and cluster, the index of its key.
     key_indexes: [Vec<u16>; 2],
-    /// Cached results, by side, route and `spread_answers`. Most services of a platform have the same answers.
+    /// Cached results, by side, route and `spread_answers`. Most services have the same answers.
     cache: HashMap<(usize, ChoiceKey, u8), Rc<[ListAnswer]>>,
 }
 
