@@ -467,8 +467,8 @@ mod tests {
             assert!(a.json.iter().any(|(_, actual)| *actual == expected), "{expected}");
         }
         let metric = LoadMetric::Json("/out".into());
-        assert_eq!(a.load, Some(LoadSource { metric, max: 9e9, is_rate: false }));
+        assert_eq!(a.load, Some(LoadSource { metric, max: 9e9, is_rate: false, client_baseline: None }));
         let metric = LoadMetric::Prometheus(PrometheusSeries::parse("out{dev=\"e\"}").unwrap());
-        assert_eq!(b.load, Some(LoadSource { metric, max: 5.0, is_rate: true }));
+        assert_eq!(b.load, Some(LoadSource { metric, max: 5.0, is_rate: true, client_baseline: None }));
     }
 }

@@ -376,4 +376,18 @@ static LOAD: TableSchema = TableSchema::new(&[
     required_key("max", Number(0.0, f64::MAX, &[0.0]), "Value that represents a fully loaded node.")
         .with_example("9e9"),
     optional_key("rate", Boolean, "false", "Treat the value as a counter and use its per-second rate."),
+    optional_key(
+        "clients",
+        Boolean,
+        "false",
+        "Treat the value as the number of connected clients, which `steerdns status` shows and \
+         `steerdns drain --wait` waits for.",
+    ),
+    optional_key(
+        "baseline",
+        Integer(0, 1_000_000),
+        "0",
+        "With `clients`, the value that a node without clients reports. Set this to 1 if the value \
+         includes the health check's own connection.",
+    ),
 ]);

@@ -168,6 +168,16 @@ pub struct CompositeCheck {
 }
 
 impl CheckKind {
+    /// Returns whether probes of this kind read how many clients are connected to the node.
+    pub fn counts_clients(&self) -> bool {
+        match self {
+            CheckKind::Http(http) | CheckKind::Https(http, _) => {
+                http.load.as_ref().is_some_and(|source| source.client_baseline.is_some())
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the kind's name in the configuration, alerts and the state directory. In the configuration,
     /// `several` is written as `all`, `any` or `at-least`.
     pub fn as_str(&self) -> &'static str {

@@ -9,6 +9,9 @@ pub struct LoadSource {
     pub max: f64,
     /// Whether the number is a counter whose rate of increase is the load; default false.
     pub is_rate: bool,
+    /// If the number counts connected clients, its value without any clients, which may include the probe's
+    /// own connection. `None` (default) if it measures something else.
+    pub client_baseline: Option<u32>,
 }
 
 /// The location of the load value in a response body.

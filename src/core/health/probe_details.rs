@@ -18,6 +18,8 @@ pub enum ProbeDetail {
         /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded.
         used: f64,
     },
+    /// How many clients are connected to the target. `None` if the probe could not read the number.
+    Clients(Option<u32>),
     /// Whether the target has asked not to receive new clients.
     Drain(bool),
     /// The offset of the target's clock from this machine's.
@@ -37,6 +39,8 @@ pub struct SelfReport {
     /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded. `None` if
     /// never reported.
     pub load: Option<f64>,
+    /// How many clients are connected. `None` unless the latest probe read the number.
+    pub clients: Option<u32>,
     /// Whether the target has asked not to receive new clients.
     pub drain: bool,
     /// The current warning.

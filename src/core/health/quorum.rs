@@ -295,7 +295,8 @@ impl Quorum {
                 .filter(|name| **name == self.name || has_same_targets(name, cluster, targets_fingerprint));
             (Arc::clone(cluster), probers.cloned().collect())
         };
-        ProbeAssignment { name: Arc::clone(&self.name), probers: clusters.map(cluster_probers).collect() }
+        let probers = clusters.map(cluster_probers).collect();
+        ProbeAssignment { name: Arc::clone(&self.name), probers, unshared_checks: Vec::new() }
     }
 }
 
@@ -305,12 +306,22 @@ pub(crate) struct ProbeAssignment {
     name: Arc<str>,
     /// By cluster, the vantage points of this region that have the same targets, including this one.
     probers: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+    /// The keys of the checks whose targets every nameserver probes.
+    unshared_checks: Vec<Arc<str>>,
 }
 
 impl ProbeAssignment {
+    /// Makes this nameserver probe all targets of the checks with these keys.
+    pub(crate) fn with_unshared_checks(self, unshared_checks: Vec<Arc<str>>) -> ProbeAssignment {
+        ProbeAssignment { unshared_checks, ..self }
+    }
+
     /// Returns whether this nameserver should run the health probes for `key`. If more than two nameservers
     /// of a region could run them, two are chosen by hash.
     pub(crate) fn should_probe(&self, key: &TargetKey) -> bool {
+        if self.unshared_checks.contains(&key.check) {
+            return true;
+        }
         let Some(probers) =
             self.probers.get(&key.cluster).filter(|probers| probers.len() > PROBERS_PER_REGION)
         else {
@@ -488,6 +499,7 @@ mod tests {
     fn two_vantage_points_probe_each_target_and_few_targets_move_when_one_leaves() {
         let names: Vec<Arc<str>> = (1..=5).map(|number| format!("ns{number}").into()).collect();
         let assignment = |name: &Arc<str>, probers: &[Arc<str>]| ProbeAssignment {
+            unshared_checks: Vec::new(),
             name: name.clone(),
             probers: BTreeMap::from([("sin".into(), probers.to_vec())]),
         };
@@ -504,7 +516,9 @@ mod tests {
                 .cloned()
                 .collect()
         };
+        let unshared = assignment(&names[0], &names).with_unshared_checks(vec!["edge".into()]);
         for node in 0..200 {
+            assert!(unshared.should_probe(&key(node)), "every nameserver runs an unshared check");
             let all = assigned(&names, node);
             assert_eq!(all.len(), 2);
             let remaining = assigned(&names[..4], node);

@@ -431,6 +431,7 @@ impl HealthTable {
                 return Some((id, change));
             }
             ProbeDetail::Load { used } => entry.self_report.load = Some((used * 100.0).round() / 100.0),
+            ProbeDetail::Clients(clients) => entry.self_report.clients = *clients,
             ProbeDetail::Drain(drain) => entry.self_report.drain = *drain,
             // Clock offsets are used to check this machine's clock. They say nothing about the target.
             ProbeDetail::Clock { .. } => return None,

@@ -39,15 +39,19 @@ pub(super) fn load_from_headers(headers: &HeaderMap) -> Option<ProbeDetail> {
 }
 
 /// Reads the load that a probed node reports in the body of a successful HTTP response, and adds it to
-/// `details`. The body may take as long to arrive as the probe has taken so far. If the load cannot be read,
-/// adds a warning instead; the probe still succeeds.
+/// `details`, with the client count if the load is one. The body may take as long to arrive as the probe has
+/// taken so far. If the load cannot be read, adds a warning instead; the probe still succeeds.
 pub(super) async fn collect_body_load(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
     body: &mut BodyReader,
     details: &mut Vec<ProbeDetail>,
 ) {
-    let load = read_metric(probe, source, body).await.and_then(|value| {
+    let load = read_numbers(probe, source, body).await.and_then(|numbers| {
+        if let Some(clients) = source.client_baseline.and_then(|baseline| count_clients(&numbers, baseline)) {
+            details.push(ProbeDetail::Clients(Some(clients)));
+        }
+        let value = combine_numbers(&source.metric, &numbers);
         let value = match source.is_rate {
             false => Some(value),
             true if probe.deadline.stall_time() > MAX_STALL => None,
@@ -66,13 +70,20 @@ pub(super) async fn collect_body_load(
     details.extend(load.ok().flatten());
 }
 
-/// Reads the body of a probe's HTTP response and returns the raw value of the load metric that `source`
-/// selects, or the reason why it is unavailable.
-async fn read_metric(
+/// Returns the number of connected clients: the sum of `numbers`, less `baseline`. Returns `None` if the sum
+/// is negative or not finite.
+fn count_clients(numbers: &[f64], baseline: u32) -> Option<u32> {
+    let total: f64 = numbers.iter().sum();
+    (total.is_finite() && total >= 0.0).then(|| (total.ceil() as u32).saturating_sub(baseline))
+}
+
+/// Reads the body of a probe's HTTP response and returns the numbers that `source` selects (at least one), or
+/// the reason why there are none.
+async fn read_numbers(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
     body: &mut BodyReader,
-) -> Result<f64, String> {
+) -> Result<Vec<f64>, String> {
     let timeout = probe.deadline.elapsed().max(MIN_BODY_TIMEOUT);
     let bytes = probe.deadline.wait(probe.deadline.wait_for(timeout, body.read_to_end())).await;
     let bytes = match bytes {
@@ -83,7 +94,7 @@ async fn read_metric(
         }
         Some(None) | None => return Err("timed out reading the response body".into()),
     };
-    extract_metric(&source.metric, bytes).ok_or_else(|| "metric not found in the response body".into())
+    select_numbers(&source.metric, bytes).ok_or_else(|| "metric not found in the response body".into())
 }
 
 /// Returns the counter's increase per second since `last`, and updates `last`. Returns `None` without a
@@ -108,21 +119,25 @@ fn load_detail(used: f64) -> Option<ProbeDetail> {
     (used.is_finite() && used >= 0.0).then_some(ProbeDetail::Load { used })
 }
 
-/// Extracts a metric from `body`: the mean of the matching JSON numbers, or the sum of the matching
-/// Prometheus series.
-fn extract_metric(metric: &LoadMetric, body: &[u8]) -> Option<f64> {
-    match metric {
-        LoadMetric::Json(pointer) => {
-            let numbers = select_json_numbers(&serde_json::from_slice(body).ok()?, pointer);
-            (!numbers.is_empty()).then(|| numbers.iter().sum::<f64>() / numbers.len() as f64)
-        }
+/// Returns the JSON numbers or the values of the Prometheus series in `body` that match `metric`, or `None`
+/// if there are none.
+fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Option<Vec<f64>> {
+    let numbers: Vec<f64> = match metric {
+        LoadMetric::Json(pointer) => select_json_numbers(&serde_json::from_slice(body).ok()?, pointer),
         LoadMetric::Prometheus(selector) => {
             let samples = str::from_utf8(body).ok()?.lines().filter_map(PrometheusSeries::parse_sample);
-            samples
-                .filter(|(series, _)| selector.matches(series))
-                .map(|(_, number)| number)
-                .reduce(|a, b| a + b)
+            samples.filter(|(series, _)| selector.matches(series)).map(|(_, number)| number).collect()
         }
+    };
+    (!numbers.is_empty()).then_some(numbers)
+}
+
+/// Returns the raw load value: the mean of JSON numbers, or the sum of Prometheus series.
+fn combine_numbers(metric: &LoadMetric, numbers: &[f64]) -> f64 {
+    let sum: f64 = numbers.iter().sum();
+    match metric {
+        LoadMetric::Json(_) => sum / numbers.len() as f64,
+        LoadMetric::Prometheus(_) => sum,
     }
 }
 
@@ -223,7 +238,21 @@ mod tests {
     }
 
     #[test]
+    fn client_count_is_the_total_without_the_baseline() {
+        assert_eq!(count_clients(&[17.0], 0), Some(17));
+        assert_eq!(count_clients(&[1.0, 0.0, 0.0, 2.0], 1), Some(2));
+        assert_eq!(count_clients(&[1.0], 1), Some(0));
+        assert_eq!(count_clients(&[0.0], 1), Some(0));
+        for invalid in [-1.0, f64::NAN, f64::INFINITY] {
+            assert_eq!(count_clients(&[invalid], 0), None, "{invalid}");
+        }
+    }
+
+    #[test]
     fn the_load_is_a_json_number_or_the_sum_of_series() {
+        let extract_metric = |metric: &LoadMetric, body: &[u8]| {
+            select_numbers(metric, body).map(|numbers| combine_numbers(metric, &numbers))
+        };
         let json = LoadMetric::Json("/network/outBps".into());
         assert_eq!(extract_metric(&json, br#"{"network":{"outBps":4500}}"#), Some(4500.0));
         assert_eq!(extract_metric(&json, br#"{"network":{"outBps":"4500"}}"#), None);

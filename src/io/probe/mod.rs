@@ -140,6 +140,11 @@ pub async fn run_probe(
             }
         }
     };
+    let has_count = details.iter().any(|detail| matches!(detail, ProbeDetail::Clients(_)));
+    if spec.check.kind.counts_clients() && !has_count {
+        // An outdated count could end a drain too early, or keep it from ending.
+        details.push(ProbeDetail::Clients(None));
+    }
     let stalled = probe.deadline.stall_time();
     if stalled >= LONG_STALL {
         // The target's `Date` was compared with a local time read after the stall.

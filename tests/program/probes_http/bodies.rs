@@ -12,6 +12,7 @@ use steerdns_core::health::probe_details::ProbeDetail;
 
 use crate::support::web::{
     BufferedRequest, TestProber, default_http_check, ok_response, probe_once, start_web_server,
+    status_response,
 };
 
 /// Returns an HTTP check that expects `expected_value` at the JSON pointer `pointer`.
@@ -113,7 +114,7 @@ fn result_without_load(reason: &str) -> (String, Vec<ProbeDetail>) {
 /// Returns an HTTP check that reads the load from the response body.
 fn load_check(metric: LoadMetric, max: f64, rate: bool) -> CheckKind {
     CheckKind::Http(HttpCheck {
-        load: Some(LoadSource { metric, max, is_rate: rate }),
+        load: Some(LoadSource { metric, max, is_rate: rate, client_baseline: None }),
         ..default_http_check()
     })
 }
@@ -151,6 +152,25 @@ async fn body_load_is_reported_and_a_missing_load_does_not_fail_the_probe() {
     let addr = start_web_server(None, move |_| async move { ok_response(long(40_000)) }).await;
     let result = TestProber::new(load_check(series(), 2.0, false), addr).probe().await;
     assert_eq!(result, result_without_load("body: exceeds the size limit of 1024 KiB"));
+}
+
+#[tokio::test]
+async fn client_count_is_reported_and_withdrawn_if_it_cannot_be_read() {
+    let cases = [
+        (200, r#"{"workers":[{"open":3},{"open":0},{"open":15}]}"#, Some(17)),
+        (200, r#"{"workers":[{"open":1}]}"#, Some(0)),
+        (200, "{}", None),
+        (503, r#"{"workers":[{"open":1}]}"#, None),
+    ];
+    for (status, body, expected) in cases {
+        let metric = LoadMetric::Json("/workers/*/open".into());
+        let load = Some(LoadSource { metric, max: 100.0, is_rate: false, client_baseline: Some(1) });
+        let check = CheckKind::Http(HttpCheck { load, ..default_http_check() });
+        let addr = start_web_server(None, move |_| async move { status_response(status, body) }).await;
+        let (_, mut details) = TestProber::new(check, addr).probe().await;
+        details.retain(|detail| matches!(detail, ProbeDetail::Clients(_)));
+        assert_eq!(details, [ProbeDetail::Clients(expected)], "{status} {body}");
+    }
 }
 
 #[tokio::test]

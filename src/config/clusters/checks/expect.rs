@@ -108,6 +108,12 @@ pub(super) fn parse_load_source(
     let prometheus = table.take("prometheus");
     let max = table.take_required("max", diagnostics).and_then(|value| value.parse_number(diagnostics));
     let rate = table.take_bool("rate", diagnostics);
+    let client_baseline = take_client_baseline(&mut table, diagnostics);
+    if rate && client_baseline.is_some() {
+        let message = "`load` cannot have both `clients = true` and `rate = true`";
+        let hint = "remove `rate` if the value is the current number of clients, or else remove `clients`";
+        diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
+    }
     let metric = match (json, prometheus) {
         (Some(json), None) => json.parse_string(diagnostics).and_then(|text| {
             validate_json_pointer(text, &json.span, diagnostics)?;
@@ -136,7 +142,18 @@ pub(super) fn parse_load_source(
         }
     };
     table.finish(diagnostics);
-    Some(LoadSource { metric: metric?, max: max?, is_rate: rate })
+    Some(LoadSource { metric: metric?, max: max?, is_rate: rate, client_baseline })
+}
+
+/// Takes `clients` and `baseline` from a `load` table. Returns the baseline if the value counts clients.
+fn take_client_baseline(table: &mut TableReader<'_>, diagnostics: &mut Vec<Diagnostic>) -> Option<u32> {
+    let counts_clients = table.take_bool("clients", diagnostics);
+    if !counts_clients {
+        let hint = "add `clients = true`, or remove `baseline`";
+        table.reject_key("baseline", "`baseline` has no effect without `clients = true`", hint, diagnostics);
+    }
+    let baseline: u32 = table.take_integer("baseline", diagnostics);
+    counts_clients.then_some(baseline)
 }
 
 /// Parses `200`, `"200-299"` or a list of these into inclusive ranges of status codes.

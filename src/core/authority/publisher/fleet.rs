@@ -74,7 +74,11 @@ fn fingerprint_clusters(plan: &Plan) -> Vec<u64> {
 /// share the work. `fingerprints` has a hash of each cluster's probe targets.
 fn compute_probe_shares(quorum: &Quorum, plan: &Plan, fingerprints: &[u64]) -> ProbeAssignment {
     let clusters = plan.inventory.clusters.iter().map(|cluster| &cluster.key);
-    quorum.assign_probes(clusters.zip(fingerprints.iter().copied()))
+    // Client counts are not gossiped, and an operator can wait for a drain on any nameserver.
+    let counting = plan.checks.iter().filter(|check| check.kind.counts_clients());
+    quorum
+        .assign_probes(clusters.zip(fingerprints.iter().copied()))
+        .with_unshared_checks(counting.map(|check| Arc::clone(&check.key)).collect())
 }
 
 impl Publisher {

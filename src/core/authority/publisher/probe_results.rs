@@ -63,7 +63,7 @@ impl Publisher {
         }
         let Some((id, certificate_change)) = self.health.record_detail(spec, detail, now) else { return };
         let cluster = self.health.target(id).cluster;
-        if let ProbeDetail::Load { .. } | ProbeDetail::Warning(_) = detail {
+        if let ProbeDetail::Load { .. } | ProbeDetail::Clients(_) | ProbeDetail::Warning(_) = detail {
             // Load reports and warnings do not change any pool, and thousands of nodes may send them every
             // second.
             self.status_dirty.insert(cluster);

@@ -115,7 +115,8 @@ fn only_changed_details_are_reported() {
         record(ProbeDetail::Warning(Some("disk".into()))),
         Some((TargetId(1), CertificateChange::Other))
     );
-    let self_report = SelfReport { load: Some(0.52), drain: true, warning: Some("disk".into()) };
+    let self_report =
+        SelfReport { load: Some(0.52), clients: None, drain: true, warning: Some("disk".into()) };
     assert_eq!(table.self_report(TargetId(1)), &self_report);
     assert_eq!(table.self_report(TargetId(0)), &SelfReport::default());
 }
