@@ -119,10 +119,10 @@ enum CliSubcommand {
     /// Remove nodes from rotation without affecting connected clients.
     ///
     /// The nodes are omitted from new DNS responses. Their health checks continue, and clients that already
-    /// use them stay connected.
-    Drain(control::overrides::SetOverrideArgs),
+    /// use them stay connected. The command reports how long caches may still return the nodes.
+    Drain(control::drain::DrainArgs),
     /// Force nodes down, regardless of health checks.
-    Down(control::overrides::SetOverrideArgs),
+    Down(control::drain::DrainArgs),
     /// Force nodes up, regardless of health checks.
     Up(control::overrides::SetOverrideArgs),
     #[command(visible_alias = "undrain")]

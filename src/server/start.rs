@@ -54,6 +54,7 @@ use crate::publishing::requests::{OperatorConfirmation, PublisherSender};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use crate::traffic::balancer;
+use crate::traffic::drain_progress::track_drains;
 use crate::traffic::drill::DrillRunner;
 use crate::traffic::lost_overrides::report_lost_overrides;
 use crate::traffic::prober::ProberHandle;
@@ -180,6 +181,7 @@ pub fn start_with_early_server(
     let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone() };
     let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
     control.spawn(Arc::clone(&world_map).evict_idle_cache());
+    control.spawn(track_drains(handle.clone()));
     let addresses = listener_state.addresses().to_vec();
     let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
     restore_alert_status(state_dir, stats);

@@ -32,6 +32,7 @@ mod content_steering;
 mod diagnostics;
 mod dnssec;
 mod documentation;
+mod drain_progress;
 mod drill;
 mod dynamic;
 mod explain_consistency;

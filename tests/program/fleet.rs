@@ -122,6 +122,22 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
 }
 
 #[test]
+fn drain_waits_for_a_nameserver_that_lacks_the_override() {
+    let mut fleet = TestFleet::start(2, "");
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+    assert!(fleet.servers.pop().unwrap().stop().success());
+    let drain = |timeout| ["drain", "sin-1", "--why", "disk", "--wait", "--timeout", timeout];
+    let output = fleet.servers[0].run_cli(&drain("0s"));
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.code() == Some(1) && message.contains("the override to reach ns2"), "{message}");
+    let restarted_at = unix_now();
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers[0].cli_stdout(&drain("2m"));
+    assert!(unix_now() >= restarted_at + Duration::from_secs(5), "the TTL counts from the last nameserver");
+    assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 2]);
+}
+
+#[test]
 fn signed_zone_has_the_same_keys_on_all_nameservers() {
     let fleet = TestFleet::start(2, "");
     let signed = format!("{SERVICES_TOML}[dnssec]\n{UNREACHABLE_PARENT}sign = true\n");

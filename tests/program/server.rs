@@ -11,6 +11,7 @@ mod crash_recovery;
 mod disk_errors;
 mod dnssec;
 mod dnstap_reader;
+mod drain_wait;
 mod drills;
 mod dynamic_guard;
 mod dynamic_update;

@@ -29,6 +29,11 @@ impl ChangeArgs {
         self.who.clone().unwrap_or_else(login_name)
     }
 
+    /// Returns the client for the selected server.
+    pub(super) fn server(&self) -> &ControlClient {
+        &self.server
+    }
+
     /// Checks that the server has nodes that match the selector `target`.
     pub(crate) fn validate_target(&self, target: &str) -> Result<(), ControlError> {
         self.server.get(&format!("/nodes?{}", encode_query([("target", target)]))).map(drop)
@@ -66,6 +71,11 @@ impl ChangeArgs {
             OutputFormat::Json => print_stdout(format_args!("{}\n", reply.trim_end())),
             OutputFormat::Text => print_stdout(format_args!("{}\n", extract_outcome(reply))),
         }
+    }
+
+    /// Prints a message of the command itself in the same format as the outcome of a change.
+    pub(super) fn print_message(&self, message: &str) {
+        self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
     }
 }
 

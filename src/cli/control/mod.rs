@@ -2,6 +2,8 @@
 
 pub(crate) mod challenge;
 pub(crate) mod change_args;
+pub(crate) mod drain;
+mod drain_wait;
 pub(crate) mod fleet;
 pub(crate) mod overrides;
 pub(crate) mod records;

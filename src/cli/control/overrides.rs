@@ -13,6 +13,7 @@ use crate::cli::support::table::format_age;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
 use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_core::observability::status::DrainProgress;
 use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
 use steerdns_server::traffic::overrides::{CONFIRMATION_HINT, format_time_remaining};
 
@@ -25,10 +26,10 @@ pub(crate) struct SetOverrideArgs {
     targets: Vec<String>,
     /// Start time, such as "2027-01-10 02:00" (UTC) or "2027-01-10 02:00+07:00" [default: now]
     #[arg(long, value_name = "TIME")]
-    at: Option<String>,
+    pub(super) at: Option<String>,
     /// Duration of the override, such as 30m, 2h or 7d [default: until cleared]
     #[arg(long = "for", visible_alias = "duration", value_name = "DURATION")]
-    length: Option<String>,
+    pub(super) length: Option<String>,
     /// Reason to show in status output, alerts and the audit log
     #[arg(long, visible_alias = "reason", value_name = "REASON")]
     why: String,
@@ -39,20 +40,25 @@ pub(crate) struct SetOverrideArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    change: ChangeArgs,
+    pub(super) change: ChangeArgs,
 }
 
 impl SetOverrideArgs {
     /// Asks the running server to override the health of each target with `verdict`: `drain`, `down` or `up`.
-    /// Changes nothing if one of the targets is invalid, and otherwise stops at the first rejected change.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
+        self.for_each_target(|target| self.change.print_reply(self.request_override(target, verdict)))
+    }
+
+    /// Calls `set_override` with each target. Changes nothing if one of the targets is invalid, and otherwise
+    /// stops at the first failure.
+    pub(super) fn for_each_target(&self, mut set_override: impl FnMut(&str) -> ExitCode) -> ExitCode {
         if self.targets.len() > 1
             && let Err(error) = self.targets.iter().try_for_each(|target| self.change.validate_target(target))
         {
             return report_failure(format_args!("{error}\nno overrides were set"));
         }
         for (index, target) in self.targets.iter().enumerate() {
-            let status = self.set_override(target, verdict);
+            let status = set_override(target);
             if status != ExitCode::SUCCESS {
                 return match &self.targets[index + 1..] {
                     [] => status,
@@ -63,8 +69,8 @@ impl SetOverrideArgs {
         ExitCode::SUCCESS
     }
 
-    /// Sets the override for one target. Prompts if the server requires confirmation, and prints the outcome.
-    fn set_override(&self, target: &str, verdict: &str) -> ExitCode {
+    /// Sets the override for one target. Prompts if the server requires confirmation, and returns its reply.
+    pub(super) fn request_override(&self, target: &str, verdict: &str) -> Result<String, ControlError> {
         let mut request = OverrideRequest {
             target: target.into(),
             verdict: verdict.into(),
@@ -85,7 +91,7 @@ impl SetOverrideArgs {
             request.yes = true;
             outcome = self.change.post("/overrides", &request);
         }
-        self.change.print_reply(outcome)
+        outcome
     }
 }
 
@@ -178,7 +184,7 @@ impl ListOverridesArgs {
 }
 
 /// Formats one health override from the server's `/overrides` reply as a line: the nodes, the state forced on
-/// them, for how long, who set it and why.
+/// them, for how long, who set it and why, and what remains before the nodes can be stopped.
 pub(crate) fn format_override(entry: &Value) -> String {
     let text = |key: &str| entry[key].as_str().unwrap_or_default();
     let end = match (scheduled_start(entry), entry["ends_in_s"].as_u64()) {
@@ -202,7 +208,11 @@ pub(crate) fn format_override(entry: &Value) -> String {
     let unsaved_note =
         if entry["kept"] == false { " (not yet saved to disk; a restart would discard it)" } else { "" };
     let scope = if entry["fleet"] == true { ", fleet-wide" } else { "" };
-    format!("{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{unsaved_note}\n")
+    let progress = serde_json::from_value::<DrainProgress>(entry["progress"].clone())
+        .map_or_else(|_| String::new(), |progress| format!(" ({})", progress.describe(format_age)));
+    format!(
+        "{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{progress}{unsaved_note}\n"
+    )
 }
 
 /// Returns the seconds until a scheduled override starts, and its formatted start time. Returns `None` if it

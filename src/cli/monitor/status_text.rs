@@ -11,7 +11,9 @@ use steerdns_config::text::wording::format_count;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::alert::summary::ActiveProblem;
-use steerdns_core::observability::status::{PlayerReportStatus, ServerStatus, TargetStatus};
+use steerdns_core::observability::status::{
+    PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,
+};
 use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 
 /// The maximum number of rows in a list. When [`truncate_rows`] truncates one, a final row counts the rest.
@@ -110,8 +112,10 @@ pub(crate) fn rows_by_node<'v>(
         let row = target_row(cluster, target);
         // Durations differ from address to address.
         let cause = strip_digits(target.cause.as_deref().unwrap_or_default());
-        let problem =
-            (target.verdict.display_name(), cause, &target.warning, target.held_down_for_s.is_some());
+        let is_held_down = target.held_down_for_s.is_some();
+        // A check that counts clients gets its own row, which shows the count.
+        let counting_check = target.clients.map(|_| &target.check);
+        let problem = (target.verdict.display_name(), cause, &target.warning, is_held_down, counting_check);
         let index = *row_indexes.entry((cluster, &target.node, problem)).or_insert(rows.len());
         match rows.get_mut(index) {
             None => rows.push(row),
@@ -128,17 +132,19 @@ pub(crate) fn rows_by_node<'v>(
 }
 
 /// Returns the status table row for one health check of one node address: node, address, check, verdict (such
-/// as `up` or `down`), age of the verdict, problems.
+/// as `up` or `down`), age of the verdict, problems and connected clients.
 pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let TargetStatus { node, address, check, verdict, age_s: age_secs, .. } = target;
     let node = format!("{cluster}/{node}");
+    let problems = Some(describe_problems(target)).filter(|problems| !problems.is_empty());
+    let details: Vec<String> = problems.into_iter().chain(target.clients.map(format_client_count)).collect();
     vec![
         node,
         address.clone(),
         check.to_string(),
         verdict.display_name().into(),
         format_age(*age_secs),
-        describe_problems(target),
+        details.join("; "),
     ]
 }
 

@@ -3,6 +3,8 @@
 //! an older server.
 
 mod cluster;
+mod drain;
+mod drain_tracker;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,6 +15,8 @@ use serde_json::Value;
 pub use self::cluster::{
     ClusterLoadStatus, ClusterStatus, NodeOverrideStatus, NodeStateCounts, NodeStatus, TargetStatus,
 };
+pub use self::drain::{DrainProgress, format_client_count};
+pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 
 /// A string from a fixed set of values.
@@ -235,6 +239,8 @@ pub struct OverrideStatus {
     /// Whether the override has been saved to disk.
     #[serde(rename = "kept")]
     pub is_persisted: bool,
+    /// What remains before the nodes can be stopped. `None` for an `up` override.
+    pub progress: Option<DrainProgress>,
 }
 
 /// A file that cannot be written or used.

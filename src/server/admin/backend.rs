@@ -134,15 +134,18 @@ impl AdminBackend for ServerBackend {
     /// Builds the `/status` response, including its fleet section.
     fn status(&self) -> ServerStatus {
         let fleet = self.handle.fleet.status_json();
-        ServerStatus {
-            fleet,
-            ..self.context.stats.build_status(&self.context.snapshot_cell.load(), Instant::now())
-        }
+        let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let mut status = ServerStatus { fleet, ..self.context.stats.build_status(&snapshot, Instant::now()) };
+        self.handle.add_drain_progress(&snapshot, &mut status.overrides);
+        status
     }
 
     /// Returns the status of the node health overrides (such as drains) that operators set at run time.
     fn overrides(&self) -> Vec<OverrideStatus> {
-        self.context.stats.override_statuses(&self.context.snapshot_cell.load(), Instant::now())
+        let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let mut overrides = self.context.stats.override_statuses(&snapshot, Instant::now());
+        self.handle.add_drain_progress(&snapshot, &mut overrides);
+        overrides
     }
 
     /// Returns the health check status of the nodes that match the selector `target`, or of all nodes.

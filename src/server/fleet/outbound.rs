@@ -10,7 +10,7 @@ use steerdns_config::text::wording::format_list;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::acme_challenge::ChallengeToken;
-use steerdns_core::health::overrides::{ClearScope, FleetStamp, OverrideChange};
+use steerdns_core::health::overrides::{ClearScope, FleetStamp, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::alert::git_sync::CommitPin;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::clock::{duration_to_millis, unix_now};
@@ -156,6 +156,28 @@ impl Fleet {
         let lagging =
             view.members.iter().filter(|(name, member)| is_reachable(name, member) && !has_all(member));
         lagging.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
+    /// Returns the peers that have not confirmed a fleet-wide override. Unreachable peers count, because they
+    /// may still answer queries. Empty for a local override.
+    pub(crate) fn peers_without_override(&self, runtime: &RuntimeOverride) -> Vec<Arc<str>> {
+        let Some(stamp) = &runtime.stamp else { return Vec::new() };
+        let (target, verdict) = (runtime.target.to_string(), String::new());
+        let command = match runtime.scheduled_start {
+            Some(start) => {
+                FleetCommand::Scheduled { target, verdict, from_ms: start.unix_ms, until_ms: None }
+            }
+            None => FleetCommand::Override { target, verdict, until_ms: None },
+        };
+        let view = lock_ignore_poison(&self.view);
+        // An override takes effect here before its command replaces the previous one for the subject.
+        let signed = view.commands.command_for(&command.subject());
+        let signed = signed.filter(|signed| signed.envelope.rank() == (stamp.clock, &*stamp.author));
+        let pending = view
+            .members
+            .iter()
+            .filter(|(_, member)| signed.is_none_or(|signed| !has_command(member, signed)));
+        pending.map(|(name, _)| Arc::clone(name)).collect()
     }
 
     /// Waits a limited time for peers to receive the latest operator command for each of `subjects` (keys

@@ -19,7 +19,8 @@ use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
 use steerdns_config::text::wording::format_count;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
-use steerdns_core::authority::content_steering::PathwaySettings;
+use steerdns_core::authority::content_steering::{PathwayMode, PathwaySettings};
+use steerdns_core::observability::status::SteeringDrainTiming;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::http::HttpListenerConfig;
@@ -132,6 +133,11 @@ impl EncryptedListeners {
             listener_errors: (bind_errors, unix_now()),
             identity: identity.clone(),
             players: Arc::clone(&site.player_stats),
+            steering: (!settings.listen.is_empty()).then_some(SteeringDrainTiming {
+                drain_time: settings.drain,
+                manifest_ttl: Duration::from_secs(settings.ttl_secs.into()),
+                has_node_pathways: settings.pathways == PathwayMode::Nodes,
+            }),
             ..EncryptedStats::default()
         };
         let mut protocols = Vec::new();

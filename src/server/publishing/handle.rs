@@ -170,11 +170,18 @@ impl ServerHandle {
             None => None,
         };
         let message = message.await;
-        let message = message.unwrap_or_else(|error| {
+        let mut message = message.unwrap_or_else(|error| {
             Err(AdminError::internal(format!(
                 "the change was applied, but its impact could not be determined: {error}"
             )))
         })?;
+        if let OverrideChange::Set(runtime) = change {
+            let handle = self.clone();
+            let line = tokio::task::spawn_blocking(move || handle.describe_cache_time(&runtime)).await;
+            if let Ok(Some(line)) = line {
+                message = format!("{message}\n{line}");
+            }
+        }
         match replication {
             Some(replication) => Ok(format!("{message}\n{replication}")),
             None => Ok(self.append_fleet_warning(message, request.here)),

@@ -25,6 +25,8 @@ pub(crate) struct EncryptedStats {
     pub quic_counters: Vec<Arc<quic::QuicCounters>>,
     /// Reports from video players.
     pub players: Arc<PlayerStats>,
+    /// How players with Content Steering leave drained nodes. `None` if no address is configured for HTTP.
+    pub steering: Option<status::SteeringDrainTiming>,
 }
 
 impl EncryptedStats {

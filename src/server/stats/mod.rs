@@ -42,6 +42,7 @@ use steerdns_core::observability::alert::git_sync::GitSyncState;
 use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::signing::SigningFault;
 use steerdns_core::observability::alert::unlocated::AnswerCounts;
+use steerdns_core::observability::status::{DrainTracker, SteeringDrainTiming};
 use steerdns_core::steering::rerank::RankAdjustments;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
@@ -102,6 +103,8 @@ pub struct ServerStats {
     fetches: [Counter; 2],
     /// Current alerts, and notification counters.
     alerts: Arc<ActiveAlerts>,
+    /// The progress of `drain` and `down` overrides.
+    drain_tracker: Mutex<DrainTracker>,
     /// The latest events.
     events: Arc<EventLog>,
     /// dnstap message counters. Only one thread writes this field and the next one.
@@ -162,12 +165,23 @@ impl ServerStats {
             repository: Mutex::default(),
             fetches: Default::default(),
             alerts: Arc::default(),
+            drain_tracker: Mutex::new(DrainTracker::new(now)),
             events: Arc::default(),
             dnstap: Arc::default(),
             query_log: Default::default(),
             updates: UpdateStats::default(),
             auth_failures: Arc::default(),
         }
+    }
+
+    /// Locks and returns the tracker of `drain` and `down` overrides.
+    pub(crate) fn drain_tracker(&self) -> MutexGuard<'_, DrainTracker> {
+        lock_ignore_poison(&self.drain_tracker)
+    }
+
+    /// Returns how players with Content Steering leave drained nodes, or `None` without an HTTP listener.
+    pub(crate) fn steering_drain_timing(&self) -> Option<SteeringDrainTiming> {
+        self.encrypted.get()?.steering
     }
 
     /// Returns the current problems with signed zones.

@@ -30,7 +30,7 @@ use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
 use steerdns_io::state::OVERRIDES_FILE;
 
 impl ServerStats {
-    /// Builds the `/status` response, except for its fleet section.
+    /// Builds the `/status` response, except for its fleet section and the progress of overrides.
     pub fn build_status(&self, snapshot: &Snapshot, now: Instant) -> ServerStatus {
         let plan = &snapshot.plan;
         let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
@@ -142,7 +142,7 @@ impl ServerStats {
         clusters.enumerate().map(cluster).collect()
     }
 
-    /// Returns the status of all runtime overrides, with scheduled ones last.
+    /// Returns the status of all runtime overrides, with scheduled ones last, but without their progress.
     pub(crate) fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
         let to_status = |live_override: &Arc<RuntimeOverride>| status::OverrideStatus {
             is_persisted: !self.write_errors().is_change_unsaved(OVERRIDES_FILE, live_override.since),
@@ -240,6 +240,7 @@ fn target_status(
         certificate_days_left: state.certificate.map(|certificate| days_until_expiry(&certificate, now)),
         certificate_ends_soon: state.certificate.map(|certificate| certificate.is_expiring_soon()),
         load: state.self_report.load,
+        clients: state.self_report.clients,
         drain: state.self_report.drain,
         warning: state
             .self_report
@@ -327,6 +328,7 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
         // A cluster-wide override does not count.
         in_files: nodes(|node| node.static_override.is_some()),
         is_persisted: true,
+        progress: None,
     }
 }
 

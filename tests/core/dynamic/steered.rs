@@ -14,6 +14,7 @@ use crate::support::dns_client::TestQuery;
 use steerdns_core::observability::alert::condition::{AlertLabel, AlertSeverity};
 use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
+use steerdns_core::observability::status::{DrainInputs, DrainTracker};
 
 /// Starts a server where both clusters have added `app`, and only `sin` has added `solo`.
 fn server_with_dynamic_names() -> DynamicZoneFixture {
@@ -160,6 +161,25 @@ fn cluster_drain_applies_to_addresses_added_later() {
     );
     zone.server.sim.apply_override("hold-down", "sin", None).unwrap();
     assert_eq!(zone.viewer_answers("solo"), ["SERVFAIL"; 2]);
+}
+
+#[test]
+fn drained_cluster_cannot_be_stopped_while_it_is_the_only_one_for_a_name() {
+    for (cluster, is_last_resort) in [("sin", true), ("ams", false)] {
+        let mut zone = server_with_dynamic_names();
+        let sim = &mut zone.server.sim;
+        sim.apply_override("drain", cluster, None).unwrap();
+        let inputs = DrainInputs {
+            snapshot: &sim.snapshot,
+            steering: None,
+            pending_servers: &|_| Vec::new(),
+            now: sim.now,
+            unix_now: Duration::ZERO,
+        };
+        let progress = DrainTracker::new(sim.now).update(inputs).remove(0).unwrap();
+        assert!(progress.cache_time_s > 0, "{progress:?}");
+        assert_eq!(progress.in_rotation.is_empty(), !is_last_resort, "{progress:?}");
+    }
 }
 
 #[test]

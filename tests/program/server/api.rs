@@ -276,7 +276,9 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
         |server: &ServerProcess| parse_json(&admin_request(server, "GET", "/audit", None, "").1);
     let format_entry = |entry: &Value| {
         let text = |key: &str| entry[key].as_str().unwrap_or("-").to_owned();
-        [text("what"), text("who"), text("from"), text("token"), text("outcome")].join(" | ")
+        let line = [text("what"), text("who"), text("from"), text("token"), text("outcome")].join(" | ");
+        // The time at which caches expire varies.
+        line.split(", until ").next().unwrap().to_owned()
     };
     let wait_for_entries = |expected| {
         wait_until("the change is audited", || read_audit_log(&server).as_array().unwrap().len() == expected)
@@ -288,7 +290,7 @@ fn every_change_is_audited_with_actor_source_and_outcome() {
     let expected = [
         format!(
             "override | ana | uid {uid} | - | sin/sin-1 (1 node): drain until cleared\n\
-             clients move to the remaining nodes of sin"
+             clients move to the remaining nodes of sin\ncaches may return the node for 5s"
         ),
         format!("override | ana | uid {uid} | - | no node matches `sni`; did you mean `sin`?"),
         "override | bob (token ana) | 127.0.0.1 | ana | fra (1 node): up until cleared".into(),

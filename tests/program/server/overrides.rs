@@ -21,6 +21,13 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
+/// Returns the reply to `drain` or `down` without its last line, which must report the fixture's TTL.
+fn without_cache_time(reply: &str) -> &str {
+    let (rest, cache_time) = reply.split_once("caches may return the node").unwrap();
+    assert!(cache_time.contains(" for 5s") && cache_time.lines().count() == 1, "{reply}");
+    rest
+}
+
 const BY_ANA: [&str; 4] = ["--why", "disk replaced", "--who", "ana"];
 
 #[test]
@@ -29,7 +36,10 @@ fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared()
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     let reply = server.cli_stdout(&[&["drain", "sin/sin-1", "--for", "2h"], &BY_ANA[..]].concat());
-    assert_eq!(reply, "sin/sin-1 (1 node): drain for 2h\nclients move to the remaining nodes of sin\n");
+    assert_eq!(
+        without_cache_time(&reply),
+        "sin/sin-1 (1 node): drain for 2h\nclients move to the remaining nodes of sin\n"
+    );
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES[1..]);
     let first_override = |server: &ServerProcess| {
         let mut entry = fetch_status(server)["overrides"][0].clone();
@@ -37,11 +47,13 @@ fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared()
         assert!((7000..=7200).contains(&remaining_secs), "{remaining_secs}");
         entry["ends_in_s"] = Value::Null;
         entry["age_s"] = Value::Null;
+        assert_eq!(entry["progress"].take()["cache_time_s"], 5);
         entry
     };
     let entry = json!({
         "target": "sin/sin-1", "verdict": "drain", "why": "disk replaced", "who": "ana",
         "age_s": null, "begins": null, "begins_in_s": null, "ends_in_s": null, "nodes": ["sin/sin-1"], "fleet": false, "in_files": [], "kept": true,
+        "progress": null,
     });
     assert_eq!(first_override(&server), entry);
     // The server is killed, but a confirmed override is already on disk.
@@ -54,7 +66,7 @@ fn drain_applies_before_the_command_returns_and_survives_a_crash_until_cleared()
         listing.starts_with("sin/sin-1  drain  expires in ") && listing.lines().count() == 1,
         "{listing}"
     );
-    assert!(listing.ends_with(", 1 node, set by ana: disk replaced\n"), "{listing}");
+    assert!(listing.contains(", 1 node, set by ana: disk replaced ("), "{listing}");
     let explanation = server.cli_stdout(&["explain", "play.live.example.com", "--client", SINGAPORE]);
     assert!(explanation.contains("drain by ana: disk replaced"), "{explanation}");
     assert_eq!(
@@ -171,7 +183,7 @@ fn overrides_are_accepted_while_the_configuration_is_invalid() {
     // The cluster name is optional, including in `clear`.
     let run_for_stdout = |args: &[&str]| String::from_utf8(server.run_cli(args).stdout).unwrap();
     assert_eq!(
-        run_for_stdout(&[&["drain", "sin-2"], &BY_ANA[..]].concat()),
+        without_cache_time(&run_for_stdout(&[&["drain", "sin-2"], &BY_ANA[..]].concat())),
         "sin/sin-2 (1 node): drain until cleared\nclients move to fra\n"
     );
     assert_eq!(
@@ -268,7 +280,7 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     let later = from_now(86_400 + 5400);
     let formatted = humanize_rfc3339(&format_rfc3339(later));
     assert_eq!(
-        drain("sin", later),
+        without_cache_time(&drain("sin", later)),
         format!(
             "sin (2 nodes): drain at {formatted} (in 1 day 1 h) for 1h\n\
              expected effect, based on current node health:\nclients move to fra\n"
@@ -295,12 +307,11 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     let listing = server.cli_stdout(&["overrides"]);
     let lines: Vec<&str> = listing.lines().collect();
     assert!(lines[0].starts_with("sin/sin-1  drain  expires in 59m"), "{listing}");
-    assert_eq!(
-        lines[1..],
-        [format!(
-            "sin  drain  starts at {formatted} (in 1 day 1 h), for 1h, 2 nodes, set by ana: disk replaced"
-        )]
+    let scheduled_line = format!(
+        "sin  drain  starts at {formatted} (in 1 day 1 h), for 1h, 2 nodes, set by ana: disk replaced \
+         (caches expire within 1d1h, by "
     );
+    assert!(lines.len() == 2 && lines[1].starts_with(&scheduled_line), "{listing}");
     let exported = server.cli_stdout(&["overrides", "--format", "toml"]);
     assert!(
         exported.starts_with(&format!("# skipped `drain sin`, which starts at {formatted}: ")),
@@ -372,7 +383,7 @@ fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
     assert_eq!(reply, "sin/sin-1 (1 node): up until cleared\n");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(
-        server.cli_stdout(&["down", "sin", "--why", "moving"]),
+        without_cache_time(&server.cli_stdout(&["down", "sin", "--why", "moving"])),
         "sin (2 nodes): down until cleared\nclients move to the remaining nodes of sin\n"
     );
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the newer override takes precedence");

@@ -10,6 +10,7 @@
 //! percentiles       median, 95th percentile and maximum of the latency that a move adds
 //! report            the impact report, with configured names; ordering by severity
 //! estimate          a fast estimate for a running server: which clusters take over clients
+//! last_resort       which drained clusters stay in rotation because some clients have no other
 //! displaced         which clients of a running server are not at their preferred cluster, and why
 //! text              formats an impact report as text and Markdown
 //! change            the effect of a configuration change: compares two plans
@@ -32,6 +33,7 @@ pub mod coverage_map;
 pub mod displaced;
 pub mod estimate;
 mod flow;
+pub(crate) mod last_resort;
 mod percentiles;
 pub mod removals;
 pub mod report;

@@ -1,6 +1,7 @@
 //! The Plan: the configuration, compiled for answering queries.
 
 pub mod access;
+mod cache_time;
 mod client_lookup;
 mod detection_deadlines;
 pub mod dynamic;

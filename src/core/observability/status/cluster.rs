@@ -114,6 +114,8 @@ pub struct TargetStatus {
     pub certificate_ends_soon: Option<bool>,
     /// The utilization that the node reports, as a share of its capacity.
     pub load: Option<f64>,
+    /// How many clients are connected to the node, if the check reads that.
+    pub clients: Option<u32>,
     /// Whether the node itself has requested no new clients.
     pub drain: bool,
     /// A warning reported by the node, or one about its HLS segments.

@@ -7,7 +7,9 @@ use super::{render_heading, render_state};
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::health::verdict::PARTIAL_LAYER;
 use steerdns_core::observability::alert::display_state::DisplayState;
-use steerdns_core::observability::status::{ClusterStatus, NodeStatus, ServerStatus, TargetStatus};
+use steerdns_core::observability::status::{
+    ClusterStatus, NodeStatus, ServerStatus, TargetStatus, format_client_count,
+};
 
 /// The utilization above which a cluster is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;
@@ -191,6 +193,7 @@ fn render_check_results(targets: &[&TargetStatus]) -> Markup {
             }
             @if problems.is_empty() { li.quiet { "Passing for " (format_duration(healthy_secs)) } }
             @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "Override " b { (pinned.verdict) } ": " (pinned.why) } }
+            @if let Some(clients) = targets.iter().filter_map(|target| target.clients).max() { li { (format_client_count(clients)) } }
             @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "Warning: " q { (warning) } } }
             @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "Certificate expires in " (days) @if days == 1 { " day" } @else { " days" } } }
         }

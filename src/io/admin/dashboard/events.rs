@@ -145,7 +145,7 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
             p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain sin/sin-1 --for 30m --reason 'new kernel'")) }
         } @else {
             div.wide { table {
-                thead { tr { th scope="col" { "Target" } th scope="col" { "Action" } th scope="col" { "Reason" } th scope="col" { "Expires" } } }
+                thead { tr { th scope="col" { "Target" } th scope="col" { "Action" } th scope="col" { "Reason" } th scope="col" { "Expires" } th scope="col" { "Progress" } } }
                 tbody {
                     @for entry in overrides {
                         tr {
@@ -155,6 +155,7 @@ pub(super) fn render_overrides(overrides: &[OverrideStatus]) -> Markup {
                             td { (entry.why) " " span.small { "by " (entry.who) ", " (format_duration(entry.age_s)) " ago" }
                                 @if !entry.is_persisted { " " span.small { "Not saved to disk yet; a restart would lose this override." } } }
                             td { @if let Some(remaining_secs) = entry.ends_in_s { "in " (format_duration(remaining_secs)) } @else { "never" } }
+                            td { @if let Some(progress) = &entry.progress { (progress.describe(format_duration)) } }
                         }
                     }
                 }

@@ -1,0 +1,148 @@
+//! `steerdns drain` and `down`: set overrides that remove nodes from rotation, and optionally wait until the
+//! nodes can be stopped.
+
+use std::net::IpAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::drain_wait::{AwaitedOverride, wait_until_safe_to_stop};
+use super::overrides::{SetOverrideArgs, format_override};
+use crate::cli::support::control_client::{ControlClient, extract_outcome};
+use crate::cli::{encode_query, report_failure};
+use steerdns_config::text::duration::parse_duration;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
+
+/// By how many seconds an override's reported duration may differ from the requested one, because of rounding
+/// and propagation through a fleet.
+const LENGTH_TOLERANCE_SECS: u64 = 2;
+
+/// Removes nodes from rotation.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DrainArgs {
+    #[command(flatten)]
+    set: SetOverrideArgs,
+    /// Wait until it is safe to stop the nodes: caches have expired, and no clients are connected if a health
+    /// check counts them
+    #[arg(long, conflicts_with = "here")]
+    wait: bool,
+    /// With --wait, fail after this time, such as 90s or 10m; the override stays in effect [default: no
+    /// limit]
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = parse_timeout)]
+    timeout: Option<Duration>,
+}
+
+impl DrainArgs {
+    /// Sets the override `verdict`, which is `drain` or `down`, on each target. With `--wait`, then waits
+    /// until the nodes of all targets can be stopped.
+    pub(crate) fn run(self, verdict: &str) -> ExitCode {
+        if !self.wait {
+            return self.set.run(verdict);
+        }
+        let change = &self.set.change;
+        let is_in_fleet = match change.server().get_typed::<ServerStatus>("/status") {
+            Ok(status) => !status.fleet.is_null(),
+            Err(message) => return report_failure(message),
+        };
+        let mut awaited = Vec::new();
+        let status =
+            self.set.for_each_target(|target| match self.ensure_override(target, verdict, is_in_fleet) {
+                Ok(entry) => {
+                    awaited.push(AwaitedOverride::from_status(&entry));
+                    ExitCode::SUCCESS
+                }
+                Err(message) => report_failure(message),
+            });
+        if status != ExitCode::SUCCESS {
+            return status;
+        }
+        match wait_until_safe_to_stop(change, awaited, self.timeout) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(message) => report_failure(message),
+        }
+    }
+
+    /// Sets the override for one target, unless it is already in effect: setting it again would restart the
+    /// wait. Prints the outcome, and returns the override.
+    fn ensure_override(
+        &self,
+        target: &str,
+        verdict: &str,
+        is_in_fleet: bool,
+    ) -> Result<OverrideStatus, String> {
+        let (change, server) = (&self.set.change, self.set.change.server());
+        let resolved = resolve_target(server, target)?;
+        let existing = fetch_overrides(server, &resolved, verdict)?
+            .into_iter()
+            .find(|entry| entry.fleet == is_in_fleet && self.is_satisfied_by(entry));
+        if let Some(entry) = existing {
+            let line = format_override(&json!(OverrideStatus { progress: None, ..entry.clone() }));
+            change.print_message(&format!("keeping the existing override: {}", line.trim_end()));
+            return Ok(entry);
+        }
+        let reply = self.set.request_override(target, verdict)?;
+        change.print_outcome(&reply);
+        // The first line starts with the resolved target, and includes the start of a scheduled override.
+        let outcome = extract_outcome(&reply);
+        let summary = outcome.lines().next().unwrap_or_default();
+        let resolved = summary.split_once(" (").map_or(target, |(resolved, _)| resolved);
+        let has_requested_start = |entry: &OverrideStatus| match &entry.begins {
+            Some(start) => summary.contains(&humanize_rfc3339(start)),
+            None => self.set.at.is_none(),
+        };
+        let entries = fetch_overrides(server, resolved, verdict)?.into_iter().filter(has_requested_start);
+        match entries.max_by_key(|entry| entry.fleet) {
+            Some(entry) if entry.fleet == is_in_fleet => Ok(entry),
+            Some(_) => Err(format!(
+                "cannot wait for {resolved}: the other nameservers still return its nodes, because this \
+                 one is not connected to its fleet; run the command on another nameserver"
+            )),
+            None => Err(format!("the override for {resolved} was cleared or has expired")),
+        }
+    }
+
+    /// Returns whether an existing override of the same target and kind is in effect, and has the duration
+    /// that `--for` requests, if any.
+    fn is_satisfied_by(&self, entry: &OverrideStatus) -> bool {
+        let has_requested_length = self.set.length.as_deref().is_none_or(|length| {
+            parse_duration(length).zip(entry.ends_in_s).is_some_and(|(length, ends_in_secs)| {
+                length.as_secs().abs_diff(entry.age_s + ends_in_secs) <= LENGTH_TOLERANCE_SECS
+            })
+        });
+        let is_in_effect = entry.begins_in_s.is_none()
+            && entry.progress.as_ref().is_some_and(|progress| progress.in_rotation.is_empty());
+        self.set.at.is_none() && is_in_effect && has_requested_length
+    }
+}
+
+/// Returns the overrides of kind `verdict` whose target is exactly `resolved`.
+fn fetch_overrides(
+    server: &ControlClient,
+    resolved: &str,
+    verdict: &str,
+) -> Result<Vec<OverrideStatus>, String> {
+    let mut overrides: Vec<OverrideStatus> = server.get_typed("/overrides")?;
+    overrides.retain(|entry| entry.target == resolved && entry.verdict == verdict);
+    Ok(overrides)
+}
+
+/// Returns `target` as the server lists it, which is `cluster/node` for a node's name or address.
+fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String> {
+    let path = format!("/nodes?{}", encode_query([("target", target)]));
+    let nodes: Vec<TargetStatus> = server.get_typed(&path)?;
+    let is_single_node = |node: &&TargetStatus| {
+        target.parse::<IpAddr>().is_ok() || (*node.node == *target && *node.cluster != *target)
+    };
+    match nodes.first().filter(is_single_node) {
+        Some(node) => Ok(format!("{}/{}", node.cluster, node.node)),
+        None => NodeSelector::parse(target).map(|selector| selector.to_string()),
+    }
+}
+
+/// Parses the value of `--timeout`.
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_duration(text).ok_or_else(|| "expected a duration with a unit, such as `90s` or `10m`".to_owned())
+}

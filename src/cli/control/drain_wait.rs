@@ -1,0 +1,150 @@
+//! `--wait` of `steerdns drain` and `down`: polls the server until the overridden nodes can be stopped.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::change_args::ChangeArgs;
+use crate::cli::block_on;
+use crate::cli::support::control_client::request_json;
+use crate::cli::support::table::format_age;
+use steerdns_config::text::duration::format_duration;
+use steerdns_core::observability::status::{DrainProgress, OverrideStatus, StatusKeyword};
+
+/// The time between requests for the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The time after which a request counts as failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the server may be unreachable, which is enough for a restart.
+const RECONNECT_PERIOD: Duration = Duration::from_secs(30);
+
+/// An override whose nodes the operator wants to stop.
+pub(super) struct AwaitedOverride {
+    target: String,
+    verdict: StatusKeyword,
+    /// The scheduled start, if any.
+    begins: Option<String>,
+    is_fleet_wide: bool,
+    /// The progress that was last printed, without its countdown.
+    printed: Option<DrainProgress>,
+}
+
+impl AwaitedOverride {
+    /// Creates the record by which `entry` is found in later lists of overrides.
+    pub(super) fn from_status(entry: &OverrideStatus) -> AwaitedOverride {
+        AwaitedOverride {
+            target: entry.target.clone(),
+            verdict: entry.verdict.clone(),
+            begins: entry.begins.clone(),
+            is_fleet_wide: entry.fleet,
+            printed: None,
+        }
+    }
+
+    /// Returns the progress of this override in the server's list.
+    ///
+    /// # Errors
+    /// Waiting is futile: the override has ended, or its nodes are in rotation.
+    fn find_progress<'o>(&self, overrides: &'o [OverrideStatus]) -> Result<&'o DrainProgress, String> {
+        let AwaitedOverride { target, verdict, begins, is_fleet_wide, .. } = self;
+        let entry = overrides.iter().find(|entry| {
+            (&entry.target, &entry.verdict, &entry.begins, &entry.fleet)
+                == (target, verdict, begins, is_fleet_wide)
+        });
+        let entry = entry.ok_or_else(|| {
+            format!(
+                "not safe to stop {target}: its `{verdict}` override was cleared, was replaced or has expired"
+            )
+        })?;
+        match &entry.progress {
+            None => Err("the running server does not support `--wait`; upgrade and restart it".to_owned()),
+            Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
+            Some(progress) => Err(format!(
+                "not safe to stop {target}: {}, because some clients have no other healthy node or a newer \
+                 `up` override applies",
+                progress.describe_rotation()
+            )),
+        }
+    }
+
+    /// Records `progress`, and returns whether more than its countdown has changed.
+    fn record_progress(&mut self, progress: &DrainProgress) -> bool {
+        let current = Some(DrainProgress {
+            caches_expire: String::new(),
+            caches_expire_in_s: progress.caches_expire_in_s.min(1),
+            ..progress.clone()
+        });
+        let has_changed = self.printed != current;
+        self.printed = current;
+        has_changed
+    }
+}
+
+/// Blocks until the nodes of all `awaited` overrides can be stopped, and prints each change of their
+/// progress.
+///
+/// # Errors
+/// The `timeout` has passed, an override has ended, a node is in rotation, or the server is unreachable.
+pub(super) fn wait_until_safe_to_stop(
+    change: &ChangeArgs,
+    mut awaited: Vec<AwaitedOverride>,
+    timeout: Option<Duration>,
+) -> Result<(), String> {
+    let socket = change.server().socket_path()?;
+    block_on(poll_progress(change, &socket, &mut awaited, timeout))?
+}
+
+/// Implements [`wait_until_safe_to_stop`] with requests to the control socket at `socket`.
+async fn poll_progress(
+    change: &ChangeArgs,
+    socket: &Path,
+    awaited: &mut [AwaitedOverride],
+    timeout: Option<Duration>,
+) -> Result<(), String> {
+    let started = Instant::now();
+    let mut last_reply = started;
+    loop {
+        let request = request_json::<Vec<OverrideStatus>>(socket, "GET", "/overrides", String::new());
+        let reply = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
+        let remaining = match reply.unwrap_or_else(|_| Err("the server does not respond".to_owned())) {
+            Ok(overrides) => {
+                last_reply = Instant::now();
+                report_progress(change, awaited, &overrides)?
+            }
+            Err(message) if last_reply.elapsed() < RECONNECT_PERIOD => vec![message],
+            Err(message) => return Err(message),
+        };
+        if remaining.is_empty() {
+            return Ok(());
+        }
+        if let Some(timeout) = timeout.filter(|timeout| started.elapsed() >= *timeout) {
+            return Err(format!(
+                "timed out after {}; it is not yet safe to stop the nodes\n{}",
+                format_duration(timeout),
+                remaining.join("\n")
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Prints the progress of each `awaited` override that has changed. Returns one line for each whose nodes
+/// cannot be stopped yet.
+fn report_progress(
+    change: &ChangeArgs,
+    awaited: &mut [AwaitedOverride],
+    overrides: &[OverrideStatus],
+) -> Result<Vec<String>, String> {
+    let mut remaining = Vec::new();
+    for entry in awaited {
+        let progress = entry.find_progress(overrides)?;
+        let line = format!("{}: {}", entry.target, progress.describe(format_age));
+        if entry.record_progress(progress) {
+            change.print_message(&line);
+        }
+        if !progress.safe_to_stop {
+            remaining.push(line);
+        }
+    }
+    Ok(remaining)
+}

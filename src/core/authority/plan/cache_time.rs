@@ -1,0 +1,44 @@
+//! Computes how long clients can still be sent to a cluster's nodes after those have left rotation.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Plan, RouteRole, ServiceRoute};
+use crate::dns::wire::qname::QueryName;
+use crate::topology::cluster::ClusterId;
+
+impl Plan {
+    /// Returns how long caches can return a node of the cluster after it has left rotation: the longest TTL
+    /// of the services that may choose the cluster, including dynamic and exposed names. Zero if there are
+    /// none.
+    ///
+    /// The TTL of a service with external targets counts twice. Its cached CNAME leads to a name that cannot
+    /// point to a CDN, and so may return the node until that CNAME has expired.
+    pub fn max_ttl_for_cluster(&self, id: ClusterId) -> Duration {
+        let cache_time = |route: &ServiceRoute| {
+            let ttl = Duration::from_secs(route.ttl_secs.into());
+            if route.role == RouteRole::Alias { 2 * ttl } else { ttl }
+        };
+        self.routes_to_cluster(id).map(cache_time).max().unwrap_or_default()
+    }
+
+    /// Returns whether Content Steering can send players to the cluster: the zone of one of its services has
+    /// the name `<cluster>.<zone>`.
+    pub(crate) fn has_pathway_to_cluster(&self, id: ClusterId) -> bool {
+        let steering_routes = self.routes_to_cluster(id).filter(|route| route.is_steering());
+        let zones: BTreeSet<u32> = steering_routes.map(|route| route.zone).collect();
+        let label = self.inventory.cluster(id).key.as_bytes();
+        zones
+            .into_iter()
+            .filter_map(|zone| self.served_zones[zone as usize].origin.prepend_label(label))
+            .any(|name| self.zones.has_exact_name(&QueryName::from_wire(name.as_wire())))
+    }
+
+    /// Iterates over the routes that may choose the cluster, by policy or as their fallback.
+    fn routes_to_cluster(&self, id: ClusterId) -> impl Iterator<Item = &ServiceRoute> {
+        let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
+        self.routes.iter().filter(move |route| {
+            may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)
+        })
+    }
+}

@@ -1,0 +1,121 @@
+//! The progress of a `drain` or `down` override in `/status`: what remains before its nodes can be stopped.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::observability::alert::message::humanize_rfc3339;
+
+/// The maximum number of nodes or nameservers that a description names.
+const MAX_LISTED_NAMES: usize = 3;
+
+/// What remains before the nodes of a `drain` or `down` override can be stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DrainProgress {
+    /// For how many seconds caches and steered players can use the nodes after they have left rotation.
+    pub cache_time_s: u64,
+    /// Whether Content Steering, rather than a TTL, determines `cache_time_s`.
+    pub content_steering: bool,
+    /// When that time ends (RFC 3339). It keeps moving while `in_rotation` or `pending_servers` has entries.
+    pub caches_expire: String,
+    /// The seconds until `caches_expire`, rounded up; 0 once it has passed.
+    pub caches_expire_in_s: u64,
+    /// The nodes that are still in rotation, as `cluster/node`: as a last resort, or because of a newer `up`.
+    pub in_rotation: Vec<String>,
+    /// The other nameservers of the fleet that have not confirmed the override.
+    pub pending_servers: Vec<Arc<str>>,
+    /// How many clients are connected to the nodes. `None` if no health check has read a count.
+    pub clients: Option<u64>,
+    /// The nodes whose health check should read a client count but does not, although it is not down.
+    pub uncounted: Vec<String>,
+    /// Whether nothing remains.
+    pub safe_to_stop: bool,
+}
+
+impl DrainProgress {
+    /// Describes the progress in one line. `format_seconds` formats a duration.
+    pub fn describe(&self, format_seconds: fn(u64) -> String) -> String {
+        let mut parts = Vec::new();
+        if self.safe_to_stop {
+            parts.push("safe to stop".to_owned());
+        }
+        parts.push(if !self.in_rotation.is_empty() {
+            self.describe_rotation()
+        } else if !self.pending_servers.is_empty() {
+            format!("waiting for the override to reach {}", format_names(&self.pending_servers))
+        } else if self.caches_expire_in_s > 0 {
+            let event = if self.content_steering { "steered players leave" } else { "caches expire" };
+            let remaining = format_seconds(self.caches_expire_in_s);
+            format!("{event} within {remaining}, by {}", humanize_rfc3339(&self.caches_expire))
+        } else {
+            "caches have expired".to_owned()
+        });
+        parts.extend(self.clients.map(format_client_count));
+        if !self.uncounted.is_empty() {
+            parts.push(format!("cannot read the client count of {}", format_names(&self.uncounted)));
+        } else if !self.safe_to_stop && self.caches_expire_in_s == 0 && self.clients == Some(0) {
+            parts.push("confirming the count".to_owned());
+        }
+        parts.join("; ")
+    }
+
+    /// Names the nodes that are still in rotation. There must be at least one.
+    pub fn describe_rotation(&self) -> String {
+        let verb = if self.in_rotation.len() == 1 { "is" } else { "are" };
+        format!("{} {verb} still in rotation", format_names(&self.in_rotation))
+    }
+}
+
+/// Formats a number of clients, such as `17 clients connected`.
+pub fn format_client_count(count: impl Into<u64>) -> String {
+    match count.into() {
+        1 => "1 client connected".to_owned(),
+        count => format!("{count} clients connected"),
+    }
+}
+
+/// Lists the first few names and counts the rest.
+fn format_names(names: &[impl AsRef<str>]) -> String {
+    let listed: Vec<&str> = names.iter().take(MAX_LISTED_NAMES).map(AsRef::as_ref).collect();
+    match names.len() - listed.len() {
+        0 => listed.join(", "),
+        more => format!("{} and {more} more", listed.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn description_says_what_remains() {
+        let describe = |progress: DrainProgress| progress.describe(|seconds| format!("{seconds}s"));
+        let cached = || DrainProgress {
+            caches_expire: "2027-01-10T02:00:20.000Z".into(),
+            caches_expire_in_s: 20,
+            ..DrainProgress::default()
+        };
+        assert_eq!(
+            describe(DrainProgress { clients: Some(17), ..cached() }),
+            "caches expire within 20s, by 2027-01-10 02:00:20 UTC; 17 clients connected"
+        );
+        assert_eq!(
+            describe(DrainProgress { pending_servers: vec!["ns3".into()], ..cached() }),
+            "waiting for the override to reach ns3"
+        );
+        let in_rotation = (1..=5).map(|number| format!("sin/sin-{number}")).collect();
+        assert_eq!(
+            describe(DrainProgress { in_rotation, ..cached() }),
+            "sin/sin-1, sin/sin-2, sin/sin-3 and 2 more are still in rotation"
+        );
+        assert_eq!(
+            describe(DrainProgress { uncounted: vec!["sin/sin-1".into()], ..DrainProgress::default() }),
+            "caches have expired; cannot read the client count of sin/sin-1"
+        );
+        assert_eq!(
+            describe(DrainProgress { clients: Some(0), safe_to_stop: true, ..DrainProgress::default() }),
+            "safe to stop; caches have expired; 0 clients connected"
+        );
+    }
+}

@@ -1,0 +1,276 @@
+//! Determines when the nodes of each `drain` and `down` override can be stopped.
+//!
+//! The cache time counts from the last moment at which any nameserver may have returned the nodes. That can
+//! be later than the override's start, and a snapshot does not show it, so the tracker remembers it.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::DrainProgress;
+use crate::authority::impact::last_resort::find_last_resort_clusters;
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::health::overrides::RuntimeOverride;
+use crate::health::verdict::Verdict;
+use crate::observability::alert::message::format_rfc3339;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{ClusterId, OverrideKind};
+
+/// The longest time that a client count takes from its probe into a snapshot.
+const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
+/// The tolerance for rounding a Unix time up, because the two clocks are not read at the same instant.
+const CLOCK_READ_SKEW: Duration = Duration::from_millis(10);
+
+/// The `[https]` settings that determine how long players with Content Steering stay on drained nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct SteeringDrainTiming {
+    /// The time over which players are moved.
+    pub drain_time: Duration,
+    /// The maximum TTL of a steering manifest.
+    pub manifest_ttl: Duration,
+    /// Whether players are moved off single nodes, and not only off entire clusters.
+    pub has_node_pathways: bool,
+}
+
+/// The inputs of [`DrainTracker::update`].
+#[derive(Clone, Copy)]
+pub struct DrainInputs<'i> {
+    /// The current snapshot.
+    pub snapshot: &'i Snapshot,
+    /// `None` if the server does not serve Content Steering.
+    pub steering: Option<SteeringDrainTiming>,
+    /// Returns the other nameservers of the fleet that have not confirmed an override.
+    pub pending_servers: &'i dyn Fn(&RuntimeOverride) -> Vec<Arc<str>>,
+    /// The current time.
+    pub now: Instant,
+    /// The Unix time at `now`.
+    pub unix_now: Duration,
+}
+
+/// Follows the progress of `drain` and `down` overrides. It keeps one entry for each current override.
+#[derive(Debug)]
+pub struct DrainTracker {
+    /// When the server started. Older overrides were restored from disk.
+    started: Instant,
+    histories: HashMap<DrainKey, DrainHistory>,
+}
+
+/// Identifies an override. One that replaces it has another key.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct DrainKey {
+    target: String,
+    since: Instant,
+    is_fleet_wide: bool,
+}
+
+/// What earlier updates found out about an override.
+#[derive(Debug)]
+struct DrainHistory {
+    /// Whether any nameserver may have returned the nodes at the previous update.
+    was_served: bool,
+    /// The time after which no nameserver has returned the nodes.
+    served_until: Instant,
+    /// The longest TTL since the override started. A reload does not shorten the TTL of cached answers.
+    max_ttl: Duration,
+}
+
+/// The current state of an override's nodes.
+#[derive(Default)]
+struct NodeSurvey {
+    /// The longest TTL of the nodes' services.
+    max_ttl: Duration,
+    /// When Content Steering starts to move players off the nodes, and how long that takes.
+    steering: Option<(Instant, Duration)>,
+    in_rotation: Vec<String>,
+    clients: Option<u64>,
+    uncounted: Vec<String>,
+    /// The maximum age of the counts in `clients`.
+    max_count_age: Duration,
+}
+
+impl DrainTracker {
+    /// Creates the tracker of a server that started at `started`.
+    pub fn new(started: Instant) -> DrainTracker {
+        DrainTracker { started, histories: HashMap::new() }
+    }
+
+    /// Returns the progress of the snapshot's active overrides, followed by that of its scheduled ones;
+    /// `None` for an `up` override. Call this regularly, because it notices only what is true at the time of
+    /// a call.
+    pub fn update(&mut self, inputs: DrainInputs<'_>) -> Vec<Option<DrainProgress>> {
+        let DrainInputs { snapshot, now, .. } = inputs;
+        let mut previous = std::mem::take(&mut self.histories);
+        let last_resorts = OnceCell::new();
+        let active = snapshot.overrides.iter().map(|runtime| (runtime, true));
+        let scheduled = snapshot.scheduled.iter().map(|runtime| (runtime, false));
+        let mut all_progress = Vec::new();
+        for (runtime, is_active) in active.chain(scheduled) {
+            if runtime.kind == OverrideKind::Up {
+                all_progress.push(None);
+                continue;
+            }
+            let key = DrainKey {
+                target: runtime.target.to_string(),
+                since: runtime.since,
+                is_fleet_wide: runtime.stamp.is_some(),
+            };
+            let mut history = previous.remove(&key).unwrap_or(DrainHistory {
+                // A new override took effect at some point between its creation and now. In a fleet, even an
+                // old one may have just arrived.
+                was_served: runtime.since >= self.started || key.is_fleet_wide,
+                served_until: runtime.since,
+                max_ttl: Duration::ZERO,
+            });
+            let mut survey = NodeSurvey::default();
+            for id in snapshot.plan.inventory.ids() {
+                if runtime.target.matches_cluster(snapshot.plan.inventory.cluster(id)) {
+                    survey.add_cluster(inputs, runtime, id, &last_resorts);
+                }
+            }
+            if is_active {
+                history.max_ttl = history.max_ttl.max(survey.max_ttl);
+            } else {
+                history.max_ttl = survey.max_ttl;
+                survey.in_rotation.clear();
+            }
+            let pending_servers = (inputs.pending_servers)(runtime);
+            let is_served = !survey.in_rotation.is_empty() || !pending_servers.is_empty();
+            if std::mem::replace(&mut history.was_served, is_served) || is_served {
+                history.served_until = now;
+            }
+            all_progress.push(Some(build_progress(inputs, runtime, &history, survey, pending_servers)));
+            self.histories.insert(key, history);
+        }
+        all_progress
+    }
+}
+
+/// Combines an override's up-to-date `history` with the current state of its nodes.
+fn build_progress(
+    DrainInputs { now, unix_now, .. }: DrainInputs<'_>,
+    runtime: &RuntimeOverride,
+    history: &DrainHistory,
+    survey: NodeSurvey,
+    pending_servers: Vec<Arc<str>>,
+) -> DrainProgress {
+    let removed_at = history.served_until.max(runtime.start_time());
+    let steering_time = survey.steering.map_or(Duration::ZERO, |(_, length)| length);
+    let steering_end = survey.steering.map_or(removed_at, |(start, length)| start + length);
+    let expiry = steering_end.max(removed_at + history.max_ttl);
+    let remaining = expiry.saturating_duration_since(now);
+    let unix_expiry =
+        (unix_now + remaining).saturating_sub(now.saturating_duration_since(expiry) + CLOCK_READ_SKEW);
+    // Clients can connect until caches expire, so only a count that was read after that proves anything.
+    let is_idle = survey.clients.unwrap_or(0) == 0
+        && survey.uncounted.is_empty()
+        && now >= expiry + survey.max_count_age;
+    DrainProgress {
+        cache_time_s: ceil_secs(history.max_ttl.max(steering_time)),
+        content_steering: steering_time > history.max_ttl,
+        caches_expire: format_rfc3339(Duration::from_secs(ceil_secs(unix_expiry))),
+        caches_expire_in_s: ceil_secs(remaining),
+        in_rotation: survey.in_rotation,
+        pending_servers,
+        clients: survey.clients,
+        uncounted: survey.uncounted,
+        safe_to_stop: is_idle && !history.was_served,
+    }
+}
+
+impl NodeSurvey {
+    /// Adds the nodes that the override selects in one cluster. `last_resorts` caches the result of
+    /// [`find_last_resort_clusters`].
+    fn add_cluster(
+        &mut self,
+        DrainInputs { snapshot, steering, .. }: DrainInputs<'_>,
+        runtime: &RuntimeOverride,
+        id: ClusterId,
+        last_resorts: &OnceCell<BTreeSet<ClusterId>>,
+    ) {
+        let (plan, pools) = (&*snapshot.plan, &*snapshot.pools[usize::from(id.0)]);
+        let (cluster, max_ttl) = (plan.inventory.cluster(id), plan.max_ttl_for_cluster(id));
+        if max_ttl.is_zero() {
+            // No service uses the cluster.
+            return;
+        }
+        self.max_ttl = self.max_ttl.max(max_ttl);
+        let mut selected_count = 0;
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            if !runtime.target.matches_node(cluster, node) {
+                continue;
+            }
+            selected_count += 1;
+            let name = format!("{}/{}", cluster.key, node.key);
+            let effective = pools.overrides.get(index).and_then(Option::as_ref);
+            let is_in_rotation = match effective.map(|effective| effective.kind) {
+                Some(OverrideKind::Down) => false,
+                Some(OverrideKind::Drain) => {
+                    last_resorts.get_or_init(|| find_last_resort_clusters(snapshot)).contains(&id)
+                }
+                Some(OverrideKind::Up) | None => true,
+            };
+            self.add_clients(pools, index, &name);
+            if is_in_rotation {
+                self.in_rotation.push(name);
+            }
+        }
+        let is_cluster_drained = selected_count == cluster.nodes.len()
+            || pools.pools.iter().any(|pool| pool.pool.status == PoolStatus::Drained);
+        // Players leave nodes that are forced down with their next manifest, which is within the DNS TTL.
+        if let Some(timing) = steering
+            && runtime.kind == OverrideKind::Drain
+            && (is_cluster_drained || timing.has_node_pathways)
+            && plan.has_pathway_to_cluster(id)
+        {
+            // Players start to leave a cluster when its last node is drained.
+            let last_start = latest_drain_start(pools).filter(|_| is_cluster_drained);
+            let start = last_start.into_iter().fold(runtime.start_time(), Instant::max);
+            let length = timing.drain_time + timing.manifest_ttl.min(max_ttl);
+            let (other_start, other_length) = self.steering.unwrap_or((start, length));
+            self.steering = Some((start.max(other_start), length.max(other_length)));
+        }
+    }
+
+    /// Adds the clients of the cluster's node with this `index` and `name`. All addresses and checks of a
+    /// node may count the same clients, so the highest count applies.
+    fn add_clients(&mut self, pools: &ClusterPools, index: usize, name: &str) {
+        let mut by_check: BTreeMap<&str, Vec<&TargetState>> = BTreeMap::new();
+        for state in &pools.targets {
+            let check = &state.target.spec.check;
+            if usize::from(state.target.node) == index && check.kind.counts_clients() {
+                by_check.entry(&*check.key).or_default().push(state);
+            }
+        }
+        let (mut node_clients, mut is_uncounted): (Option<u32>, bool) = (None, false);
+        for states in by_check.values() {
+            let clients = states.iter().filter_map(|state| state.self_report.clients).max();
+            node_clients = node_clients.max(clients);
+            if clients.is_some() {
+                let check = &states[0].target.spec.check;
+                self.max_count_age =
+                    self.max_count_age.max(check.interval + check.timeout + COUNT_PUBLISH_DELAY);
+            } else {
+                // A node that is down may never report a count again.
+                is_uncounted |= states.iter().any(|state| state.effective_verdict != Verdict::Down);
+            }
+        }
+        if let Some(node_clients) = node_clients {
+            self.clients = Some(self.clients.unwrap_or(0) + u64::from(node_clients));
+        }
+        if is_uncounted {
+            self.uncounted.push(name.to_owned());
+        }
+    }
+}
+
+/// Returns when the most recent runtime drain of a cluster's nodes started.
+fn latest_drain_start(pools: &ClusterPools) -> Option<Instant> {
+    let drains = pools.overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
+    drains.filter_map(|effective| effective.runtime.as_ref()).map(|runtime| runtime.start_time()).max()
+}
+
+/// Returns a duration in seconds, rounded up.
+fn ceil_secs(duration: Duration) -> u64 {
+    duration.as_secs() + u64::from(duration.subsec_nanos() > 0)
+}

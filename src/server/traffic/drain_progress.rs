@@ -1,0 +1,90 @@
+//! Follows the progress of `drain` and `down` overrides, for the status and the operator's reply.
+#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
+
+use std::time::{Duration, Instant};
+
+use crate::publishing::handle::ServerHandle;
+use steerdns_config::text::duration::format_duration;
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::RuntimeOverride;
+use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_core::observability::status::{DrainInputs, DrainProgress, OverrideStatus};
+use steerdns_io::clock::unix_now;
+
+/// How often the progress is updated between requests.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Updates the progress regularly, to notice when nodes leave rotation on the last nameserver. Runs until the
+/// runtime shuts down.
+pub(crate) async fn track_drains(handle: ServerHandle) {
+    loop {
+        tokio::time::sleep(UPDATE_INTERVAL).await;
+        let snapshot = arc_swap::Guard::into_inner(handle.context.snapshot_cell.load());
+        if !snapshot.overrides.is_empty() {
+            let handle = handle.clone();
+            // This takes a while with thousands of services.
+            let _ = tokio::task::spawn_blocking(move || handle.update_drain_progress(&snapshot)).await;
+        }
+    }
+}
+
+impl ServerHandle {
+    /// Fills in the progress of `statuses`, which must list the overrides of `snapshot` in order.
+    pub(crate) fn add_drain_progress(&self, snapshot: &Snapshot, statuses: &mut [OverrideStatus]) {
+        for (status, progress) in statuses.iter_mut().zip(self.update_drain_progress(snapshot)) {
+            status.progress = progress;
+        }
+    }
+
+    /// Returns a line for the operator who has just set `runtime`, which says how long clients can still
+    /// reach its nodes. Returns `None` if the override takes no node out of rotation.
+    pub(crate) fn describe_cache_time(&self, runtime: &RuntimeOverride) -> Option<String> {
+        let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
+        let mut overrides = snapshot.overrides.iter().chain(&snapshot.scheduled);
+        let index = overrides.position(|other| other.identity() == runtime.identity())?;
+        let progress = self.update_drain_progress(&snapshot).swap_remove(index)?;
+        let node_count = runtime.target.count_matching_nodes(&snapshot.plan.inventory);
+        (progress.cache_time_s > 0).then(|| format_cache_time(runtime, node_count, &progress))
+    }
+
+    /// Updates and returns the progress of the active overrides of `snapshot`, then of its scheduled ones.
+    fn update_drain_progress(&self, snapshot: &Snapshot) -> Vec<Option<DrainProgress>> {
+        let pending_servers = |runtime: &RuntimeOverride| {
+            self.fleet.get().map(|fleet| fleet.peers_without_override(runtime)).unwrap_or_default()
+        };
+        let stats = &self.context.stats;
+        let mut tracker = stats.drain_tracker();
+        tracker.update(DrainInputs {
+            snapshot,
+            steering: stats.steering_drain_timing(),
+            pending_servers: &pending_servers,
+            now: Instant::now(),
+            unix_now: unix_now(),
+        })
+    }
+}
+
+/// Says how long clients can still reach the `node_count` nodes of a new override.
+fn format_cache_time(runtime: &RuntimeOverride, node_count: usize, progress: &DrainProgress) -> String {
+    if !progress.in_rotation.is_empty() {
+        return format!("not safe to stop: {}", progress.describe_rotation());
+    }
+    let cache_time = Duration::from_secs(progress.cache_time_s);
+    let users = match progress.content_steering {
+        true => "players with Content Steering may use",
+        false => "caches may return",
+    };
+    let nodes = if node_count == 1 { "the node" } else { "the nodes" };
+    let until = humanize_rfc3339(&progress.caches_expire);
+    let end = match (progress.pending_servers.is_empty(), runtime.scheduled_start) {
+        (true, None) => format!(", until {until}"),
+        (true, Some(_)) => format!(" after the start, until {until}"),
+        (false, _) => " after the override takes effect on all nameservers".to_owned(),
+    };
+    let expires_first = runtime.until.is_some_and(|expiry| expiry <= runtime.start_time() + cache_time);
+    let caveat = if expires_first { ", which is longer than the override lasts" } else { "" };
+    format!(
+        "{users} {nodes} for {}{end}{caveat}; connected clients stay until they disconnect",
+        format_duration(cache_time)
+    )
+}
