@@ -180,7 +180,8 @@ fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
     let flags = "--cluster sin=192.0.2.1,192.0.2.2 --service play=hls/a.m3u8 --service ingest=rtmp";
     let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
     assert_eq!(code, 0, "{output}");
-    assert_check_is_clean(dir.path());
+    // The only finding is the note that the stream check takes longer than the TTL.
+    assert_eq!(check_diagnostics(dir.path()).len(), 1);
     let services = read_file(dir.path(), "zones/live.example.com.toml");
     let is_sticky = |name: &str| {
         let table = services.split("[service.").find(|table| table.starts_with(name)).unwrap();
